@@ -38,7 +38,7 @@ HOT = """
     licraft/server/checkout/acquisition/wait_evaluator.py
     licraft/server/checkout/modes/seat_modes.py
     licraft/server/checkout/model/grant_plan.py
-    licraft/server/checkout/quotas/quota_shares.py
+    licraft/server/checkout/quotas/claim_cache.py
     licraft/server/events/denials.py
     licraft/server/consensus/server_lease.py
     licraft/server/license/expiry.py

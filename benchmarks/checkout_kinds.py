@@ -11,8 +11,9 @@ control of a baseline is a second pool of the same kind.
 * `everything`: the other features use every rule and license model, and such seats are held (see
   `support/full_pool.py`).
 * `limit-cold`: a limit of 2 seats per user. The run follows a pause in which the servers return
-  their shares of the limits, so each user's first checkout waits for a commit. It is twice as long
-  as the other runs. A faster machine gets past those commits sooner, and so has a higher ratio.
+  their cached claims on the limits, so each user's first checkout waits for a commit. It is twice
+  as long as the other runs. A faster machine gets past those commits sooner, and so has a higher
+  ratio.
 * `limit-leader`: the same after a warm-up in which every user has had a seat.
 * `limit-nginx`, `limit-haproxy`: behind the shipped proxy files (see `support/proxies.py`). Each
   user has a TLS connection from a loopback address of their own. The baseline is a feature without
@@ -71,7 +72,7 @@ from benchmarks.support.systems import (
 _CLIENTS = 64
 _USERS = 2000
 _COOL_DOWN_S = 4.0
-"""Until the servers have returned their shares of the limits."""
+"""Until the servers have returned their cached claims on the limits."""
 _unlimited = partial(Workload, users=_USERS)
 _limited = partial(Workload, LIMITED_FEATURE, _USERS)
 _OTHER_BUILD = "other build"
@@ -160,7 +161,7 @@ class _Testbed:
     def _run(self, kind: CheckoutKind, served: Endpoint, seconds: float) -> LoadResult:
         if kind.is_cold:
             seconds, used_at = 2 * seconds, self._used_at.get(served, -math.inf)
-            # A cold run must find no shares from an earlier run.
+            # A cold run must find no cached claims from an earlier run.
             time.sleep(max(0.0, used_at + _COOL_DOWN_S - time.monotonic()))
         load = run_load(
             "licraft", served, _CLIENTS, seconds, workload=kind.workload, warm_up=not kind.is_cold

@@ -54,10 +54,10 @@ def _with_offline_seats(saved: SavedPool, count: int) -> SavedPool:
         id = f"{number:032x}"
         client = ClientIdentity(id, f"user{number}", f"laptop{number}.example.com", 10_000, "cad")
         machine = f"{number:0100x}"
-        state.kept[id] = PoolHeldSeats(
+        state.pool_held[id] = PoolHeldSeats(
             HoldPurpose.OFFLINE, FEATURE, 1, client, until_s, until_s, machine, since_s=now_s
         )
-        state.rights.add_claim(id, QuotaClaim(("",), FEATURE, 1, proved=True))
+        state.quotas.add_claim(id, QuotaClaim(("",), FEATURE, 1, proved=True))
     return msgspec.structs.replace(saved, state=encode_backup(state))
 
 

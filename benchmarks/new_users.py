@@ -82,7 +82,7 @@ def measure(checkouts: int) -> list[Sample]:
 
 
 def _take_sample(pool: Cluster, checkouts: int) -> Sample:
-    # Idle servers return their shares, which would otherwise look like a leak.
+    # Idle servers return their cached claims, which would otherwise look like a leak.
     time.sleep(_SETTLE_S)
     name, machine = next(iter(pool.nodes)), ReplicatedState()
     with tempfile.TemporaryDirectory(prefix="licraft-bench-") as place:

@@ -100,7 +100,7 @@ class _Office(InProcessPool):
             self.server(_SERVER).tick()
             self.tick_soon()
         elif self.running:
-            self.server(_SERVER).clients.demand.tick()
+            self.server(_SERVER).clients.demand_publisher.tick()
             self.server(_SERVER).sites.tick(self.engine(_SERVER).status())
 
 

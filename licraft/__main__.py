@@ -31,7 +31,7 @@ def main() -> None:
 
 
 def _exit_with_usage_error(text: str) -> None:
-    from licraft.cli.common.messages import print_message
+    from licraft.cli.common.terminal.messages import print_message
     from licraft.util.exit_statuses import USAGE
 
     print_message(text)

@@ -135,8 +135,13 @@ def connect_clients(
     command += ["-connections", str(connections), "-seconds", str(seconds)]
     command += ["-renew"] if renew else []
     if warm_up:
-        has_shares = workload.feature == LIMITED_FEATURE and workload.pattern != "new"
-        command += ["-warm-up", str(_WARM_UP_S), "-visits", str(_VISITS if has_shares else 0)]
+        has_cached_claims = workload.feature == LIMITED_FEATURE and workload.pattern != "new"
+        command += [
+            "-warm-up",
+            str(_WARM_UP_S),
+            "-visits",
+            str(_VISITS if has_cached_claims else 0),
+        ]
     with subprocess.Popen(
         pin_to_core(CLIENTS_CORE, command),
         env=os.environ | {"CYCLES_TOKEN": served.token, "GOMAXPROCS": "1"},

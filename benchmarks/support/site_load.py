@@ -28,7 +28,7 @@ from licraft.core.site_records.sites import MAX_LISTED_REQUESTS
 from licraft.core.site_records.uplink import ParentConnection
 from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.daemon.parent_transport import HttpParentTransport
-from licraft.reports.log_events import CurrentCheckouts, UsageEvent
+from licraft.reports.log.log_events import CurrentCheckouts, UsageEvent
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.schema.sites import SiteFile, SiteMessage

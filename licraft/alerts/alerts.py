@@ -52,36 +52,36 @@ def multi_feature_alert_params(
     return {**params, "more": max(0, len(features) - MAX_LISTED)}
 
 
-def alert_type_of(concern: Concern) -> AlertType:
+def alert_type_of(alert: Concern) -> AlertType:
     """Return the `AlertType` for an alert's code, as listed in the table `CODES`.
 
     A code that only a newer licraft release defines gets a default type.
     """
-    return CODES.get(concern.code, _FROM_NEWER_RELEASE)
+    return CODES.get(alert.code, _FROM_NEWER_RELEASE)
 
 
-def alert_identity_key(concern: Concern) -> str:
+def alert_identity_key(alert: Concern) -> str:
     """Return the key by which two reports are recognized as the same alert.
 
     The key is the alert's code, subject and identifying parameters, joined by `/`.
     """
-    alert_type = alert_type_of(concern)
-    subject = "" if alert_type.pool_wide else concern.about
-    parts = [concern.code, subject, *(concern.params.get(n, "") for n in alert_type.identity)]
+    alert_type = alert_type_of(alert)
+    subject = "" if alert_type.pool_wide else alert.about
+    parts = [alert.code, subject, *(alert.params.get(n, "") for n in alert_type.identity)]
     return "/".join(str(p).replace("%", "%25").replace("/", "%2F") for p in parts).rstrip("/")
 
 
-def deduplicate_alerts(concerns: Iterable[Concern]) -> list[Concern]:
+def deduplicate_alerts(alerts: Iterable[Concern]) -> list[Concern]:
     """Remove duplicate alerts, keeping the first alert with each identity key."""
     found: dict[str, Concern] = {}
-    for concern in concerns:
-        found.setdefault(alert_identity_key(concern), concern)
+    for alert in alerts:
+        found.setdefault(alert_identity_key(alert), alert)
     return list(found.values())
 
 
-def needs_attention(concern: Concern) -> bool:
+def needs_attention(alert: Concern) -> bool:
     """Return whether an alert is a warning or critical, as opposed to planned work or advice."""
-    return concern.severity != "info"
+    return alert.severity != "info"
 
 
 def has_escalated(current: Concern, notified: Concern) -> bool:
@@ -100,15 +100,15 @@ def has_escalated(current: Concern, notified: Concern) -> bool:
     )
 
 
-def reporting_servers(concern: Concern) -> frozenset[str]:
+def reporting_servers(alert: Concern) -> frozenset[str]:
     """Return the names of the servers that detected and reported an alert.
 
     If one of these servers goes down, it stops reporting the alert. Callers use the names to avoid
     mistaking that silence for a resolved problem.
     """
-    if alert_type_of(concern).local:
-        return frozenset({concern.about} - {""})
-    return _parse_name_list_param(concern, "reported_by")
+    if alert_type_of(alert).local:
+        return frozenset({alert.about} - {""})
+    return _parse_name_list_param(alert, "reported_by")
 
 
 def redact_admin_alerts(pool: PoolView) -> PoolView:
@@ -116,12 +116,12 @@ def redact_admin_alerts(pool: PoolView) -> PoolView:
 
     The result is shown to callers that have only the client access token, not an administrator's.
     """
-    shown = [concern for concern in pool.concerns if not alert_type_of(concern).admin_only]
+    shown = [alert for alert in pool.concerns if not alert_type_of(alert).admin_only]
     if len(shown) == len(pool.concerns):
         return pool
     shown.append(make_alert("admin_warning", "there is a warning for administrators"))
-    trouble = [concern.text for concern in shown if not alert_type_of(concern).advice]
-    return replace(pool, trouble=trouble, concerns=shown)
+    alerts = [alert.text for alert in shown if not alert_type_of(alert).advice]
+    return replace(pool, trouble=alerts, concerns=shown)
 
 
 def _affects_more_features(current: Concern, notified: Concern) -> bool:
@@ -133,18 +133,18 @@ def _affects_more_features(current: Concern, notified: Concern) -> bool:
     )
 
 
-def _reminder_period_days(concern: Concern) -> float:
+def _reminder_period_days(alert: Concern) -> float:
     """Return the days left until an alert's deadline, rounded up to 1, 7 or 14.
 
     Reminders are sent at these thresholds. Return infinity if more than 14 days are left or the
     alert has no deadline.
     """
-    days = float(concern.params.get("days", "inf"))
+    days = float(alert.params.get("days", "inf"))
     return next((period for period in _REMINDER_DAYS if days <= period), float("inf"))
 
 
-def _parse_name_list_param(concern: Concern, param: str) -> frozenset[str]:
-    return frozenset(str(concern.params.get(param, "")).split(",")) - {""}
+def _parse_name_list_param(alert: Concern, param: str) -> frozenset[str]:
+    return frozenset(str(alert.params.get(param, "")).split(",")) - {""}
 
 
 def _sanitize_text(text: str) -> str:

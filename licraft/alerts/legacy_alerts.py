@@ -160,38 +160,38 @@ _TOKENS = re.compile(r"\A.* (have different access tokens)")
 _NUMBER = re.compile(r"(?<!\Aserver )(?<=[ (])[0-9](?:[\w.:-]*\w)?")
 
 
-def legacy_text(concern: Concern) -> str:
+def legacy_text(alert: Concern) -> str:
     """Return an alert's text as worded by old releases, which had only text alerts.
 
     If old releases did not have this type of alert, return its current text, followed by its
     identity key in brackets.
     """
-    values: dict[str, Value] = {**concern.params, "about": concern.about}
+    values: dict[str, Value] = {**alert.params, "about": alert.about}
     if "reported_by" in values:  # Old releases had one line for each server.
         values["reported_by"] = str(values["reported_by"]).partition(",")[0]
     for wording in _WORDINGS:
-        if wording.code == concern.code and wording.when.items() <= values.items():
+        if wording.code == alert.code and wording.when.items() <= values.items():
             group = (
                 {"group": _format_feature_group(wording, values)} if "features" in values else {}
             )
             if line := _fill_template(wording.template, {**values, **group}):
                 return line
-    if concern.code in ("", "other"):
-        return concern.text
-    identity = f" [{quote(alerts.alert_identity_key(concern), safe='/%')}]"
-    return concern.text[: MAX_CHARS - len(identity)] + identity
+    if alert.code in ("", "other"):
+        return alert.text
+    identity = f" [{quote(alerts.alert_identity_key(alert), safe='/%')}]"
+    return alert.text[: MAX_CHARS - len(identity)] + identity
 
 
-def legacy_key(concern: Concern) -> str:
+def legacy_key(alert: Concern) -> str:
     """Return the identifier that old licraft releases use for an alert.
 
     Those releases had only text alerts, and use this identifier to record that a notification was
     sent for the alert.
     """
-    line = legacy_text(concern)
+    line = legacy_text(alert)
     return (
         ADVICE_PREFIX + line.partition(":")[0]
-        if alert_type_of(concern).advice
+        if alert_type_of(alert).advice
         else _legacy_key_from_text(line)
     )
 
@@ -228,7 +228,7 @@ def alerts_in_pool_view(pool: PoolView) -> list[Concern]:
 
     The response may come from a server of any release.
     """
-    if pool.concerns and all(concern.code for concern in pool.concerns):
+    if pool.concerns and all(alert.code for alert in pool.concerns):
         return pool.concerns
     advice = [replace(parse_legacy_alert(line), severity="info") for line in pool.advice]
     return [*map(parse_legacy_alert, pool.trouble), *advice]
@@ -247,12 +247,12 @@ def _fill_template(template: str, values: Mapping[str, Value]) -> str:
     return "" if "more" in names and not values["more"] else template.format_map(values)
 
 
-def _format_feature_group(wording: _LegacyTemplate, values: Mapping[str, Value]) -> str:
+def _format_feature_group(template: _LegacyTemplate, values: Mapping[str, Value]) -> str:
     columns = {name: str(value).split(",") for name, value in values.items()}
     items = []
     for index in range(len(columns["features"])):
         row = {name: column[index] for name, column in columns.items() if index < len(column)}
-        items.append(next(filter(None, (_fill_template(item, row) for item in wording.items)), ""))
+        items.append(next(filter(None, (_fill_template(item, row) for item in template.items)), ""))
     return ", ".join(items) + (f" and {values['more']} more" if values.get("more") else "")
 
 

@@ -59,7 +59,7 @@ def collect_health_items(pool: PoolView) -> list[Concern]:
         text = "no leader: seats cannot move between servers until one is elected"
         found.append(make_alert("no_leader", text))
     # The server sends no alerts to guests, so derive them from the server states.
-    covered = {concern.about for concern in found if concern.topic == "servers"}
+    covered = {alert.about for alert in found if alert.topic == "servers"}
     for server in servers_for_display(pool):
         if server.state != "up" and server.name not in covered:
             code = _STATE_CODES.get(server.state, "server_unhealthy")

@@ -39,19 +39,19 @@ _RANKS = {code: rank for rank, code in enumerate(SUMMARIES)}
 _SEVERITIES = get_args(Severity)
 
 
-def sort_by_severity(concerns: Iterable[Concern]) -> list[Concern]:
+def sort_by_severity(alerts: Iterable[Concern]) -> list[Concern]:
     """Return alerts with the most severe first."""
 
-    def rank(concern: Concern) -> tuple[int, int]:
-        order = _RANKS.get(concern.code, len(_RANKS)) if concern.severity == "critical" else 0
-        return -_SEVERITIES.index(concern.severity), order
+    def rank(alert: Concern) -> tuple[int, int]:
+        order = _RANKS.get(alert.code, len(_RANKS)) if alert.severity == "critical" else 0
+        return -_SEVERITIES.index(alert.severity), order
 
-    return sorted(concerns, key=rank)
+    return sorted(alerts, key=rank)
 
 
-def judge_health(concerns: Iterable[Concern], *, name_sites: bool = True) -> HealthVerdict:
+def judge_health(current_alerts: Iterable[Concern], *, name_sites: bool = True) -> HealthVerdict:
     """Return the verdict on a pool that has these alerts. It never quotes an alert's text."""
-    alerts = sort_by_severity(filter(needs_attention, concerns))
+    alerts = sort_by_severity(filter(needs_attention, current_alerts))
     if not alerts:
         return HealthVerdict("ok", "Healthy")
     worst = alerts[0]
@@ -76,17 +76,17 @@ def judge_pool(pool: PoolView, *, name_sites: bool = True) -> HealthVerdict:
     return HealthVerdict("warning", f"{_format_names(unhealthy)} {verb} not healthy")
 
 
-def read_verdict(pool: PoolView, concerns: Iterable[Concern] = ()) -> HealthVerdict:
-    """Return a server's verdict, unless `concerns` that were collected elsewhere are more severe.
+def read_verdict(pool: PoolView, alerts: Iterable[Concern] = ()) -> HealthVerdict:
+    """Return a server's verdict, unless `alerts` that were collected elsewhere are more severe.
 
     The server's verdict also covers the alerts that guests do not get. Earlier releases send none.
     """
-    verdicts = pool.health or judge_pool(pool), judge_health(concerns)
+    verdicts = pool.health or judge_pool(pool), judge_health(alerts)
     return max(verdicts, key=lambda each: ("ok", "warning", "critical").index(each.severity))
 
 
-def _list_subjects(concern: Concern) -> list[str]:
-    return str(concern.params.get("features", concern.about)).split(",")
+def _list_subjects(alert: Concern) -> list[str]:
+    return str(alert.params.get("features", alert.about)).split(",")
 
 
 def _format_names(names: Sequence[str]) -> str:

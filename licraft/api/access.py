@@ -102,7 +102,7 @@ class AccessControl:
         access: AccessLevel,
         authorization: bytes | None,
         reply: Callable[[Problem], Response],
-        also: ExtraAllowedRoles = ExtraAllowedRoles.NOBODY,
+        extra_roles: ExtraAllowedRoles = ExtraAllowedRoles.NOBODY,
     ) -> asyncio.Future[Response]:
         """Return a future that completes if a running request loses its authorization.
 
@@ -110,7 +110,7 @@ class AccessControl:
         request has finished.
         """
         future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        self._pending[future] = access, authorization, also, reply
+        self._pending[future] = access, authorization, extra_roles, reply
         future.add_done_callback(self._pending.pop)
         self._reject_if_unauthorized(
             future
@@ -128,14 +128,16 @@ class AccessControl:
         self,
         access: AccessLevel,
         authorization: bytes | None,
-        also: ExtraAllowedRoles = ExtraAllowedRoles.NOBODY,
+        extra_roles: ExtraAllowedRoles = ExtraAllowedRoles.NOBODY,
     ) -> Problem | None:
         """Return None if an Authorization header grants access, or else a 401 or 403 error."""
         if self._allows_all or access is AccessLevel.OPEN:
             return None
         if authorization is None:
-            names = also is ExtraAllowedRoles.GUESTS_WITH_NAMES and self._settings.public_names
-            if self._settings.public and (also is ExtraAllowedRoles.GUESTS or names):
+            names = (
+                extra_roles is ExtraAllowedRoles.GUESTS_WITH_NAMES and self._settings.public_names
+            )
+            if self._settings.public and (extra_roles is ExtraAllowedRoles.GUESTS or names):
                 return None
             return _build_not_authorized_error(
                 401,
@@ -153,7 +155,7 @@ class AccessControl:
             return None
         person = self._administrators.get(_token_sha256(header))
         if person is not None:
-            if person[1] == ADMINISTERS or also is ExtraAllowedRoles.READERS:
+            if person[1] == ADMINISTERS or extra_roles is ExtraAllowedRoles.READERS:
                 return None
             return _build_not_authorized_error(403, f"the token of {person[0]} is read-only")
         if not _matches_any_header(header, self._client_headers):
@@ -168,7 +170,7 @@ class AccessControl:
             )
         if access is AccessLevel.ANY:
             return None
-        reader = ", or the token of a reader" if also is ExtraAllowedRoles.READERS else ""
+        reader = ", or the token of a reader" if extra_roles is ExtraAllowedRoles.READERS else ""
         return _build_not_authorized_error(403, f"this request needs the admin token{reader}")
 
     def identify_requester(

@@ -25,12 +25,12 @@ class ConcurrencyLimit:
         self._turns = asyncio.Semaphore(MAX_CONCURRENT)
         self._unfinished = 0
 
-    def __call__(self, server: LicenseServer, body: Any, given: Mapping[str, str]) -> Any:
+    def __call__(self, server: LicenseServer, body: Any, params: Mapping[str, str]) -> Any:
         """Call the handler now if there is room, and otherwise when an earlier call finishes."""
         if self._unfinished >= MAX_CONCURRENT:
             self._unfinished += 1
-            return self._run_in_turn(lambda: self._handler(server, body, given))
-        result = self._handler(server, body, given)
+            return self._run_in_turn(lambda: self._handler(server, body, params))
+        result = self._handler(server, body, params)
         if not isawaitable(result):
             return result
         self._unfinished += 1

@@ -64,54 +64,56 @@ class ResponseOptions:
     """None for the endpoints whose responses are never compressed."""
     origin: bytes = b""
 
-    def add_cors_headers(self, answer: Response) -> Response:
+    def add_cors_headers(self, response: Response) -> Response:
         """Return the response with headers that let the web UI at `origin` read it."""
         if not self.origin:
-            return answer
+            return response
         return _add_headers(
-            answer,
+            response,
             (b"access-control-allow-origin", self.origin),
             (b"access-control-expose-headers", b"Date, Retry-After"),
             (b"vary", b"Origin"),
         )
 
-    def apply_to_response(self, answer: Response | PendingResponse) -> Response | PendingResponse:
+    def apply_to_response(self, response: Response | PendingResponse) -> Response | PendingResponse:
         """Compress the response and add its CORS headers.
 
         A large body is compressed in a worker thread, and the result is then a coroutine.
         """
         if self.gzip is None and not self.origin:
-            return answer
-        if not isinstance(answer, Response):
-            return self._apply_when_ready(answer)
-        if not self.gzip or len(answer.body) <= _MAX_INLINE_BYTES:
-            return self._compress_and_add_headers(answer)
+            return response
+        if not isinstance(response, Response):
+            return self._apply_when_ready(response)
+        if not self.gzip or len(response.body) <= _MAX_INLINE_BYTES:
+            return self._compress_and_add_headers(response)
         if len(_queued) >= _MAX_QUEUED:
-            return self.add_cors_headers(_add_headers(answer, _VARY_HEADER))
+            return self.add_cors_headers(_add_headers(response, _VARY_HEADER))
         loop = asyncio.get_running_loop()
-        compressed = loop.run_in_executor(None, self._compress_and_add_headers, answer)
+        compressed = loop.run_in_executor(None, self._compress_and_add_headers, response)
         _queued.add(compressed)
         compressed.add_done_callback(_queued.discard)
         return asyncio.wait_for(compressed, None)
 
     async def _apply_when_ready(self, pending: PendingResponse) -> Response:
-        answer = self.apply_to_response(await pending)
-        return answer if isinstance(answer, Response) else await answer
+        response = self.apply_to_response(await pending)
+        return response if isinstance(response, Response) else await response
 
-    def _compress_and_add_headers(self, answer: Response) -> Response:
-        streamed = answer.more is not None and answer.media != _EVENT_STREAM_TYPE
-        if self.gzip is None or not (streamed or len(answer.body) >= _MIN_COMPRESSED_BYTES):
-            return self.add_cors_headers(answer)
-        if self.gzip and answer.more is not None:
-            answer = _add_headers(replace(answer, more=_compress_stream(answer.more)), _GZIP_HEADER)
+    def _compress_and_add_headers(self, response: Response) -> Response:
+        streamed = response.more is not None and response.media != _EVENT_STREAM_TYPE
+        if self.gzip is None or not (streamed or len(response.body) >= _MIN_COMPRESSED_BYTES):
+            return self.add_cors_headers(response)
+        if self.gzip and response.more is not None:
+            response = _add_headers(
+                replace(response, more=_compress_stream(response.more)), _GZIP_HEADER
+            )
         elif self.gzip:
-            body = gzip.compress(answer.body, _GZIP_LEVEL, mtime=0)
-            answer = _add_headers(replace(answer, body=body), _GZIP_HEADER)
-        return self.add_cors_headers(_add_headers(answer, _VARY_HEADER))
+            body = gzip.compress(response.body, _GZIP_LEVEL, mtime=0)
+            response = _add_headers(replace(response, body=body), _GZIP_HEADER)
+        return self.add_cors_headers(_add_headers(response, _VARY_HEADER))
 
 
-def _add_headers(answer: Response, *more: Header) -> Response:
-    return replace(answer, extra=(*answer.extra, *more))
+def _add_headers(response: Response, *more: Header) -> Response:
+    return replace(response, extra=(*response.extra, *more))
 
 
 async def _compress_stream(parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

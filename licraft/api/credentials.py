@@ -57,16 +57,16 @@ class _OldTokenTracker:
         """The host name and the time of last use for each address, most recent last."""
         self._truncated = False
 
-    def wrap_route(self, call: Route) -> Route:
+    def wrap_route(self, route: Route) -> Route:
         """Return a copy of a route that records each caller as a user of the old access token."""
 
         def record_and_handle(
             server: LicenseServer, body: Any, parameters: Mapping[str, str]
         ) -> Any:
             self._record_use(CLIENT_ADDRESS.get(), _client_host(server, body))
-            return call.handler(server, body, parameters)
+            return route.handler(server, body, parameters)
 
-        return replace(call, handler=record_and_handle)
+        return replace(route, handler=record_and_handle)
 
     def _record_use(self, address: str, host: str) -> None:
         known, _ = self._uses.pop(address, ("", 0.0))
@@ -131,21 +131,28 @@ class CredentialsInUse:
         self._last_refusal = reason
 
     def select_endpoint(
-        self, usual: Endpoint, authorization: bytes | None, make: Callable[[Route], Endpoint]
+        self,
+        default_endpoint: Endpoint,
+        authorization: bytes | None,
+        make_endpoint: Callable[[Route], Endpoint],
     ) -> Endpoint:
         """Return the endpoint that should handle a caller's request.
 
-        This is `usual`, unless the caller's access token is being rotated out. In that case it is a
-        copy of `usual` that first records the caller.
+        This is `default_endpoint`, unless the caller's access token is being rotated out. In that
+        case it is a copy of `default_endpoint` that first records the caller.
         """
-        if not self._old or authorization is None or usual.route.access is AccessLevel.OPEN:
-            return usual
+        if (
+            not self._old
+            or authorization is None
+            or default_endpoint.route.access is AccessLevel.OPEN
+        ):
+            return default_endpoint
         old = self._old.get(authorization.strip().partition(b" ")[2].strip())
         if old is None:
-            return usual
-        if usual not in old.endpoints:
-            old.endpoints[usual] = make(old.wrap_route(usual.route))
-        return old.endpoints[usual]
+            return default_endpoint
+        if default_endpoint not in old.endpoints:
+            old.endpoints[default_endpoint] = make_endpoint(old.wrap_route(default_endpoint.route))
+        return old.endpoints[default_endpoint]
 
     def build_route(self) -> Route:
         """Return the route `GET /v1/credentials`, which reports these credentials."""

@@ -120,10 +120,10 @@ class Endpoint:
         try:
             request = self._decode(body)
             parameters = self._parse_parameters(path, query) if path or query else _NO_PARAMETERS
-        except InvalidRequestError as fault:
-            status = 422 if fault.code is DenialCode.INVALID_LICENSE else 400
+        except InvalidRequestError as failure:
+            status = 422 if failure.code is DenialCode.INVALID_LICENSE else 400
             return build_problem_response(
-                Problem(status, fault.code, fault.detail, field=fault.field)
+                Problem(status, failure.code, failure.detail, field=failure.field)
             )
         try:
             result = self._handler(self._server, request, parameters)

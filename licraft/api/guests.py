@@ -56,36 +56,36 @@ _NAME_FILTER_PROBLEM = Problem(
 )
 
 
-def guest_route_variants(call: Route) -> Iterator[Route]:
+def guest_route_variants(route: Route) -> Iterator[Route]:
     """Yield the variants of a route that guests may use, the least redacted first."""
-    if call.name in _UNREDACTED_ROUTES:
-        yield replace(call, extra_callers=ExtraAllowedRoles.GUESTS)
-    if call.name in _ROUTES_WITH_NAMES:
-        yield replace(call, extra_callers=ExtraAllowedRoles.GUESTS_WITH_NAMES)
-    if call.name == "events":
+    if route.name in _UNREDACTED_ROUTES:
+        yield replace(route, extra_callers=ExtraAllowedRoles.GUESTS)
+    if route.name in _ROUTES_WITH_NAMES:
+        yield replace(route, extra_callers=ExtraAllowedRoles.GUESTS_WITH_NAMES)
+    if route.name == "events":
         yield replace(
-            call,
+            route,
             handler=_event_stream_handler(_filter_public_event),
             extra_callers=ExtraAllowedRoles.GUESTS_WITH_NAMES,
         )
-    if (nameless := _anonymized_handler(call)) is not None:
+    if (nameless := _anonymized_handler(route)) is not None:
         yield replace(
-            call,
+            route,
             handler=_forbid_filtering_by_name(nameless),
             extra_callers=ExtraAllowedRoles.GUESTS,
         )
 
 
-def _anonymized_handler(call: Route) -> RouteHandler | None:
+def _anonymized_handler(route: Route) -> RouteHandler | None:
     """Return a variant of a route's handler that omits user and host names.
 
     Return None if the route has no such variant.
     """
-    if call.name == "events":
+    if route.name == "events":
         return _event_stream_handler(_anonymize_event)
-    if call.name == "list_authorizations":
+    if route.name == "list_authorizations":
         return _wrap_handler_with_redaction(_list_checkouts_for_guest, _anonymize_checkouts)
-    if call.name == "queue":
+    if route.name == "queue":
         return _wrap_handler_with_redaction(_list_queue_for_guest, _anonymize_queue)
     changes: dict[str, Callable[[Any], Any]] = {
         "pool": _redact_pool_view,
@@ -93,8 +93,8 @@ def _anonymized_handler(call: Route) -> RouteHandler | None:
         "denials": lambda found: EventList(list(filter(None, map(_anonymize_event, found.events)))),
     }
     return (
-        _wrap_handler_with_redaction(call.handler, changes[call.name])
-        if call.name in changes
+        _wrap_handler_with_redaction(route.handler, changes[route.name])
+        if route.name in changes
         else None
     )
 
@@ -106,10 +106,10 @@ def _event_stream_handler(redact: EventRedactor) -> RouteHandler:
 
 
 def _forbid_filtering_by_name(handler: RouteHandler) -> RouteHandler:
-    def handle(server: LicenseServer, body: Any, given: Mapping[str, str]) -> Any:
+    def handle(server: LicenseServer, body: Any, params: Mapping[str, str]) -> Any:
         return (
-            handler(server, body, given)
-            if given.keys() <= _ANONYMOUS_PARAMETERS
+            handler(server, body, params)
+            if params.keys() <= _ANONYMOUS_PARAMETERS
             else _NAME_FILTER_PROBLEM
         )
 
@@ -119,8 +119,8 @@ def _forbid_filtering_by_name(handler: RouteHandler) -> RouteHandler:
 def _wrap_handler_with_redaction(
     handler: RouteHandler, redact: Callable[[Any], Any]
 ) -> RouteHandler:
-    async def handle(server: LicenseServer, body: Any, given: Mapping[str, str]) -> Any:
-        found = handler(server, body, given)
+    async def handle(server: LicenseServer, body: Any, params: Mapping[str, str]) -> Any:
+        found = handler(server, body, params)
         found = await found if isawaitable(found) else found
         return found if isinstance(found, Problem) else redact(found)
 
@@ -145,12 +145,12 @@ def _redact_pool_view(pool: PoolView) -> PoolView:
 
 
 def _list_checkouts_for_guest(
-    server: LicenseServer, _: None, given: Mapping[str, str]
+    server: LicenseServer, _: None, params: Mapping[str, str]
 ) -> Awaitable[Any]:
-    limit = min(int(given.get("limit", _MAX_CHECKOUTS)), _MAX_CHECKOUTS)
+    limit = min(int(params.get("limit", _MAX_CHECKOUTS)), _MAX_CHECKOUTS)
     # With sites, the `server` filter would reveal which names are those of sites.
-    sites = {"sites": "false"} if "server" in given else {}
-    return list_checkouts(server, {**given, **sites, "limit": str(limit)})
+    sites = {"sites": "false"} if "server" in params else {}
+    return list_checkouts(server, {**params, **sites, "limit": str(limit)})
 
 
 def _hide_site(server: str) -> str:
@@ -162,7 +162,7 @@ def _hide_unreached(sites: list[UnreachedSite] | UnsetType) -> list[UnreachedSit
     return [UnreachedSite("", each.reason) for each in sites] if sites else sites
 
 
-def _anonymize_checkouts(found: AuthorizationList) -> AuthorizationList:
+def _anonymize_checkouts(listing: AuthorizationList) -> AuthorizationList:
     holders = [
         AuthorizationView(
             _redact_checkout_id(a.id),
@@ -174,11 +174,11 @@ def _anonymize_checkouts(found: AuthorizationList) -> AuthorizationList:
             a.last_heartbeat,
             a.product,
         )
-        for a in found.authorizations
+        for a in listing.authorizations
     ]
-    as_of = {name: time for name, time in found.as_of.items() if _hide_site(name)}
-    unreached = _hide_unreached(found.unreached)
-    return AuthorizationList(holders, found.truncated, as_of, found.total, unreached=unreached)
+    as_of = {name: time for name, time in listing.as_of.items() if _hide_site(name)}
+    unreached = _hide_unreached(listing.unreached)
+    return AuthorizationList(holders, listing.truncated, as_of, listing.total, unreached=unreached)
 
 
 def _redact_checkout_id(checkout: str) -> str:
@@ -191,13 +191,13 @@ def _redact_checkout_id(checkout: str) -> str:
 
 
 def _list_queue_for_guest(
-    server: LicenseServer, _: None, given: Mapping[str, str]
+    server: LicenseServer, _: None, params: Mapping[str, str]
 ) -> Awaitable[Any]:
-    limit = min(int(given.get("limit", DEFAULT_LIMIT)), DEFAULT_LIMIT)
-    return list_waiting(server, {**given, "limit": str(limit)})
+    limit = min(int(params.get("limit", DEFAULT_LIMIT)), DEFAULT_LIMIT)
+    return list_waiting(server, {**params, "limit": str(limit)})
 
 
-def _anonymize_queue(found: QueueList) -> QueueList:
+def _anonymize_queue(listing: QueueList) -> QueueList:
     waiting = [
         QueuedView(
             w.place,
@@ -211,11 +211,17 @@ def _anonymize_queue(found: QueueList) -> QueueList:
             ahead=w.ahead,
             product=w.product,
         )
-        for w in found.waiting
+        for w in listing.waiting
     ]
-    silent, unreached = list(filter(_hide_site, found.silent)), _hide_unreached(found.unreached)
+    silent, unreached = list(filter(_hide_site, listing.silent)), _hide_unreached(listing.unreached)
     return QueueList(
-        waiting, found.total, found.usual, silent, found.pace, found.held, unreached=unreached
+        waiting,
+        listing.total,
+        listing.usual,
+        silent,
+        listing.pace,
+        listing.held,
+        unreached=unreached,
     )
 
 

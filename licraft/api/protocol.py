@@ -241,22 +241,22 @@ class SharedConnectionState:
         self._date = date
         self._response_headers.clear()
 
-    def encode_response(self, answer: Response) -> bytes:
+    def encode_response(self, response: Response) -> bytes:
         """Encode a complete HTTP response for a connection that stays open."""
-        if answer.media is not JSON or answer.extra:
-            return self.encode_headers(answer) + answer.body
-        body = answer.body
-        kind = 1000 * len(body) + answer.status
+        if response.media is not JSON or response.extra:
+            return self.encode_headers(response) + response.body
+        body = response.body
+        kind = 1000 * len(body) + response.status
         head = self._response_headers.get(kind)
         if head is None:
-            head = self._response_headers[kind] = self.encode_headers(answer)
+            head = self._response_headers[kind] = self.encode_headers(response)
         return head + body
 
     def encode_headers(
-        self, answer: Response, *, last: bool = False, chunked: bool = True
+        self, response: Response, *, last: bool = False, chunked: bool = True
     ) -> bytes:
         """Encode a response's status line and headers. `last` adds `Connection: close`."""
-        return encode_header_block(answer, self._date, last=last, chunked=chunked)
+        return encode_header_block(response, self._date, last=last, chunked=chunked)
 
 
 class HttpServerConnection:
@@ -279,7 +279,7 @@ class HttpServerConnection:
         # Received bytes.
         self._delayed = b""  # deferred to a later event-loop iteration
         self._unread = bytearray()  # not parsed yet
-        self._reader: RequestParser | None = None
+        self._parser: RequestParser | None = None
         self._current_chunk = b""  # the bytes being parsed, if they start a request
         # Unanswered requests whose headers are complete, oldest first.
         self._requests: list[Request] = []
@@ -410,11 +410,11 @@ class HttpServerConnection:
             head = self._header_cache.get(data[:end])
             if head is not None and len(data) - end == head.body_bytes:
                 _set_client_address(self._address)
-                answer = head.endpoint.handle(data[end:])
-                if type(answer) is Response:
-                    self._shared.send(self.transport, self._shared.encode_response(answer))
+                response = head.endpoint.handle(data[end:])
+                if type(response) is Response:
+                    self._shared.send(self.transport, self._shared.encode_response(response))
                     return
-                self._started_response = answer  # type: ignore[assignment]  # mypy does not narrow
+                self._started_response = response  # type: ignore[assignment]  # mypy does not narrow
         if not self._stopped_reading:
             self._shared.bytes_this_iteration += len(data)
             self._unread += data
@@ -457,35 +457,35 @@ class HttpServerConnection:
         self._process_requests()
 
     def _is_receiving_request(self) -> bool:
-        return self._reader is not None and self._reader.receiving
+        return self._parser is not None and self._parser.receiving
 
     def _release_parser(self) -> None:
         """Free the parser's memory. `_parse_chunk` creates a new parser when it needs one."""
-        if self._reader is not None:
-            self._reader.close()
-            self._reader = None
+        if self._parser is not None:
+            self._parser.close()
+            self._parser = None
 
     def _parse_chunk(self, piece: bytes) -> None:
         """Parse received bytes, and reject a request that is malformed or exceeds a limit."""
-        reader = self._reader
-        if reader is None:
-            reader = self._reader = RequestParser(self._requests)
-        self._current_chunk = b"" if reader.receiving else piece
+        parser = self._parser
+        if parser is None:
+            parser = self._parser = RequestParser(self._requests)
+        self._current_chunk = b"" if parser.receiving else piece
         try:
-            reader.feed(piece)
+            parser.feed(piece)
         except httptools.HttpParserError as error:
             self._reject_and_close(
                 Problem(400, DenialCode.INVALID_REQUEST, describe_parse_error(error))
             )
             return
-        if not reader.receiving:
+        if not parser.receiving:
             return
-        if reader.message_bytes == len(piece):
+        if parser.message_bytes == len(piece):
             self._receiving_since = self._loop.time()
-        if reader.head_bytes > self._limits.head_bytes:
+        if parser.head_bytes > self._limits.head_bytes:
             detail = f"the header fields may have at most {self._limits.head_bytes} bytes together"
             self._reject_and_close(Problem(431, DenialCode.TOO_LARGE, detail))
-        elif reader.message_bytes > self._limits.message_bytes + self._count_backup_upload_bytes():
+        elif parser.message_bytes > self._limits.message_bytes + self._count_backup_upload_bytes():
             self._reject_and_close(Problem(413, DenialCode.TOO_LARGE, "the request is too large"))
 
     def _count_backup_upload_bytes(self) -> int:
@@ -521,25 +521,25 @@ class HttpServerConnection:
 
     def _dispatch_request(self, request: Request, routed: RoutedRequest) -> None:
         """Call the handler of a complete request, and respond immediately or from a task."""
-        answer: Response | PendingResponse | None = self._started_response
-        if answer is not None:
+        response: Response | PendingResponse | None = self._started_response
+        if response is not None:
             self._started_response = None
             context = contextvars.copy_context()
         else:
             self._cache_routing(request, routed)
             context = self._shared.context.copy()
-            answer = context.run(routed.handle, bytes(request.body))
-        if isinstance(answer, Response):
-            if answer.more is None or request.method == "HEAD":
-                self._send_response(request, answer)
+            response = context.run(routed.handle, bytes(request.body))
+        if isinstance(response, Response):
+            if response.more is None or request.method == "HEAD":
+                self._send_response(request, response)
                 return
             if self._shared.has_too_many_waiting():
                 self._send_response(request, _build_overloaded_response())
                 return
-            answer = self._stream_response(request, answer)
+            response = self._stream_response(request, response)
         elif routed.relay is not None:
-            answer = self._stream_if_needed(request, answer)
-        work = self._loop.create_task(answer, context=context)
+            response = self._stream_if_needed(request, response)
+        work = self._loop.create_task(response, context=context)
         self._disconnected = self._loop.create_future()
         may_wait = not (
             self._shared.has_too_many_waiting() and routed.endpoint.route.name in _WAITING_ROUTES
@@ -562,20 +562,20 @@ class HttpServerConnection:
                     self._current_chunk[:end], CachedRouting(routed.endpoint, len(request.body))
                 )
 
-    def _send_response(self, request: Request, answer: Response) -> None:
+    def _send_response(self, request: Request, response: Response) -> None:
         """Send the response to the oldest request, and remove that request from the queue."""
-        self._written_bytes = len(answer.body)
+        self._written_bytes = len(response.body)
         if request.method != "HEAD" and request.keep_alive:
-            self._shared.send(self.transport, self._shared.encode_response(answer))
+            self._shared.send(self.transport, self._shared.encode_response(response))
         else:
-            head = self._encode_response_headers(request, answer)
-            body = b"" if request.method == "HEAD" else answer.body
+            head = self._encode_response_headers(request, response)
+            body = b"" if request.method == "HEAD" else response.body
             self._shared.send(self.transport, head + body)
         self._complete_request(request)
 
-    def _encode_response_headers(self, request: Request, answer: Response) -> bytes:
+    def _encode_response_headers(self, request: Request, response: Response) -> bytes:
         return self._shared.encode_headers(
-            answer, last=not request.keep_alive, chunked=not request.http_1_0
+            response, last=not request.keep_alive, chunked=not request.http_1_0
         )
 
     def _complete_request(self, request: Request) -> None:
@@ -590,7 +590,7 @@ class HttpServerConnection:
         self,
         request: Request,
         routed: RoutedRequest,
-        work: asyncio.Future[Response],
+        future: asyncio.Future[Response],
         disconnected: asyncio.Future[None],
         may_wait: bool,
     ) -> None:
@@ -602,17 +602,17 @@ class HttpServerConnection:
         if not (may_wait or refusal.done()):
             refusal.set_result(_build_overloaded_response())
         try:
-            await asyncio.wait((work, refusal, disconnected), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((future, refusal, disconnected), return_when=asyncio.FIRST_COMPLETED)
             if disconnected.done():
                 return
-            reply = work.result() if work.done() else refusal.result()
+            reply = future.result() if future.done() else refusal.result()
         finally:
-            work.cancel()
+            future.cancel()
             refusal.cancel()
         self._disconnected = None
         if request.answered:
             if request.http_1_0:
-                self._reset_on_close(on=False)
+                self._reset_on_close(enabled=False)
             else:
                 self.transport.write(b"0\r\n\r\n")
             self._complete_request(request)
@@ -622,20 +622,20 @@ class HttpServerConnection:
 
     async def _stream_if_needed(self, request: Request, pending: PendingResponse) -> Response:
         """Wait for another server's response, and send it right away if it is a stream."""
-        answer = await pending
-        if answer.more is None or request.method == "HEAD":
-            return answer
-        return await self._stream_response(request, answer)
+        response = await pending
+        if response.more is None or request.method == "HEAD":
+            return response
+        return await self._stream_response(request, response)
 
-    async def _stream_response(self, request: Request, answer: Response) -> Response:
+    async def _stream_response(self, request: Request, response: Response) -> Response:
         """Send a streamed response, such as events, as fast as the client reads it."""
-        assert answer.more is not None
+        assert response.more is not None
         request.answered = True
         if request.http_1_0:
-            self._reset_on_close(on=True)
-        self._shared.send(self.transport, self._encode_response_headers(request, answer))
+            self._reset_on_close(enabled=True)
+        self._shared.send(self.transport, self._encode_response_headers(request, response))
         self._shared.flush()
-        async for part in answer.more:
+        async for part in response.more:
             # A failed write closes the transport one iteration before `connection_lost`.
             if self._closed or self.transport.is_closing():
                 break
@@ -651,9 +651,9 @@ class HttpServerConnection:
                     await self._resumed
                 finally:
                     self._stream_bytes = 0
-        return answer
+        return response
 
-    def _reset_on_close(self, *, on: bool) -> None:
+    def _reset_on_close(self, *, enabled: bool) -> None:
         """Make the kernel reset the connection when it closes, even if this process crashes.
 
         An HTTP/1.0 stream has no end marker, and nginx uses HTTP/1.0 by default. Without the reset,
@@ -661,7 +661,7 @@ class HttpServerConnection:
         """
         wire = self.transport.get_extra_info("socket")
         if wire is not None and not self.transport.is_closing():
-            wire.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", on, 0))
+            wire.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", enabled, 0))
 
     def _on_response_task_done(self, task: asyncio.Task[None]) -> None:
         self._shared.tasks.discard(task)
@@ -678,8 +678,8 @@ class HttpServerConnection:
         total = len(self._delayed) + len(self._unread) + self._stream_bytes
         if unsent := self.transport.get_write_buffer_size():
             total += max(unsent, self._written_bytes)
-        if self._reader is not None:
-            total += self._reader.count_pending_bytes()
+        if self._parser is not None:
+            total += self._parser.count_pending_bytes()
         if requests := self._requests:
             # Those between the first and the last arrived in one piece, so they are small.
             total += len(requests) * _PARSED_REQUEST_BYTES + requests[0].count_bytes()
@@ -758,7 +758,7 @@ class HttpServerConnection:
         """Send an error and close. If earlier requests are pending, close after their responses."""
         self._stopped_reading = True
         self._unread.clear()
-        latest = self._reader.latest if self._reader is not None else None
+        latest = self._parser.latest if self._parser is not None else None
         broken = latest if latest is not None and not latest.is_complete else None
         if broken is not None and not broken.answered:
             self._requests.pop()  # It will never be complete.
@@ -766,9 +766,9 @@ class HttpServerConnection:
             self._requests[-1].keep_alive = False
             return
         if broken is None or not broken.answered:
-            answer = build_problem_response(problem)
+            response = build_problem_response(problem)
             self._shared.send(
-                self.transport, self._shared.encode_headers(answer, last=True) + answer.body
+                self.transport, self._shared.encode_headers(response, last=True) + response.body
             )
         self._close(linger=linger)
 

@@ -101,7 +101,7 @@ class ApiServer:
         self.credentials.set_tokens(tokens)
         make = partial(Endpoint, server=server, access=self._access)
         openapi = build_openapi_route(lambda: self._shared.router.path_prefix)
-        endpoints = [make(call) for call in (*ROUTES, self.credentials.build_route(), openapi)]
+        endpoints = [make(route) for route in (*ROUTES, self.credentials.build_route(), openapi)]
         web_ui = WebUi(lambda: _list_pool_urls(server))
         self._loopback_guard = LoopbackGuard(urls, proxies) if tokens is None else None
         router = Router(
@@ -109,7 +109,7 @@ class ApiServer:
             web_ui,
             proxies,
             self._loopback_guard,
-            partial(self.credentials.select_endpoint, make=make),
+            partial(self.credentials.select_endpoint, make_endpoint=make),
         )
         self._shared = SharedConnectionState(router, self._limits, server.flush_ledger)
         self._listening: list[socket.socket] = []

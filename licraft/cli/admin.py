@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import click
 
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.output import (
     Columns,
     print_json,
     print_message,

@@ -6,11 +6,11 @@ from functools import partial
 
 import click
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import sanitize_for_terminal
-from licraft.cli.common.site_listings import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import sanitize_for_terminal
+from licraft.cli.common.views.site_listings import (
     fetch_with_sites,
     format_site_suffix,
     warn_of_unreached_sites,

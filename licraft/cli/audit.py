@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.errors import DENIED, CommandError
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_json, print_message, sanitize_for_terminal
-from licraft.cli.common.param_types import CountParam
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.errors import DENIED, CommandError
+from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
 from licraft.util.plurals import format_count
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from licraft.cli.common.messages import is_stderr_terminal, print_message
+from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
 
 _ALWAYS_REMIND = (
     *("server add", "server remove", "server certificate"),

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from licraft.cli.common.client_checkout import clarify_oversized_request
-from licraft.cli.common.feature_arguments import parse_feature_counts
-from licraft.cli.common.messages import format_paid
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.feature_arguments import parse_feature_counts
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.parameters.time_options import DateOrTimeParam
+from licraft.cli.common.terminal.messages import format_paid
+from licraft.cli.common.terminal.output import (
     Columns,
     format_seats,
     join_names,
@@ -22,11 +24,9 @@ from licraft.cli.common.output import (
     print_message,
     print_table,
 )
-from licraft.cli.common.param_types import DurationParam
-from licraft.cli.common.site_listings import (
+from licraft.cli.common.views.site_listings import (
     note_omitted_sites,
 )
-from licraft.cli.common.time_options import DateOrTimeParam
 from licraft.cli.slurm.job_booking import slurm_job
 from licraft.errors import NoSeatsAvailable
 from licraft.util.value_parsing import format_duration

@@ -24,9 +24,9 @@ from licraft.alerts.alerts import (
 )
 from licraft.alerts.pool_alerts import collect_alerts, collect_health_items
 from licraft.alerts.verdict import judge_health, read_verdict, sort_by_severity
-from licraft.cli.common.errors import DENIED, OK, UNAVAILABLE, CommandError
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_json, sanitize_for_terminal
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import DENIED, OK, UNAVAILABLE, CommandError
+from licraft.cli.common.terminal.output import print_json, sanitize_for_terminal
 from licraft.errors import ClientError, LicraftError, PoolUnavailable
 from licraft.offline.storage_directory import offline_directory
 from licraft.schema.pool import Concern, PoolView
@@ -65,28 +65,28 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
     """
     found, view = _collect_alerts(pool)
     path = seen or _default_state_file(pool)
-    reported = {alert_identity_key(concern): concern for concern in _load_reported_alerts(path)}
-    current = {alert_identity_key(concern): concern for concern in found}
-    problems = [concern for concern in found if needs_attention(concern)]
-    advice = [concern for concern in found if alert_type_of(concern).advice]
+    reported = {alert_identity_key(alert): alert for alert in _load_reported_alerts(path)}
+    current = {alert_identity_key(alert): alert for alert in found}
+    problems = [alert for alert in found if needs_attention(alert)]
+    advice = [alert for alert in found if alert_type_of(alert).advice]
     new_alerts = [
-        concern
-        for concern in (*problems, *advice)
-        if alert_identity_key(concern) not in reported
-        or has_escalated(concern, reported[alert_identity_key(concern)])
+        alert
+        for alert in (*problems, *advice)
+        if alert_identity_key(alert) not in reported
+        or has_escalated(alert, reported[alert_identity_key(alert)])
     ]
     gone = {k: c for k, c in reported.items() if k not in current and _is_alert_resolved(c, view)}
-    resolved = [concern.text for concern in gone.values() if not alert_type_of(concern).advice]
+    resolved = [alert.text for alert in gone.values() if not alert_type_of(alert).advice]
     verdict = read_verdict(view, found) if view else judge_health(found)
     if pool.as_json:
         print_json(
             {
                 "well": not problems,
                 "health": verdict,
-                "trouble": [concern.text for concern in problems],
-                "new": [concern.text for concern in new_alerts if needs_attention(concern)],
+                "trouble": [alert.text for alert in problems],
+                "new": [alert.text for alert in new_alerts if needs_attention(alert)],
                 "over": resolved,
-                "advice": [concern.text for concern in advice],
+                "advice": [alert.text for alert in advice],
                 "concerns": found,
             }
         )
@@ -94,9 +94,9 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
         if sys.stdout.isatty() and problems:
             click.echo(sanitize_for_terminal(verdict.summary))
         shown = sort_by_severity(found if again else new_alerts)
-        for concern in shown:
+        for alert in shown:
             click.echo(
-                sanitize_for_terminal(f"{'!' if needs_attention(concern) else '*'} {concern.text}")
+                sanitize_for_terminal(f"{'!' if needs_attention(alert) else '*'} {alert.text}")
             )
         for text in resolved:
             click.echo(sanitize_for_terminal(f"resolved: {text}"))
@@ -111,7 +111,7 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
     return UNAVAILABLE if view is None else DENIED if problems else OK
 
 
-def _is_alert_resolved(concern: Concern, view: PoolView | None) -> bool:
+def _is_alert_resolved(alert: Concern, view: PoolView | None) -> bool:
     """Return whether an alert that is no longer listed can be reported as resolved.
 
     The result is False if the pool is unreachable or a server that would report the alert is down,
@@ -119,7 +119,7 @@ def _is_alert_resolved(concern: Concern, view: PoolView | None) -> bool:
     """
     if view is None:
         return False
-    return reporting_servers(concern).isdisjoint(s.name for s in view.servers if s.state == "down")
+    return reporting_servers(alert).isdisjoint(s.name for s in view.servers if s.state == "down")
 
 
 def _collect_alerts(pool: PoolOptions) -> tuple[list[Concern], PoolView | None]:

@@ -9,18 +9,26 @@ from typing import TYPE_CHECKING
 import click
 
 from licraft.cli.common.client_checkout import check_out
-from licraft.cli.common.errors import DENIED, OK, report_checkout_failure
-from licraft.cli.common.feature_arguments import call_with_feature_counts, validate_alternatives
-from licraft.cli.common.held_seat_messages import (
+from licraft.cli.common.parameters.feature_arguments import (
+    call_with_feature_counts,
+    validate_alternatives,
+)
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    alternatives_option,
+    pool_options,
+    seat_options,
+)
+from licraft.cli.common.terminal.errors import DENIED, OK, report_checkout_failure
+from licraft.cli.common.terminal.messages import format_paid
+from licraft.cli.common.terminal.output import print_message
+from licraft.cli.common.views.held_seat_messages import (
     SEAT_POLL_INTERVAL_S,
     describe_checkout,
     exit_on_signals,
     format_checkout_json,
     report_lost_seat,
 )
-from licraft.cli.common.messages import format_paid
-from licraft.cli.common.options import PoolOptions, alternatives_option, pool_options, seat_options
-from licraft.cli.common.output import print_message
 from licraft.errors import ClientError
 
 if TYPE_CHECKING:
@@ -73,7 +81,7 @@ def checkout(
 
 def _hold_seats(
     pool: PoolOptions,
-    wanted: dict[str, int],
+    wanted_seats: dict[str, int],
     wait_s: float,
     version: str | None,
     options: dict[str, str],
@@ -84,7 +92,13 @@ def _hold_seats(
         pool.create_client() as client,
         exit_on_signals(),
         check_out(
-            client, wanted, wait_s, version, lost.put, options=options, alternatives=alternatives
+            client,
+            wanted_seats,
+            wait_s,
+            version,
+            lost.put,
+            options=options,
+            alternatives=alternatives,
         ) as seats,
     ):
         try:

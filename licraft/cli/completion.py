@@ -14,7 +14,7 @@ import signal
 import click
 from click.shell_completion import CompletionItem
 
-from licraft.cli.common.options import pool_options
+from licraft.cli.common.parameters.options import pool_options
 
 LOOKUP_TIMEOUT_S = 1.0
 

@@ -25,9 +25,13 @@ from urllib.parse import urlsplit
 
 import click
 
-from licraft.cli.common.errors import UNAVAILABLE, CommandError
-from licraft.cli.common.next_steps import licraft_shell_command
-from licraft.cli.common.param_types import CountParam, DurationParam, collect_name_value_options
+from licraft.cli.common.parameters.param_types import (
+    CountParam,
+    DurationParam,
+    collect_name_value_options,
+)
+from licraft.cli.common.terminal.errors import UNAVAILABLE, CommandError
+from licraft.cli.common.terminal.next_steps import licraft_shell_command
 from licraft.cli.demo_sites import NAMES as SITE_NAMES
 from licraft.cli.demo_sites import DemoSite, DemoSites, has_sites, load_or_create_sites
 from licraft.cli.demo_users import choose_oversubscribed_feature, create_simulated_users, run_users
@@ -213,24 +217,28 @@ def demo(
                 servers.append(_start_demo_server(pool_dir, member, ttl))
             _wait_until_ready(everyone, servers, stopped)
             _install_license(pool_dir, members, licensed, prices)
-            with DemoSites(sites, partial(click.echo, err=as_json)) as links:
+            with DemoSites(sites, partial(click.echo, err=as_json)) as demo_sites:
                 if sites:
-                    links.connect([m.settings for m in members], int(lease) if lease else None)
-                    _wait_until_connected(links, servers[len(members) :], stopped)
+                    demo_sites.connect([m.settings for m in members], int(lease) if lease else None)
+                    _wait_until_connected(demo_sites, servers[len(members) :], stopped)
                 kept = directory is not None
                 welcome = (
                     [_format_json_summary(pool_dir, members, licensed, sites)]
                     if as_json
-                    else list(_welcome_lines(pool_dir, members, licensed, prices, links, kept=kept))
+                    else list(
+                        _welcome_lines(
+                            pool_dir, members, licensed, prices, demo_sites, keeps_files=kept
+                        )
+                    )
                 )
                 if simulate:
                     _run_simulation(
-                        members, servers, stopped, welcome, licensed, links, as_json=as_json
+                        members, servers, stopped, welcome, licensed, demo_sites, as_json=as_json
                     )
                 else:
                     click.echo("\n".join(welcome))
                     sys.stdout.flush()
-                    _monitor_servers(servers, stopped, links.report_changes)
+                    _monitor_servers(servers, stopped, demo_sites.report_changes)
         except _DemoInterrupted:
             click.echo("stopping the servers")
         finally:
@@ -450,11 +458,11 @@ def _wait_until_ready(
 
 
 def _wait_until_connected(
-    links: DemoSites, servers: Sequence[ChildServer], stop: _StopFlag
+    demo_sites: DemoSites, servers: Sequence[ChildServer], stop: _StopFlag
 ) -> None:
     """Wait until the sites have a lease. On failure, print their logs and raise _DemoFailed."""
     deadline = time.monotonic() + READY_WITHIN_S
-    while not links.are_connected():
+    while not demo_sites.are_connected():
         if time.monotonic() > deadline:
             click.echo("\n".join(_format_log_tails(servers)), err=True)
             raise _DemoFailed("the sites got no lease: see the last lines of their logs above")
@@ -526,7 +534,7 @@ def _run_simulation(
     stop: _StopFlag,
     welcome: Sequence[str],
     licensed: Mapping[str, int],
-    links: DemoSites,
+    demo_sites: DemoSites,
     *,
     as_json: bool,
 ) -> None:
@@ -556,9 +564,9 @@ def _run_simulation(
 
         def report_changes() -> None:
             leaders.report_change()
-            links.report_changes()
+            demo_sites.report_changes()
 
-        offices = {"": urls} | {f"{site.name}-": [site.url] for site in links.sites}
+        offices = {"": urls} | {f"{site.name}-": [site.url] for site in demo_sites.sites}
         with ExitStack() as running:
             for number, (prefix, office_urls) in enumerate(offices.items()):
                 local = [replace(u, host=prefix + u.host) for u in users[number :: len(offices)]]
@@ -639,9 +647,9 @@ def _welcome_lines(
     members: Sequence[_DemoServer],
     licensed: Mapping[str, int],
     prices: Mapping[str, Price],
-    links: DemoSites,
+    demo_sites: DemoSites,
     *,
-    kept: bool,
+    keeps_files: bool,
 ) -> Iterator[str]:
     """Yield the startup message: the server URLs and some commands to try."""
     first = members[0].settings.own_server_entry.api
@@ -650,7 +658,7 @@ def _welcome_lines(
     yield f"pool ready: {format_count(len(members), 'server')}, {which} {names}"
     for member in members:
         yield f"  {member.settings.server:8} {member.settings.own_server_entry.api}"
-    if kept:
+    if keeps_files:
         yield f"  stored in {directory}"
     yield (
         f"vendor public key, for applications that verify license proofs: {directory / PUBLIC_NAME}"
@@ -667,6 +675,6 @@ def _welcome_lines(
         yield f"  {licraft} why{option} {feature}"
     yield f"  {licraft} exec{option} {feature} -- sh -c 'echo working; sleep 30'"
     yield f"  curl {first}/v1/features"
-    if links.sites:
-        yield from links.welcome_lines(feature, option)
+    if demo_sites.sites:
+        yield from demo_sites.welcome_lines(feature, option)
     yield "Ctrl-C stops the pool"

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec import structs
 
-from licraft.cli.common.next_steps import licraft_shell_command
+from licraft.cli.common.terminal.next_steps import licraft_shell_command
 from licraft.cli.demo_links import run_link
 from licraft.cli.site.site_file import format_site_file, read_site_file
 from licraft.client import Client, LicraftError
@@ -31,7 +31,7 @@ from licraft.util.value_parsing import format_duration
 NAMES = ("lyon", "pune")
 DEFAULT_LEASE_S = 300
 """Short enough that a user can watch a lease end."""
-_FLOOR_SHARE = 0.1
+_FLOOR_FRACTION = 0.1
 _POLL_S = 1.0
 _STATE_CHANGES = {
     "connected": "is connected to the parent again",
@@ -94,7 +94,7 @@ class DemoSites(ExitStack):
         with Client([server.own_server_entry.api for server in parent_servers], proxy="") as parent:
             # A floor gives a site spare seats for the users who arrive while its link is cut.
             floors = {
-                view.feature: SiteLimitsBody(floor=int(view.deployed * _FLOOR_SHARE))
+                view.feature: SiteLimitsBody(floor=int(view.deployed * _FLOOR_FRACTION))
                 for view in parent.features()
                 if view.deployed and not view.uncounted
             }

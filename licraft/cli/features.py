@@ -8,10 +8,11 @@ from fnmatch import fnmatchcase
 import click
 from msgspec import UNSET
 
-from licraft.cli.common.errors import INSTALL_LICENSE_HINT
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.watch import watch_option
+from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT
+from licraft.cli.common.terminal.output import (
     Columns,
     print_json,
     print_message,
@@ -19,15 +20,14 @@ from licraft.cli.common.output import (
     sanitize_for_terminal,
     select_columns,
 )
-from licraft.cli.common.pool_summary import (
+from licraft.cli.common.views.pool_summary import (
     NO_LIMIT,
     count_reserved_seats,
     count_used_seats,
     count_waiting_requests,
 )
-from licraft.cli.common.queue_messages import format_wait_reasons
-from licraft.cli.common.seat_counts import format_available
-from licraft.cli.common.watch import watch_option
+from licraft.cli.common.views.queue_messages import format_wait_reasons
+from licraft.cli.common.views.seat_counts import format_available
 from licraft.schema.features import AllocationView, FeatureList, FeatureView, ProductView
 from licraft.util.plurals import format_count
 
@@ -168,8 +168,8 @@ def print_products(products: Sequence[ProductView]) -> None:
         print_table(PRODUCT_COLUMNS, products, ("EXPIRES", "LEVEL", "CAP"))
 
 
-def _show_if_counted(seats: FeatureView, number: object, otherwise: str | None = None) -> object:
-    return number if seats.seat_counts.is_counted else otherwise
+def _show_if_counted(seats: FeatureView, number: object, default: str | None = None) -> object:
+    return number if seats.seat_counts.is_counted else default
 
 
 def _format_versions(seats: FeatureView) -> str:

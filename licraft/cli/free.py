@@ -7,10 +7,10 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from licraft.cli.common.errors import OK
-from licraft.cli.common.fast_http import send_request
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, display_option, pool_options
+from licraft.cli.common.connection.fast_http import send_request
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import PoolOptions, display_option, pool_options
+from licraft.cli.common.terminal.errors import OK
 from licraft.errors import UnknownFeature
 from licraft.util.process_identity import detect_identity
 

@@ -12,10 +12,10 @@ from licraft.cli.common.checkout_filters import (
     list_names,
     warn_if_incomplete,
 )
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import Columns, print_json, print_table
-from licraft.cli.common.products import add_product_column
-from licraft.cli.common.watch import watch_option
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.watch import watch_option
+from licraft.cli.common.terminal.output import Columns, print_json, print_table
+from licraft.cli.common.views.products import add_product_column
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView
 
 _COLUMNS: Columns[AuthorizationView] = {
@@ -80,22 +80,24 @@ def holders(
     filters = combine_filters(*map(list_names, (hosts, users, features + more_features)))
     site, slash, _ = (server or "").partition("/")
     with pool.create_client() as client:
-        lists = [wanted.fetch(client, "holders", site or server) for wanted in filters]
-    found = _merge(lists) if len(lists) > 1 or filters[0].host else lists[0]
+        lists = [
+            checkout_filter.fetch(client, "holders", site or server) for checkout_filter in filters
+        ]
+    listing = _merge(lists) if len(lists) > 1 or filters[0].host else lists[0]
     if slash:  # SITE/SERVER, as the table prints it
-        found.authorizations = [each for each in found.authorizations if each.server == server]
+        listing.authorizations = [each for each in listing.authorizations if each.server == server]
     if pool.as_json:
-        print_json(found)
+        print_json(listing)
     else:
-        columns = add_product_column(_COLUMNS, found.authorizations)
-        print_table(columns, found.authorizations, ("PID", "GRANTED", "APP", "HEARTBEAT"))
-    warn_if_incomplete(found)
+        columns = add_product_column(_COLUMNS, listing.authorizations)
+        print_table(columns, listing.authorizations, ("PID", "GRANTED", "APP", "HEARTBEAT"))
+    warn_if_incomplete(listing)
 
 
 def _merge(lists: list[AuthorizationList]) -> AuthorizationList:
     """Return one list that has each checkout once, and a `total` that counts only matches."""
-    checkouts = {each.id: each for found in lists for each in found.authorizations}
-    truncated = any(found.truncated for found in lists)
+    checkouts = {each.id: each for listing in lists for each in listing.authorizations}
+    truncated = any(listing.truncated for listing in lists)
     return replace(
         least_complete(lists),
         authorizations=list(checkouts.values()),

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.next_steps import (
+from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.next_steps import (
     NextStep,
     licraft_shell_command,
     print_next_steps,
     quote_path,
     steps_to_start_servers,
 )
-from licraft.cli.common.param_types import CountParam
 from licraft.config.settings import MAX_SERVERS, validate_public_url
 from licraft.provisioning.pool_files import (
     PEER_PORT_OFFSET,

@@ -19,15 +19,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.errors import INSTALL_LICENSE_HINT, CommandError
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.input_files import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.input_files import (
     display_path,
     prefix_license_errors,
     read_license,
 )
-from licraft.cli.common.options import PoolOptions, as_json_option, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.options import PoolOptions, as_json_option, pool_options
+from licraft.cli.common.parameters.param_types import FractionParam
+from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT, CommandError
+from licraft.cli.common.terminal.output import (
     Columns,
     format_seats,
     is_stderr_terminal,
@@ -37,7 +38,6 @@ from licraft.cli.common.output import (
     print_table,
     sanitize_for_terminal,
 )
-from licraft.cli.common.param_types import FractionParam
 from licraft.cli.seats import validate_distribution
 from licraft.errors import ClientError, Denied, LicenseError, PoolUnavailable
 from licraft.schema.licenses import CodeView, Installed
@@ -116,11 +116,11 @@ def request(pool: PoolOptions) -> None:
     )
 
 
-def _refuse_at_site(seen: PoolView) -> None:
-    if seen.site:
+def _refuse_at_site(pool_view: PoolView) -> None:
+    if pool_view.site:
         raise CommandError(
-            f"this pool is the site {seen.site}, which leases its seats and has no license file: "
-            f"run this command against the parent pool {seen.parent}"
+            f"this pool is the site {pool_view.site}, which leases its seats and has no license "
+            f"file: run this command against the parent pool {pool_view.parent}"
         )
 
 
@@ -218,7 +218,7 @@ def verify(
     except LicenseError as error:
         raise click.UsageError(str(error)) from None
     if pool_key is not None:
-        from licraft.cli.common.license_requests import read_pool_key
+        from licraft.cli.common.parameters.license_requests import read_pool_key
 
         pool_key = read_pool_key(pool_key).pool_key
     text, today = read_license(file), datetime.now(UTC).date()
@@ -716,8 +716,8 @@ def _fetch_license_files(
     return ("installed on the pool", installed), others
 
 
-def _diff_license_codes(one: NamedFile, other: NamedFile) -> Iterator[dict[str, object]]:
-    """Yield a table row for each license code that is in the file `one` but not in `other`.
+def _diff_license_codes(first: NamedFile, other: NamedFile) -> Iterator[dict[str, object]]:
+    """Yield a table row for each license code that is in the file `first` but not in `other`.
 
     A code that is in both files is also listed if the files give it a different seat distribution
     among servers or a different borrowing threshold.
@@ -730,10 +730,10 @@ def _diff_license_codes(one: NamedFile, other: NamedFile) -> Iterator[dict[str, 
         return code.code, code.distribution, code.threshold
 
     has = {terms(code) for code in other[1].codes}
-    for code in one[1].codes:
+    for code in first[1].codes:
         if terms(code) not in has:
             yield {
-                "only_in": one[0],
+                "only_in": first[0],
                 **{key: getattr(code, key) for key in list(_DIFF_HEADINGS)[1:]},
                 "distribution": format_distribution(code.distribution)
                 if code.distribution

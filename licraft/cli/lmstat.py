@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from licraft import __version__
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message
-from licraft.cli.common.param_types import DurationParam
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import connect_to_each_pool
 from licraft.cli.flexnet import formatting, report
 from licraft.cli.flexnet.output import report_flexnet_error, write_lines
@@ -139,24 +139,24 @@ def _build_pool_report(client: Client, view: PoolView, selection: LmstatSelectio
         if selection.server is not None:
             return system.format_server_lines()
         return chain(system.format_server_lines(), system.format_vendor_lines())
-    figures = LmstatSnapshot.fetch(client, view, selection.feature or None)
-    if any(each.in_use_at_sites for each in figures.features):
+    snapshot = LmstatSnapshot.fetch(client, view, selection.feature or None)
+    if any(each.in_use_at_sites for each in snapshot.features):
         print_message(
             "seats at sites are shown as a reservation: `licraft holders` lists their users"
         )
-    system = build_server_system(view, figures.license)
+    system = build_server_system(view, snapshot.license)
     return chain(
         system.format_server_lines(),
         system.format_vendor_lines(),
-        _build_usage_section(figures, system.vendors, selection),
+        _build_usage_section(snapshot, system.vendors, selection),
     )
 
 
 def _build_usage_section(
-    figures: LmstatSnapshot, vendors: Iterable[str], selection: LmstatSelection
+    snapshot: LmstatSnapshot, vendors: Iterable[str], selection: LmstatSelection
 ) -> Iterator[str]:
     """Yield the usage lines of the selected features, grouped by vendor if -S was given."""
-    features = [f for f in figures.feature_sections() if f.in_use or not selection.only_in_use]
+    features = [f for f in snapshot.feature_sections() if f.in_use or not selection.only_in_use]
     if selection.vendor is None:
         unknown = (
             [report.UnknownFeatureSection(selection.feature)]

@@ -13,9 +13,9 @@ from typing import NoReturn
 
 import click
 
-from licraft.cli.common.errors import DENIED, OK, exit_status_for, print_error
-from licraft.cli.common.output import print_message
-from licraft.cli.common.repeated_options import check_command_line
+from licraft.cli.common.parameters.repeated_options import check_command_line
+from licraft.cli.common.terminal.errors import DENIED, OK, exit_status_for, print_error
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.flexnet.lmutil_commands import lmcksum, lmdiag, lmhostid, lmremove, lmver
 from licraft.cli.lmstat import lmstat
 

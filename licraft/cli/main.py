@@ -18,9 +18,9 @@ import click
 
 from licraft import __version__
 from licraft.cli.backup_reminder import remind_to_back_up
-from licraft.cli.common.errors import OK, exit_with_error
-from licraft.cli.common.messages import tolerate_unencodable_output
-from licraft.cli.common.repeated_options import check_command_line
+from licraft.cli.common.parameters.repeated_options import check_command_line
+from licraft.cli.common.terminal.errors import OK, exit_with_error
+from licraft.cli.common.terminal.messages import tolerate_unencodable_output
 from licraft.cli.legacy_names import OLD_COMMANDS, OLD_GROUPS, translate_legacy_names
 
 HELP_SECTIONS = {
@@ -192,9 +192,9 @@ class LazyCommandGroup(click.Group):
         sys.exit(status if isinstance(status, int) else OK)
 
 
-def _show_version(context: click.Context, _: click.Parameter, asked: bool) -> None:
+def _show_version(context: click.Context, _: click.Parameter, is_requested: bool) -> None:
     """Print the version and whether the performance-critical modules are compiled."""
-    if not asked or context.resilient_parsing:
+    if not is_requested or context.resilient_parsing:
         return
     spec = find_spec("licraft.core.seats.ledger")
     compiled = spec is not None and not str(spec.origin).endswith(".py")

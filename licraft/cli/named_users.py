@@ -7,11 +7,11 @@ from os.path import exists, isfile
 
 import click
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.input_files import display_path, read_bytes
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.input_files import display_path, read_bytes
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import (
     Columns,
     join_names,
     print_json,
@@ -95,15 +95,13 @@ def list_(pool: PoolOptions, feature: str | None) -> None:
             )
 
 
-def _summarize_list(found: NamedUsersView) -> str:
-    if not found.limit:
-        kept = ", so this list is not enforced" if found.users else ""
-        return f"{found.feature} has no valid license code for named users{kept}"
-    text = (
-        f"{found.feature}: {found.assigned} of {format_count(found.limit, 'named user')} assigned"
-    )
-    if found.reassign_after:
-        text += f", reassignable {format_duration(found.reassign_after)} after first use"
+def _summarize_list(view: NamedUsersView) -> str:
+    if not view.limit:
+        kept = ", so this list is not enforced" if view.users else ""
+        return f"{view.feature} has no valid license code for named users{kept}"
+    text = f"{view.feature}: {view.assigned} of {format_count(view.limit, 'named user')} assigned"
+    if view.reassign_after:
+        text += f", reassignable {format_duration(view.reassign_after)} after first use"
     return text
 
 

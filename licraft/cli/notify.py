@@ -14,11 +14,11 @@ from pathlib import Path
 import click
 import msgspec
 
-from licraft.cli.common.connection_settings import PoolOptions
-from licraft.cli.common.errors import DENIED, OK, CommandError
-from licraft.cli.common.options import pool_options
-from licraft.cli.common.output import print_message, sanitize_for_terminal
-from licraft.cli.common.plain_http import PlainHttp
+from licraft.cli.common.connection.connection_settings import PoolOptions
+from licraft.cli.common.connection.plain_http import PlainHttp
+from licraft.cli.common.parameters.options import pool_options
+from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
+from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.client.faults import describe_connection_error
 from licraft.config.loading import load_settings
 from licraft.config.settings import Settings
@@ -119,16 +119,16 @@ def _send_test_via_configured_server(config: Path, pool: PoolOptions) -> NoticeL
             urls, _list_admin_tokens_to_try(settings, pool.token), trusted
         )
     except PoolUnavailable as error:
-        why = f"is not running or cannot be reached ({error})"
+        reason = f"is not running or cannot be reached ({error})"
     except NotAuthorized:
-        why = "rejected the access token"
+        reason = "rejected the access token"
     else:
         if [(c.kind, c.to) for c in running.channels] == [(c.kind, c.to) for c in views]:
             return server.send_test()
-        why = f"does not use the channels in {config} until it is restarted"
+        reason = f"does not use the channels in {config} until it is restarted"
     channels = build_usable_channels(settings.notify)
     print_message(
-        f"server {settings.server} {why}. This command sends the test instead. That does not "
+        f"server {settings.server} {reason}. This command sends the test instead. That does not "
         "prove that the server can send notifications, because it has its own account, sandbox "
         "and proxy settings"
     )

@@ -10,16 +10,27 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from licraft.cli.common.errors import DENIED, OK, CommandError
-from licraft.cli.common.fast_http import new_client_identity
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.input_files import read_delivered_text
-from licraft.cli.common.messages import format_paid
-from licraft.cli.common.options import PoolOptions, as_json_option, license_option, pool_options
-from licraft.cli.common.output import Columns, format_seats, print_json, print_message, print_table
-from licraft.cli.common.param_types import CountParam
-from licraft.cli.common.products import add_product_column
-from licraft.cli.common.site_listings import note_omitted_sites
+from licraft.cli.common.connection.fast_http import new_client_identity
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.input_files import read_delivered_text
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    as_json_option,
+    license_option,
+    pool_options,
+)
+from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
+from licraft.cli.common.terminal.messages import format_paid
+from licraft.cli.common.terminal.output import (
+    Columns,
+    format_seats,
+    print_json,
+    print_message,
+    print_table,
+)
+from licraft.cli.common.views.products import add_product_column
+from licraft.cli.common.views.site_listings import note_omitted_sites
 from licraft.errors import LicraftError
 from licraft.util.clock import boottime
 from licraft.util.delivered_text import unwrap_json

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.errors import DENIED, OK, CommandError
-from licraft.cli.common.input_files import display_path, read_bytes, read_text
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.input_files import display_path, read_bytes, read_text
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
+from licraft.cli.common.terminal.output import (
     format_age,
     join_names,
     print_json,
@@ -21,7 +22,6 @@ from licraft.cli.common.output import (
     print_table,
     sanitize_for_terminal,
 )
-from licraft.cli.common.param_types import CountParam
 from licraft.errors import ClientError, NotAuthorized, PoolUnavailable
 from licraft.schema.fields import MAX_POLICY_CHARS
 from licraft.util.delivered_text import unwrap_json
@@ -100,13 +100,13 @@ def check(pool: PoolOptions, file: str) -> int:
     """
     text, read = _read_policy_file(file)
     with pool.create_client() as client:
-        found = _preview_policy(client, text, read)
+        preview = _preview_policy(client, text, read)
     if pool.as_json:
-        print_json(found)
+        print_json(preview)
     else:
-        _print_policy_preview(found)
-        _print_warnings(file, found)
-    return DENIED if found.doubts else OK
+        _print_policy_preview(preview)
+        _print_warnings(file, preview)
+    return DENIED if preview.doubts else OK
 
 
 @policy.command()
@@ -129,13 +129,13 @@ def install(pool: PoolOptions, file: str, anyway: bool) -> None:
     """
     text, read = _read_policy_file(file)
     with pool.create_client() as client:
-        found = _preview_policy(client, text, read)
+        preview = _preview_policy(client, text, read)
         if not pool.as_json:
-            _print_policy_preview(found)
+            _print_policy_preview(preview)
         else:
-            _print_site_exceptions(found)
-        if found.doubts and not anyway:
-            _print_warnings(file, found)
+            _print_site_exceptions(preview)
+        if preview.doubts and not anyway:
+            _print_warnings(file, preview)
             raise CommandError(
                 "nothing was installed; use --anyway to install the policy despite the warnings"
             )
@@ -180,9 +180,9 @@ def groups(pool: PoolOptions, members: bool) -> int:
     licraft policy groups --members | grep ann
     """
     with pool.create_client() as client:
-        found = _fetch_ldap_groups(client)
+        listing = _fetch_ldap_groups(client)
         if not members:
-            return _print_ldap_groups(pool, found)
+            return _print_ldap_groups(pool, listing)
         names = client.ldap_members()
     if pool.as_json:
         print_json({"members": names})
@@ -234,12 +234,12 @@ def _fetch_ldap_groups(client: Client) -> LdapGroupList:
         ) from None
 
 
-def _print_ldap_groups(pool: PoolOptions, found: LdapGroupList) -> int:
-    problems = [f"{group.name}: {group.problem}" for group in found.groups if group.problem]
-    problems += [f"the directory cannot be read: {found.error}"] if found.error else []
+def _print_ldap_groups(pool: PoolOptions, listing: LdapGroupList) -> int:
+    problems = [f"{group.name}: {group.problem}" for group in listing.groups if group.problem]
+    problems += [f"the directory cannot be read: {listing.error}"] if listing.error else []
     if pool.as_json:
-        print_json(found)
-    elif not found.groups:
+        print_json(listing)
+    elif not listing.groups:
         print_message("the installed policy has no LDAP groups")
     else:
         print_table(
@@ -251,7 +251,7 @@ def _print_ldap_groups(pool: PoolOptions, found: LdapGroupList) -> int:
                     f"{format_age(each.synced_at)} ago" if each.synced_at else "never"
                 ),
             },
-            found.groups,
+            listing.groups,
         )
         for problem in problems:
             print_message(problem)
@@ -289,28 +289,28 @@ def import_(file: str, product: str | None, number: int, packages: dict[str, lis
     """
     from licraft.policies import options_file, sentinel_reservations
 
-    text, why = _read_import_file(file), ""
+    text, reason = _read_import_file(file), ""
     if product == "sentinel" or (product is None and sentinel_reservations.is_lsreserv_file(text)):
-        found = sentinel_reservations.read_lsreserv(text)
+        result = sentinel_reservations.read_lsreserv(text)
     else:
         names = {"flexnet": options_file.FLEXNET, "rlm": options_file.RLM}
         name = names[product] if product else options_file.detect_product(text)
-        found = options_file.read_options_file(text, name, packages)
+        result = options_file.read_options_file(text, name, packages)
         if product is None and (line := options_file.find_first_rlm_specific_line(text)):
-            why = f" because of line {line}; if it is a FlexNet file, use --product flexnet"
-    click.echo(found.render_policy(number, display_path(file)), nl=False)
+            reason = f" because of line {line}; if it is a FlexNet file, use --product flexnet"
+    click.echo(result.render_policy(number, display_path(file)), nl=False)
     click.echo(
-        f"reading {sanitize_for_terminal(display_path(file))} in {found.product} format{why}",
+        f"reading {sanitize_for_terminal(display_path(file))} in {result.product} format{reason}",
         err=True,
     )
-    for imported_line in found.lines:
+    for imported_line in result.lines:
         click.echo(sanitize_for_terminal(_format_import_report_line(imported_line)), err=True)
-    if numbers := [f"line {number}" for number in sorted(found.to_review)]:
+    if numbers := [f"line {number}" for number in sorted(result.to_review)]:
         print_message(
             f"review {join_names(numbers)} before you install this policy: not every restriction "
             "could be converted exactly"
         )
-    if not any(rule.line or rule.verb in ("deny", "offline") for rule in found.rules):
+    if not any(rule.line or rule.verb in ("deny", "offline") for rule in result.rules):
         print_message(
             "the file has no access rules, so this policy lets everybody use every feature"
         )
@@ -318,8 +318,8 @@ def import_(file: str, product: str | None, number: int, packages: dict[str, lis
 
 def _format_import_report_line(line: ImportedLine) -> str:
     text = line.text if len(line.text) <= 60 else f"{line.text[:57]}..."
-    why = f": {line.why}" if line.why else ""
-    return f"line {line.number}, {line.verdict.value}: {text}{why}"
+    reason = f": {line.why}" if line.why else ""
+    return f"line {line.number}, {line.verdict.value}: {text}{reason}"
 
 
 def _read_import_file(file: str) -> str:
@@ -360,12 +360,12 @@ def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:
         _fetch_ldap_groups(client)  # An earlier release would preview it without those groups.
         return client.preview_policy(text)
     features = client.features()
-    found = preview_policy(read, features, fetch_checkouts(client, features), datetime.now(UTC))
+    preview = preview_policy(read, features, fetch_checkouts(client, features), datetime.now(UTC))
     with suppress(ClientError):  # Older servers have no sites.
         sites = [each.name for each in client.sites().sites]
-        found.sites = announce_policy(read, sites)
-        found.missing += ["those at sites"] if sites else []
-    return found
+        preview.sites = announce_policy(read, sites)
+        preview.missing += ["those at sites"] if sites else []
+    return preview
 
 
 def _fetch_parent_name(client: Client) -> str:
@@ -376,8 +376,8 @@ def _fetch_parent_name(client: Client) -> str:
         return ""  # The name only improves a message. A site's servers refuse a policy anyway.
 
 
-def _print_policy_preview(found: PolicyPreview) -> None:
-    if not found.rules:
+def _print_policy_preview(preview: PolicyPreview) -> None:
+    if not preview.rules:
         click.echo("no rules: everybody may use every feature")
         return
     print_table(
@@ -388,22 +388,22 @@ def _print_policy_preview(found: PolicyPreview) -> None:
                 join_names(each.refused, _MAX_NAMES_SHOWN) if each.refused else "-"
             ),
         },
-        found.rules,
+        preview.rules,
     )
     click.echo()
-    _print_site_exceptions(found)
-    if found.missing:
+    _print_site_exceptions(preview)
+    if preview.missing:
         print_message(
             "this preview is incomplete: some holders are missing "
-            f"({join_names(found.missing, _MAX_NAMES_SHOWN)})"
+            f"({join_names(preview.missing, _MAX_NAMES_SHOWN)})"
         )
 
 
-def _print_site_exceptions(found: PolicyPreview) -> None:
-    for line in found.sites:
+def _print_site_exceptions(preview: PolicyPreview) -> None:
+    for line in preview.sites:
         print_message(line)
 
 
-def _print_warnings(file: str, found: PolicyPreview) -> None:
-    for warning in found.doubts:
+def _print_warnings(file: str, preview: PolicyPreview) -> None:
+    for warning in preview.doubts:
         print_message(f"{display_path(file)}, line {warning.line}: {warning.detail}")

@@ -6,9 +6,10 @@ from functools import partial
 
 import click
 
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.watch import watch_option
+from licraft.cli.common.terminal.output import (
     Columns,
     format_age,
     join_names,
@@ -17,13 +18,12 @@ from licraft.cli.common.output import (
     print_table,
     wrap_to_terminal,
 )
-from licraft.cli.common.products import add_product_column
-from licraft.cli.common.queue_messages import format_typical_wait, format_wait_reason
-from licraft.cli.common.site_listings import (
+from licraft.cli.common.views.products import add_product_column
+from licraft.cli.common.views.queue_messages import format_typical_wait, format_wait_reason
+from licraft.cli.common.views.site_listings import (
     fetch_with_sites,
     warn_of_unreached_sites,
 )
-from licraft.cli.common.watch import watch_option
 from licraft.schema.queue import QueuedView, QueueList
 
 _USUAL, _FIRST = 100, 0
@@ -75,14 +75,14 @@ def queue(pool: PoolOptions, feature: str | None, first: str | None) -> None:
     _print_queue_notes(found)
 
 
-def _print_queue_notes(found: QueueList) -> None:
+def _print_queue_notes(listing: QueueList) -> None:
     """Print any deadlocks and the typical waiting times, and warn if the table omits requests."""
-    for deadlock in found.deadlocks or ():
+    for deadlock in listing.deadlocks or ():
         click.echo(wrap_to_terminal(f"! {deadlock}"))
-    for feature, usual_s in sorted(found.usual.items()):
+    for feature, usual_s in sorted(listing.usual.items()):
         click.echo(wrap_to_terminal(f"{feature}: {format_typical_wait(usual_s)}"))
-    if rest := found.total - len(found.waiting):
+    if rest := listing.total - len(listing.waiting):
         print_message(f"and {rest} more")
-    warn_of_unreached_sites(found.unreached)
-    if found.silent:
-        print_message(f"the list is incomplete: no response from {join_names(found.silent)}")
+    warn_of_unreached_sites(listing.unreached)
+    if listing.silent:
+        print_message(f"the list is incomplete: no response from {join_names(listing.silent)}")

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import format_seats, print_message, sanitize_for_terminal
-from licraft.cli.common.site_listings import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import format_seats, print_message, sanitize_for_terminal
+from licraft.cli.common.views.site_listings import (
     note_omitted_sites,
 )
 from licraft.errors import Denied
@@ -51,11 +51,11 @@ def release(
 
     if host and id:
         raise click.UsageError("give --host or --id, not both")
-    me = build_client_info(None, None, None)
+    own_client = build_client_info(None, None, None)
     with pool.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
         note_omitted_sites(client, "your seats")
-        chosen = _select_checkouts(client.own_seats(feature), feature, me, host, id)
+        chosen = _select_checkouts(client.own_seats(feature), feature, own_client, host, id)
         released = [
             each for seat in chosen if (each := _release_checkout(client, seat)) is not None
         ]
@@ -74,7 +74,7 @@ def release(
 
 
 def _select_checkouts(
-    own: list[OwnSeat], feature: str, me: ClientInfo, host: str | None, id: str | None
+    own_seats: list[OwnSeat], feature: str, own_client: ClientInfo, host: str | None, id: str | None
 ) -> list[OwnSeat]:
     """Choose which of the user's checkouts to release.
 
@@ -82,18 +82,23 @@ def _select_checkouts(
     exactly one checkout on another machine.
     """
     if id:
-        found, where = [each for each in own if each.checkout == id], f"with the ID {id}"
+        found, where = [each for each in own_seats if each.checkout == id], f"with the ID {id}"
     elif host:
-        found, where = [each for each in own if is_same_host(host, each.client.host)], f"on {host}"
+        found, where = (
+            [each for each in own_seats if is_same_host(host, each.client.host)],
+            f"on {host}",
+        )
     else:
-        found = [each for each in own if not is_same_host(me.host, each.client.host)]
+        found = [each for each in own_seats if not is_same_host(own_client.host, each.client.host)]
         where = "on another machine"
     if not found:
         hint = (
-            f"; for those on {_format_host(own[0])}, add --host" if own and not (id or host) else ""
+            f"; for those on {_format_host(own_seats[0])}, add --host"
+            if own_seats and not (id or host)
+            else ""
         )
         raise CommandError(
-            sanitize_for_terminal(f"{me.user} has no seat of {feature} {where}{hint}")
+            sanitize_for_terminal(f"{own_client.user} has no seat of {feature} {where}{hint}")
         )
     allowed = [each for each in found if not each.refusal]
     if len(allowed) > 1 and not host:

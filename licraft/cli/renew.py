@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.confirmation import require_confirmation
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.output import join_names, print_message
+from licraft.cli.common.terminal.confirmation import require_confirmation
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import join_names, print_message
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.client import Client
@@ -65,22 +65,22 @@ def renew(
         (directory / OLD_CA_FILE).unlink(missing_ok=True)
         click.echo("The alert about the old ca.crt is dismissed.")
         return
-    renewal = CertificateRenewer(directory, pool.servers, datetime.now(UTC))
+    renewer = CertificateRenewer(directory, pool.servers, datetime.now(UTC))
     deployment = Deployment(pool)
     deployment.inspect_machines()
-    was_replacing = renewal.find_old_ca_https_expiry() is not None
+    was_replacing = renewer.find_old_ca_https_expiry() is not None
     old_ca = _read_ca(directory)
     if new_authority:
         deployment.require_all_servers_reached("nothing was changed. Remove a dead server first")
-        _replace_ca(renewal, deployment, directory)
+        _replace_ca(renewer, deployment, directory)
     else:
-        _renew_certificates(pool, renewal, deployment, directory, yes=yes)
-    ends = renewal.find_old_ca_https_expiry() or renewal.find_previous_ca_expiry()
+        _renew_certificates(pool, renewer, deployment, directory, yes=yes)
+    ends = renewer.find_old_ca_https_expiry() or renewer.find_previous_ca_expiry()
     if ends and ends > datetime.now(UTC):
         _update_old_ca_alert(pool, f"{ends:%Y-%m-%d}")
     elif was_replacing:  # The administrator has confirmed that all clients have the new CA.
         _update_old_ca_alert(pool, "")
-    if renewal.find_old_ca_https_expiry():
+    if renewer.find_old_ca_https_expiry():
         _remind_of_sites(pool, directory / COMBINED_CA_FILE)
     elif was_replacing or _read_ca(directory) != old_ca or (ends and ends > datetime.now(UTC)):
         _remind_of_sites(pool, directory / CA_FILE)
@@ -89,17 +89,17 @@ def renew(
 
 def _renew_certificates(
     pool: ManagedPool,
-    renewal: CertificateRenewer,
+    renewer: CertificateRenewer,
     deployment: Deployment,
     directory: Path,
     *,
     yes: bool,
 ) -> None:
-    if renewal.uses_pool_ca and not (directory / "ca.key").exists():
+    if renewer.uses_pool_ca and not (directory / "ca.key").exists():
         raise CommandError(
             f"{directory} has no ca.key: if the key is lost, replace the CA with --new-authority"
         )
-    switches = renewal.find_old_ca_https_expiry() is not None
+    switches = renewer.find_old_ca_https_expiry() is not None
     if switches and not yes:
         print_message(
             f"HTTPS is switching to the new CA: clients without {COMBINED_CA_FILE} will lose "
@@ -107,13 +107,13 @@ def _renew_certificates(
         )
         _remind_of_sites(pool, directory / COMBINED_CA_FILE)
         require_confirmation(f"Do all clients have {directory / COMBINED_CA_FILE}?")
-    if renewed := renewal.uses_pool_ca and renewal.renew_ca():
+    if renewed := renewer.uses_pool_ca and renewer.renew_ca():
         _print_renewed_certificate(directory / CA_FILE, renewed)
-    for file, last in (*renewal.renew_peer_certificates(), *renewal.renew_https_certificates()):
+    for file, last in (*renewer.renew_peer_certificates(), *renewer.renew_https_certificates()):
         _print_renewed_certificate(file, last)
     for kind, external in (
-        ("peer", renewal.list_external_peer_certificates()),
-        ("HTTPS", renewal.list_external_https_certificates()),
+        ("peer", renewer.list_external_peer_certificates()),
+        ("HTTPS", renewer.list_external_https_certificates()),
     ):
         for name, ends in external:
             until = f", before {ends:%Y-%m-%d}" if ends else ""
@@ -122,7 +122,7 @@ def _renew_certificates(
                 f"issuer{until}"
             )
     # Print this before deploying: the directory has changed even if deployment fails.
-    if (ends := renewal.find_previous_ca_expiry()) and (renewed or ends > datetime.now(UTC)):
+    if (ends := renewer.find_previous_ca_expiry()) and (renewed or ends > datetime.now(UTC)):
         click.echo(
             f"Distribute the new {directory / CA_FILE} to all clients: their old copy expires "
             f"on {ends:%Y-%m-%d}."
@@ -136,12 +136,12 @@ def _renew_certificates(
     (directory / COMBINED_CA_FILE).unlink(missing_ok=True)
 
 
-def _replace_ca(renewal: CertificateRenewer, deployment: Deployment, directory: Path) -> None:
+def _replace_ca(renewer: CertificateRenewer, deployment: Deployment, directory: Path) -> None:
     """Switch to a new CA in three steps, so that the servers trust each other throughout."""
-    renewal.add_new_ca()
-    if (ends := renewal.find_old_ca_https_expiry()) and ends < datetime.now(UTC):
+    renewer.add_new_ca()
+    if (ends := renewer.find_old_ca_https_expiry()) and ends < datetime.now(UTC):
         list(
-            renewal.renew_https_certificates()
+            renewer.renew_https_certificates()
         )  # No client can connect with the expired certificates.
         click.echo(
             f"The HTTPS certificates had expired: distribute {directory / CA_FILE} to all clients."
@@ -150,17 +150,17 @@ def _replace_ca(renewal: CertificateRenewer, deployment: Deployment, directory: 
         click.echo("1. Adding the new CA to the CAs that the servers trust.")
         deployment.run(check=False)
         click.echo("2. Deploying certificates signed by the new CA.")
-        list(renewal.renew_peer_certificates())
+        list(renewer.renew_peer_certificates())
         deployment.run()
         click.echo("3. Removing the old CA from the servers.")
-        renewal.remove_old_cas()
+        renewer.remove_old_cas()
         deployment.run()
     except click.ClickException:
         print_message(
             "the old CA may still be trusted: fix the error below, then run this command again"
         )
         raise
-    if ends := renewal.find_old_ca_https_expiry():
+    if ends := renewer.find_old_ca_https_expiry():
         click.echo(
             f"HTTPS still uses the old CA. Replace {CA_FILE} on all clients with "
             f"{directory / COMBINED_CA_FILE},\nthen run `licraft renew` again before "

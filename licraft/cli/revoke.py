@@ -14,10 +14,10 @@ from licraft.cli.common.checkout_filters import (
     list_names,
     warn_if_incomplete,
 )
-from licraft.cli.common.confirmation import confirm_if_interactive, yes_option
-from licraft.cli.common.errors import DENIED, OK
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.errors import DENIED, OK
+from licraft.cli.common.terminal.output import print_message
 from licraft.errors import ClientError, Denied, NotAuthorized
 from licraft.util.exit_statuses import UNAVAILABLE
 from licraft.util.plurals import format_count
@@ -93,11 +93,11 @@ def revoke(
             return OK
         revoked: dict[str, AuthorizationView] = {}
         failed_sites = set[str]()
-        found = least_complete(
-            _revoke_matching(client, wanted, revoked, failed_sites)
-            for wanted in combine_filters(hosts, users, features)
+        listing = least_complete(
+            _revoke_matching(client, checkout_filter, revoked, failed_sites)
+            for checkout_filter in combine_filters(hosts, users, features)
         )
-    warn_if_incomplete(found)
+    warn_if_incomplete(listing)
     _note_unmatched_names(hosts, users, revoked.values())
     ids = list(revoked)
     pool.print_result(
@@ -106,25 +106,25 @@ def revoke(
             len(ids), f"checkout of {whose} is revoked", f"checkouts of {whose} are revoked"
         ),
     )
-    if failed_sites or found.unreached:
+    if failed_sites or listing.unreached:
         return UNAVAILABLE
     return OK if ids else DENIED
 
 
 def _revoke_matching(
     client: Client,
-    wanted: CheckoutFilter,
+    checkout_filter: CheckoutFilter,
     revoked: dict[str, AuthorizationView],
     failed_sites: set[str],
 ) -> AuthorizationList:
     """Revoke the selected checkouts and add them to `revoked`. Return the last list fetched."""
     while True:
-        found, before = wanted.fetch(client, "checkouts"), len(revoked)
-        for each in found.authorizations:
+        listing, before = checkout_filter.fetch(client, "checkouts"), len(revoked)
+        for each in listing.authorizations:
             if each.id not in revoked and _try_revoke(client, each, failed_sites):
                 revoked[each.id] = each
-        if not found.truncated or len(revoked) == before:
-            return found
+        if not listing.truncated or len(revoked) == before:
+            return listing
 
 
 def _note_unmatched_names(

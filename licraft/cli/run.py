@@ -21,9 +21,13 @@ import click
 import uvloop
 
 from licraft.api.server import ApiServer
-from licraft.cli.common.errors import QUORUM_HINT
-from licraft.cli.common.output import is_stderr_terminal, print_message, sanitize_for_terminal
-from licraft.cli.common.param_types import CountParam
+from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.errors import QUORUM_HINT
+from licraft.cli.common.terminal.output import (
+    is_stderr_terminal,
+    print_message,
+    sanitize_for_terminal,
+)
 from licraft.config.addresses import HostPort
 from licraft.config.loading import list_env_overrides, load_settings
 from licraft.config.settings import MAX_SERVERS, Settings
@@ -148,8 +152,8 @@ async def serve(config: Path, settings: Settings, sibling: WorkerProcess | None 
     running.server.admin.process_control.files = files
     tasks: set[asyncio.Task[object]] = set()
 
-    def spawn(work: Coroutine[object, object, object]) -> None:
-        task = log_task_failure(loop.create_task(work))
+    def spawn(coroutine: Coroutine[object, object, object]) -> None:
+        task = log_task_failure(loop.create_task(coroutine))
         tasks.add(task)
         task.add_done_callback(tasks.discard)
 
@@ -226,7 +230,7 @@ async def start_server_and_api(
     snapshots = take_snapshots(settings)
     access = await retry_until_available(read_tokens)
     running = await retry_until_available(lambda: start_server(settings))
-    running.server.sites.parent.connect = _connect_to_parent
+    running.server.sites.parent_client.connect = _connect_to_parent
     try:
         access.save_accepted_digests()
         (host, port), tls = (
@@ -249,8 +253,8 @@ async def start_server_and_api(
         await running.server.wait_for_policy()  # Meanwhile, clients use the other servers.
         running.server.admin.administrators.subscribe_to_access_settings(api.set_access_settings)
         await retry_until_available(api.start)
-        machine = sibling.machine if sibling else settings
-        files = FileReloader(config, machine, running, api, access, snapshots)
+        machine_settings = sibling.machine if sibling else settings
+        files = FileReloader(config, machine_settings, running, api, access, snapshots)
     except BaseException:
         await running.stop()
         raise

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import click
 
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import Columns, print_json, select_columns
-from licraft.cli.common.param_types import CountParam
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.output import Columns, print_json, select_columns
 from licraft.cli.features import ALLOCATION_COLUMNS, print_allocations
 from licraft.schema.features import AllocationView, FeatureView
 from licraft.schema.fields import MAX_COUNT

@@ -10,10 +10,11 @@ import msgspec
 from licraft.alerts.alerts import alert_type_of, needs_attention
 from licraft.alerts.pool_alerts import collect_health_items, servers_for_display
 from licraft.alerts.verdict import read_verdict, sort_by_severity
-from licraft.cli.common.errors import QUORUM_HINT
-from licraft.cli.common.fast_http import fetch_json
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.connection.fast_http import fetch_json
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.watch import watch_option
+from licraft.cli.common.terminal.errors import QUORUM_HINT
+from licraft.cli.common.terminal.output import (
     Columns,
     print_json,
     print_message,
@@ -22,13 +23,12 @@ from licraft.cli.common.output import (
     select_columns,
     wrap_to_terminal,
 )
-from licraft.cli.common.pool_summary import (
+from licraft.cli.common.views.pool_summary import (
     count_used_seats,
     count_waiting_requests,
     format_pool_summary,
 )
-from licraft.cli.common.site_summary import describe_parent, describe_site
-from licraft.cli.common.watch import watch_option
+from licraft.cli.common.views.site_summary import describe_parent, describe_site
 from licraft.cli.features import FEATURE_COLUMNS as FEATURES
 from licraft.cli.features import print_features, print_products
 from licraft.cli.server.listing import SERVER_COLUMNS as SERVERS
@@ -80,8 +80,8 @@ def print_status(pool: PoolOptions) -> None:
     seen, features = _fetch_status(pool)
     found, ends = collect_health_items(seen), _fetch_sites(pool, seen)
     if pool.as_json:
-        trouble = [concern.text for concern in found if not alert_type_of(concern).advice]
-        more: dict[str, object] = {"features": features, "trouble": trouble, "concerns": found}
+        alerts = [alert.text for alert in found if not alert_type_of(alert).advice]
+        more: dict[str, object] = {"features": features, "trouble": alerts, "concerns": found}
         more["health"] = read_verdict(seen)
         if ends is not None:
             more["site_status"] = ends
@@ -98,8 +98,8 @@ def print_status(pool: PoolOptions) -> None:
     )
     if isinstance(ends, ParentView):
         click.echo(wrap_to_terminal(describe_parent(ends)))
-    for concern in sort_by_severity(found):
-        click.echo(wrap_to_terminal(f"{'!' if needs_attention(concern) else '*'} {concern.text}"))
+    for alert in sort_by_severity(found):
+        click.echo(wrap_to_terminal(f"{'!' if needs_attention(alert) else '*'} {alert.text}"))
     click.echo()
     print_table(_SERVER_COLUMNS, servers_for_display(seen), ("ROLE", "ALLOCATED", "VERSION"))
     if leveled := ", ".join(f"{each.leveled} {each.feature}" for each in features if each.leveled):
@@ -125,12 +125,12 @@ def _fetch_status(pool: PoolOptions) -> tuple[PoolView, list[FeatureView]]:
         return client.pool(), client.features()
 
 
-def _fetch_sites(pool: PoolOptions, seen: PoolView) -> ParentView | SiteList | None:
+def _fetch_sites(pool: PoolOptions, pool_view: PoolView) -> ParentView | SiteList | None:
     """Fetch a site's connection to its parent, or a parent's sites. Guests may see neither."""
-    if not (seen.site or seen.sites):
+    if not (pool_view.site or pool_view.sites):
         return None
     with suppress(NotAuthorized), pool.create_client() as client:
-        return client.parent() if seen.site else client.sites()
+        return client.parent() if pool_view.site else client.sites()
     return None
 
 

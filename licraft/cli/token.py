@@ -8,11 +8,17 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.confirmation import require_confirmation
-from licraft.cli.common.errors import OK, UNAVAILABLE, CommandError
-from licraft.cli.common.next_steps import quote_path
-from licraft.cli.common.options import as_json_option
-from licraft.cli.common.output import Columns, format_age, print_json, print_message, print_table
+from licraft.cli.common.parameters.options import as_json_option
+from licraft.cli.common.terminal.confirmation import require_confirmation
+from licraft.cli.common.terminal.errors import OK, UNAVAILABLE, CommandError
+from licraft.cli.common.terminal.next_steps import quote_path
+from licraft.cli.common.terminal.output import (
+    Columns,
+    format_age,
+    print_json,
+    print_message,
+    print_table,
+)
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.errors import PoolUnavailable

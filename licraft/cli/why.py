@@ -14,10 +14,16 @@ from typing import TYPE_CHECKING
 import click
 from msgspec import UNSET
 
-from licraft.cli.common.errors import DENIED, OK
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, display_option, license_option, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    display_option,
+    license_option,
+    pool_options,
+)
+from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.errors import DENIED, OK
+from licraft.cli.common.terminal.output import (
     Columns,
     format_age,
     format_seats,
@@ -25,10 +31,9 @@ from licraft.cli.common.output import (
     print_table,
     wrap_to_terminal,
 )
-from licraft.cli.common.param_types import CountParam
-from licraft.cli.common.products import add_product_column
-from licraft.cli.common.queue_messages import format_queue_position
-from licraft.cli.common.site_listings import (
+from licraft.cli.common.views.products import add_product_column
+from licraft.cli.common.views.queue_messages import format_queue_position
+from licraft.cli.common.views.site_listings import (
     fetch_with_sites,
     format_site_suffix,
     warn_of_unreached_sites,
@@ -175,10 +180,10 @@ def _count_all_seats(check: Check) -> int:
 
 
 def _describe_queue_position(request: QueuedView) -> tuple[str, str]:
-    place = QueuePosition(request.place, request.reason, request.ahead)
+    position = QueuePosition(request.place, request.reason, request.ahead)
     return (
         "Already waiting",
-        f"{request.client.host or 'an application'} is {format_queue_position(place)}",
+        f"{request.client.host or 'an application'} is {format_queue_position(position)}",
     )
 
 
@@ -281,12 +286,12 @@ def suggest_actions(
 
 
 def _suggest_for_oversized_request(check: Check) -> Iterator[tuple[str, str]]:
-    most = _format_held(check, _count_all_seats(check))
+    maximum = _format_held(check, _count_all_seats(check))
     if check.parent:
-        yield "Request fewer", f"this site can lease {most} in all"
+        yield "Request fewer", f"this site can lease {maximum} in all"
         yield "Administrator", "licraft site show lists the site's caps"
     else:
-        yield "Request fewer", f"the pool has {most} in all"
+        yield "Request fewer", f"the pool has {maximum} in all"
         yield "Administrator", "add a license code: licraft license add-code CODE"
 
 

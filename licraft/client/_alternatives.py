@@ -37,7 +37,7 @@ class FeatureRotation:
     def __init__(self, features: Sequence[str]) -> None:
         self._features = features
         self._denials: dict[str, LicraftError] = {}  # of the current round
-        self._hopeless: set[str] = set()
+        self._permanently_denied: set[str] = set()
         self._wait_ends_s = 0.0
         self.feature = features[0]
         self.wait_s = 0.0
@@ -50,7 +50,7 @@ class FeatureRotation:
         now = asyncio.get_running_loop().time()
         if self.wait_s:
             if now < self._wait_ends_s:  # The server knows that waiting cannot help.
-                self._hopeless.add(self.feature)
+                self._permanently_denied.add(self.feature)
             self._denials.clear()
         self._denials[self.feature] = denial
         untried = [name for name in self._features if name not in self._denials]
@@ -60,7 +60,8 @@ class FeatureRotation:
         busy = [
             name
             for name in self._features
-            if isinstance(self._denials[name], TEMPORARY_DENIALS) and name not in self._hopeless
+            if isinstance(self._denials[name], TEMPORARY_DENIALS)
+            and name not in self._permanently_denied
         ]
         if not busy or not remaining_wait_s:
             raise choose_denial([self._denials[name] for name in self._features])

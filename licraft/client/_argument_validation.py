@@ -21,51 +21,51 @@ _STRING_ARGUMENTS = ("user", "host", "app", "project", "display", "client_id")
 _TIMEOUT_ARGUMENTS = ("connect_timeout_s", "read_timeout_s", "close_timeout_s")
 
 
-def validate_client_arguments(given: Mapping[str, object]) -> None:
+def validate_client_arguments(arguments: Mapping[str, object]) -> None:
     """Raise InvalidRequest if any of the client's constructor arguments is invalid."""
     for name in _STRING_ARGUMENTS:
-        if not isinstance(given[name], (str, type(None))):
-            raise _invalid_argument_error(given, name, "text")
+        if not isinstance(arguments[name], (str, type(None))):
+            raise _invalid_argument_error(arguments, name, "text")
     for name in _TIMEOUT_ARGUMENTS:
-        value = given[name]
+        value = arguments[name]
         endless = value is None and name == "connect_timeout_s"
         if not endless and not (isinstance(value, Real) and float(value) >= 0):
-            raise _invalid_argument_error(given, name, "seconds")
-    if not isinstance(given["verify"], (str, os.PathLike, ssl.SSLContext, type(None))):
+            raise _invalid_argument_error(arguments, name, "seconds")
+    if not isinstance(arguments["verify"], (str, os.PathLike, ssl.SSLContext, type(None))):
         raise _invalid_argument_error(
-            given, "verify", "a file of certificate authorities or an ssl.SSLContext"
+            arguments, "verify", "a file of certificate authorities or an ssl.SSLContext"
         )
-    if not isinstance(given["license"], (str, os.PathLike, type(None))):
-        raise _invalid_argument_error(given, "license", "text with license codes, or a path")
-    if given["license"] is not None and given["vendor_key"] is None:
+    if not isinstance(arguments["license"], (str, os.PathLike, type(None))):
+        raise _invalid_argument_error(arguments, "license", "text with license codes, or a path")
+    if arguments["license"] is not None and arguments["vendor_key"] is None:
         raise InvalidRequest("license: needs `vendor_key`, to verify the vendor's signature")
 
 
 def _invalid_argument_error(
-    given: Mapping[str, object], name: str, expected: str
+    arguments: Mapping[str, object], name: str, expected: str
 ) -> InvalidRequest:
-    return InvalidRequest(f"{name}: expected {expected}, found {given[name]!r}")
+    return InvalidRequest(f"{name}: expected {expected}, found {arguments[name]!r}")
 
 
-def collect_callbacks(*given: Callable[..., object] | None) -> SeatCallbacks:
+def collect_callbacks(*arguments: Callable[..., object] | None) -> SeatCallbacks:
     """Return a seat's callbacks in a dict, keyed by argument name such as `on_lost`."""
-    return dict(zip(("on_lost", "on_suspended", "on_resumed", "on_asked", "on_ending"), given))
+    return dict(zip(("on_lost", "on_suspended", "on_resumed", "on_asked", "on_ending"), arguments))
 
 
-def check_callbacks(**given: object) -> None:
+def check_callbacks(**arguments: object) -> None:
     """Raise InvalidRequest if a callback argument is neither None nor callable."""
-    for name, callback in given.items():
+    for name, callback in arguments.items():
         if callback is not None and not callable(callback):
             raise InvalidRequest(f"{name}: expected a function, found {callback!r}")
 
 
-def check_sync_callbacks(**given: object) -> None:
+def check_sync_callbacks(**arguments: object) -> None:
     """Validate callbacks for `Client`, rejecting coroutine functions.
 
     The blocking client cannot await them.
     """
-    check_callbacks(**given)
-    for name, callback in given.items():
+    check_callbacks(**arguments)
+    for name, callback in arguments.items():
         if inspect.iscoroutinefunction(callback):
             raise InvalidRequest(f"{name}: {callback!r} is async: use AsyncClient")
 

@@ -164,14 +164,14 @@ class CallbackDispatcher:
         function(*args)
 
 
-def warn_at_call_site(text: str, category: type[Warning], place: tuple[str, int]) -> None:
+def warn_at_call_site(text: str, category: type[Warning], call_site: tuple[str, int]) -> None:
     """Issue a Python warning about a likely bug in the application.
 
-    The warning is attributed to `place`, a file and line in the application's source. With the
+    The warning is attributed to `call_site`, a file and line in the application's source. With the
     default warning filters, it is shown once for each line.
     """
-    shown = _warning_registries.setdefault(place[0], {})
-    show = partial(warnings.warn_explicit, text, category, *place, registry=shown)
+    shown = _warning_registries.setdefault(call_site[0], {})
+    show = partial(warnings.warn_explicit, text, category, *call_site, registry=shown)
     teller = _current_dispatcher.get()
     if teller is None:
         show()

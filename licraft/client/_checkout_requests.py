@@ -112,28 +112,28 @@ def _build_checkout_request(
     return request
 
 
-def requested_seat_counts(asked: Wish) -> dict[str, int]:
+def requested_seat_counts(request: Wish) -> dict[str, int]:
     """Return the number of seats that a request asks for, keyed by feature."""
-    if isinstance(asked, CheckoutRequest):
-        return {asked.feature: asked.count}
-    return asked.features
+    if isinstance(request, CheckoutRequest):
+        return {request.feature: request.count}
+    return request.features
 
 
-def list_choices(asked: CheckoutRequest) -> list[str]:
+def list_choices(client_request: CheckoutRequest) -> list[str]:
     """Return the features of which a request asks for one, in order of preference."""
-    return [asked.feature, *(asked.alternatives or ())]
+    return [client_request.feature, *(client_request.alternatives or ())]
 
 
-def acceptable_seat_counts(asked: Wish) -> dict[str, int]:
+def acceptable_seat_counts(request: Wish) -> dict[str, int]:
     """Return the number of seats for each feature that may be granted, including alternatives."""
-    if isinstance(asked, CheckoutRequest):
-        return dict.fromkeys(list_choices(asked), asked.count)
-    return asked.features
+    if isinstance(request, CheckoutRequest):
+        return dict.fromkeys(list_choices(request), request.count)
+    return request.features
 
 
-def required_terms(asked: Wish) -> RequiredTerms:
+def required_terms(request: Wish) -> RequiredTerms:
     """Return the version and options that a request asks for."""
-    return RequiredTerms(asked.version, asked.options or ())
+    return RequiredTerms(request.version, request.options or ())
 
 
 def rejects_field(error: LicraftError, name: str) -> bool:
@@ -141,24 +141,28 @@ def rejects_field(error: LicraftError, name: str) -> bool:
     return isinstance(error, InvalidRequest) and f"`{name}`" in str(error)
 
 
-def response_type_for(asked: Wish) -> type[Authorization] | type[CheckoutsAnswer]:
+def response_type_for(request: Wish) -> type[Authorization] | type[CheckoutsAnswer]:
     """Return the body type of a successful response to a checkout request."""
-    return Authorization if isinstance(asked, CheckoutRequest) else CheckoutsAnswer
+    return Authorization if isinstance(request, CheckoutRequest) else CheckoutsAnswer
 
 
-def extract_checkouts(answer: Authorization | CheckoutsAnswer) -> list[Authorization]:
+def extract_checkouts(response: Authorization | CheckoutsAnswer) -> list[Authorization]:
     """Return the checkouts in a response, one for each feature."""
-    return [answer] if isinstance(answer, Authorization) else answer.authorizations
+    return [response] if isinstance(response, Authorization) else response.authorizations
 
 
-def is_valid_grant(granted: list[Authorization], asked: Wish) -> bool:
+def is_valid_grant(granted: list[Authorization], request: Wish) -> bool:
     """Return whether a server's successful checkout response is usable.
 
     It must match the request, and have plausible TTLs, heartbeat intervals and checkout tokens.
     """
-    wanted = requested_seat_counts(asked)
-    if isinstance(asked, CheckoutRequest) and granted and granted[0].feature in list_choices(asked):
-        wanted = {granted[0].feature: asked.count}
+    wanted = requested_seat_counts(request)
+    if (
+        isinstance(request, CheckoutRequest)
+        and granted
+        and granted[0].feature in list_choices(request)
+    ):
+        wanted = {granted[0].feature: request.count}
     return (
         len(granted) == len(wanted)
         and {each.feature: each.count for each in granted} == wanted

@@ -50,13 +50,13 @@ class _ForwardOnlyEventLoop(_PlatformLoop):
     """An event loop whose timers still fire if the machine's clock goes backward."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._steady = ForwardOnlyClock(clock)
+        self._forward_clock = ForwardOnlyClock(clock)
         super().__init__()
         self.set_debug(False)  # Debug mode would run log handlers in this thread.
 
     def time(self) -> float:
         """Return the time in seconds that timers are scheduled against."""
-        return self._steady()
+        return self._forward_clock()
 
 
 class SubmittedCall(Generic[T]):
@@ -161,28 +161,28 @@ class LoopThread:
             self._call_soon(self._start_submitted_call, asked)
             raise
 
-    def submit(self, asked: SubmittedCall[Any]) -> None:
+    def submit(self, call: SubmittedCall[Any]) -> None:
         """Schedule a call in the client's loop thread, without waiting for its result.
 
         Raises ClientError if the thread has exited.
         """
-        self._pending_calls.add(asked)
+        self._pending_calls.add(call)
         try:
-            self.loop.call_soon_threadsafe(self._start_submitted_call, asked)
+            self.loop.call_soon_threadsafe(self._start_submitted_call, call)
         except RuntimeError:
-            self._pending_calls.discard(asked)
+            self._pending_calls.discard(call)
             raise ClientError("this client is closed", "closed") from None
 
-    def cancel_call(self, asked: SubmittedCall[Any]) -> None:
+    def cancel_call(self, call: SubmittedCall[Any]) -> None:
         """Cancel a call that was submitted to the loop thread and is no longer wanted.
 
         If the call has already produced a result, such as a granted seat, that result is undone.
         """
-        self._call_soon(self._cancel_or_roll_back_call, asked)
+        self._call_soon(self._cancel_or_roll_back_call, call)
 
-    def close_unreferenced_client(self, name: str, place: CallSite) -> None:
+    def close_unreferenced_client(self, name: str, call_site: CallSite) -> None:
         """Close a client that the application dropped without closing it."""
-        self._call_soon(self._warn_unclosed_and_stop, name, place)
+        self._call_soon(self._warn_unclosed_and_stop, name, call_site)
 
     def stop(self, timeout_s: float) -> None:
         """Close the client, and wait up to `timeout_s` for the thread to exit.
@@ -246,43 +246,43 @@ class LoopThread:
         if not self._ending.done():
             self._ending.set_result(None)
 
-    def _warn_unclosed_and_stop(self, name: str, place: CallSite) -> None:
+    def _warn_unclosed_and_stop(self, name: str, call_site: CallSite) -> None:
         self.dispatcher.route_logging_through_dispatcher()
         if self.client._has_checkouts():
-            warn_at_call_site(f"{name} was never closed: use `with`", ResourceWarning, place)
+            warn_at_call_site(f"{name} was never closed: use `with`", ResourceWarning, call_site)
         self._resolve_stop_future()
 
-    def _start_submitted_call(self, asked: SubmittedCall[T]) -> None:
-        if not asked.begun:
-            asked.begun = True
+    def _start_submitted_call(self, call: SubmittedCall[T]) -> None:
+        if not call.begun:
+            call.begun = True
             self.dispatcher.route_logging_through_dispatcher()
-            asked.task = self.loop.create_task(self._execute_submitted_call(asked))
-            asked.task.add_done_callback(lambda _: self._complete_submitted_call(asked))
+            call.task = self.loop.create_task(self._execute_submitted_call(call))
+            call.task.add_done_callback(lambda _: self._complete_submitted_call(call))
 
-    async def _execute_submitted_call(self, asked: SubmittedCall[T]) -> None:
+    async def _execute_submitted_call(self, call: SubmittedCall[T]) -> None:
         try:
-            asked.results.append(await asked.work(self.client))
+            call.results.append(await call.work(self.client))
         except Exception as error:  # noqa: BLE001  # Re-raised in the caller.
-            asked.error = error
+            call.error = error
 
-    def _complete_submitted_call(self, asked: SubmittedCall[T]) -> None:
-        self._pending_calls.discard(asked)
-        asked.task = None
-        asked.done()
-        if asked.given_up:
-            self._roll_back_result(asked)
+    def _complete_submitted_call(self, call: SubmittedCall[T]) -> None:
+        self._pending_calls.discard(call)
+        call.task = None
+        call.done()
+        if call.given_up:
+            self._roll_back_result(call)
 
-    def _cancel_or_roll_back_call(self, asked: SubmittedCall[T]) -> None:
-        asked.given_up = True
-        if asked.task is not None:
-            asked.task.cancel()
+    def _cancel_or_roll_back_call(self, call: SubmittedCall[T]) -> None:
+        call.given_up = True
+        if call.task is not None:
+            call.task.cancel()
         else:
-            self._roll_back_result(asked)
+            self._roll_back_result(call)
 
-    def _roll_back_result(self, asked: SubmittedCall[T]) -> None:
+    def _roll_back_result(self, call: SubmittedCall[T]) -> None:
         """Undo the result of a call that its caller abandoned, such as a granted seat."""
-        if (undo := asked.undo) is not None and asked.results:
-            result = asked.results.pop()
+        if (undo := call.undo) is not None and call.results:
+            result = call.results.pop()
             undoing = SubmittedCall(lambda client: undo(client, result))
             self._pending_calls.add(undoing)
             self._start_submitted_call(undoing)

@@ -18,8 +18,8 @@ MIN_LOCK_WAIT_S = 5.0
 class SharedCheckouts:
     """Deduplicates identical `shared=True` requests, so that they all use one checkout."""
 
-    def __init__(self, keeper: CheckoutManager) -> None:
-        self._keeper = keeper
+    def __init__(self, checkout_manager: CheckoutManager) -> None:
+        self._checkout_manager = checkout_manager
         self._locks: dict[Hashable, asyncio.Lock] = {}
 
     async def get_or_check_out(
@@ -37,11 +37,17 @@ class SharedCheckouts:
             text = "another part of this program waits for the same seats"
             raise NoSeatsAvailable(text, "no_seats") from None
         try:
-            held = (hold for hold in self._keeper.list_checkouts() if hold.sharing_key == key)
-            hold = next((hold for hold in held if not hold.current_validity().has_ended), None)
-            if hold is None:
-                (hold,) = await check_out()
-                hold.sharing_key = key
-            return hold
+            held = (
+                checkout
+                for checkout in self._checkout_manager.list_checkouts()
+                if checkout.sharing_key == key
+            )
+            checkout = next(
+                (checkout for checkout in held if not checkout.current_validity().has_ended), None
+            )
+            if checkout is None:
+                (checkout,) = await check_out()
+                checkout.sharing_key = key
+            return checkout
         finally:
             asking.release()

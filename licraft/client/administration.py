@@ -256,9 +256,9 @@ class AsyncAdminMethods(ABC):
         Each entry has its position, `place`, and a `reason`. The result's `usual` maps each feature
         to its recent median wait in seconds.
         """
-        most = None if limit is None else str(limit)
+        maximum = None if limit is None else str(limit)
         path = with_query(
-            "/v1/queue", feature=feature, id=id, limit=most, sites="true" if sites else None
+            "/v1/queue", feature=feature, id=id, limit=maximum, sites="true" if sites else None
         )
         return await self._send_request("GET", path, QueueList)
 

@@ -82,68 +82,68 @@ _DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
 def classify_response(
-    answer: ReceivedResponse | NoResponse, body_type: type[T]
+    response: ReceivedResponse | NoResponse, body_type: type[T]
 ) -> T | LicraftError | RetryableFailure:
     """Decode a license server's HTTP response, and classify it for the caller.
 
     The result is a `body_type` on success, a `RetryableFailure` if another server should be tried,
     and otherwise an error that no retry would fix.
     """
-    if isinstance(answer, NoResponse):
+    if isinstance(response, NoResponse):
         return RetryableFailure(
-            answer.url,
-            answer.detail,
-            is_repeatable=is_repeatable(answer),
-            may_have_arrived=answer.may_have_arrived,
+            response.url,
+            response.detail,
+            is_repeatable=is_repeatable(response),
+            may_have_arrived=response.may_have_arrived,
         )
-    if 200 <= answer.status < 300:
+    if 200 <= response.status < 300:
         try:
-            return msgspec.json.decode(answer.body or b"null", type=body_type)
+            return msgspec.json.decode(response.body or b"null", type=body_type)
         except _DECODE_ERRORS as error:
             return RetryableFailure(
-                answer.url, f"sent a response that is not from a license server ({error})"
+                response.url, f"sent a response that is not from a license server ({error})"
             )
-    problem = _decode_problem(answer)
-    if problem is None and answer.status == 413:
+    problem = _decode_problem(response)
+    if problem is None and response.status == 413:
         detail = (
-            f"{answer.url}: a proxy in front of the license server rejects requests of this size"
+            f"{response.url}: a proxy in front of the license server rejects requests of this size"
         )
         return InvalidRequest(
             f"{detail}: raise its limit (nginx: client_max_body_size)", "too_large"
         )
     if problem is None:
         return RetryableFailure(
-            answer.url,
-            f"responded with status {answer.status}, but not in the format of a license server",
-            is_repeatable=is_repeatable(answer),
+            response.url,
+            f"responded with status {response.status}, but not in the format of a license server",
+            is_repeatable=is_repeatable(response),
         )
     if problem.code not in _KNOWN_CODES and not problem.type.startswith(PROBLEM_TYPE):
         # This is some other product's server. The type is checked too, because a later release of
         # the license server may add codes.
         detail = (
-            f"responded with status {answer.status}, but is not a license server: "
+            f"responded with status {response.status}, but is not a license server: "
             f"{_sanitize_text(problem.detail)}"
         )
-        return RetryableFailure(answer.url, detail, is_repeatable=is_repeatable(answer))
+        return RetryableFailure(response.url, detail, is_repeatable=is_repeatable(response))
     if problem.code == SUPERSEDED:
         detail = f"{problem.code}: {_sanitize_text(problem.detail)}"
-        return RetryableFailure(answer.url, detail, problem.code, is_repeatable=True)
+        return RetryableFailure(response.url, detail, problem.code, is_repeatable=True)
     if problem.cause == RELAY_FAILED:
-        return RetryableFailure(answer.url, _sanitize_text(problem.detail))
-    if answer.status in _RETRYABLE_STATUSES and problem.code != "outcome_unknown":
+        return RetryableFailure(response.url, _sanitize_text(problem.detail))
+    if response.status in _RETRYABLE_STATUSES and problem.code != "outcome_unknown":
         after = problem.retry_after or 0.0
         return RetryableFailure(
-            answer.url,
+            response.url,
             f"{problem.code}: {_sanitize_text(problem.detail)}",
             problem.code,
             min(max(after, 0.0), MAX_RETRY_AFTER_S),
             problem.servers,
             problem.cause or "",
-            is_repeatable(answer),
+            is_repeatable(response),
         )
     final = exception_for_problem(problem)
     if isinstance(final, ClientError):
-        final.server = answer.url
+        final.server = response.url
     return final
 
 
@@ -194,9 +194,9 @@ def extract_server_list(outcome: ReceivedResponse | NoResponse) -> ServerList | 
     return problem.servers if problem else None
 
 
-def _decode_problem(answer: ReceivedResponse) -> Problem | None:
+def _decode_problem(response: ReceivedResponse) -> Problem | None:
     try:
-        return msgspec.json.decode(answer.body, type=Problem)
+        return msgspec.json.decode(response.body, type=Problem)
     except _DECODE_ERRORS:
         return None
 

@@ -98,9 +98,9 @@ class AsyncSeat(SeatView):
     """A seat checked out through an `AsyncClient`. `async with` checks it in on exit."""
 
     def __init__(
-        self, client: AsyncClient, hold: HeldCheckout, place: CallSite | None = None
+        self, client: AsyncClient, checkout: HeldCheckout, call_site: CallSite | None = None
     ) -> None:
-        super().__init__(hold, place)
+        super().__init__(checkout, call_site)
         self._client = client
 
     async def checkin(self) -> bool:
@@ -113,7 +113,7 @@ class AsyncSeat(SeatView):
         return await self._client._check_in_seats(self)
 
     async def __aenter__(self) -> Self:
-        self._hold.in_with_block = True
+        self._checkout.in_with_block = True
         return self
 
     async def __aexit__(
@@ -262,41 +262,41 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         license: str | os.PathLike[str] | None = None,
     ) -> None:
         validate_client_arguments(locals())
-        self._proofs = proofs = None if vendor_key is None else LicenseProofVerifier(vendor_key)
+        self._verifier = proofs = None if vendor_key is None else LicenseProofVerifier(vendor_key)
         self._explicit_client_id = detect_identity(client_id=client_id).get("id")
         self.info = build_client_info(user, host, app, project, display, client_id)
         self._clock = clock = ForwardOnlyClock(clock)
         servers, token = resolve_urls_and_token(urls, token, has_vendor_key=proofs is not None)
         verify = resolve_ca(verify)
-        self._routes = ServerSelector(servers)
+        self._server_selector = ServerSelector(servers)
         self._read_timeout_s = read_timeout_s
         self._close_timeout_s = close_timeout_s
         self._transport = Transport(token, verify, connect_timeout_s, clock, proxy)
-        self._contact = HedgedSender(self._transport, self._routes, clock)
-        self._keeper = CheckoutManager(
+        self._sender = HedgedSender(self._transport, self._server_selector, clock)
+        self._checkout_manager = CheckoutManager(
             self._transport,
-            self._routes,
+            self._server_selector,
             clock,
             client_id=self.info.id,
             read_timeout_s=read_timeout_s,
-            proofs=proofs,
+            verifier=proofs,
         )
-        self._granter = CheckoutRequester(
+        self._requester = CheckoutRequester(
             self._transport,
-            self._routes,
-            self._keeper,
+            self._server_selector,
+            self._checkout_manager,
             clock,
             read_timeout_s=read_timeout_s,
-            proofs=proofs,
+            verifier=proofs,
         )
         self._local_licenses: LocalLicenseManager | None = None
         if proofs is not None:
             from licraft.client import local_licenses
 
-            self._keeper.sources[LOCAL] = self._local_licenses = local_licenses.LocalLicenseManager(
-                license, proofs, clock, has_pool=bool(servers)
+            self._checkout_manager.sources[LOCAL] = self._local_licenses = (
+                local_licenses.LocalLicenseManager(license, proofs, clock, has_pool=bool(servers))
             )
-        self._sharing = SharedCheckouts(self._keeper)
+        self._sharing = SharedCheckouts(self._checkout_manager)
         self._checkout_tasks: set[asyncio.Task[list[HeldCheckout]]] = set()
         self._callback_tasks: set[asyncio.Task[None]] = set()
         self._seats_with_callbacks: set[SeatView] = set()
@@ -336,17 +336,17 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         """
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         check_callbacks(on_waiting=on_waiting, **callbacks)
-        place = find_call_site()
+        call_site = find_call_site()
 
         async def acquire() -> AsyncSeat:
             tell = on_waiting and partial(
                 self._dispatch_callback, on_waiting, context=copy_context()
             )
             with report_queue_position(self, [feature], tell, alternatives):
-                hold = await self.acquire(
+                checkout = await self.acquire(
                     feature, count, wait, version, id, grace, shared, options, alternatives
                 )
-            seat = AsyncSeat(self, hold, place)
+            seat = AsyncSeat(self, checkout, call_site)
             seat._register_callbacks(self._seats_with_callbacks, self._dispatch_callback, callbacks)
             return seat
 
@@ -377,13 +377,13 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         """
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         check_callbacks(on_waiting=on_waiting, **callbacks)
-        place = find_call_site()
+        call_site = find_call_site()
 
         async def acquire() -> AsyncSeats:
             holds = await self._check_out_multiple_features(
                 features, wait, version, id, grace, on_waiting, options
             )
-            seats = AsyncSeats(self, [AsyncSeat(self, hold, place) for hold in holds])
+            seats = AsyncSeats(self, [AsyncSeat(self, checkout, call_site) for checkout in holds])
             for seat in seats.values():
                 seat._register_callbacks(
                     self._seats_with_callbacks, self._dispatch_callback, callbacks
@@ -434,8 +434,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             return await self._sharing.get_or_check_out(
                 what, wait, lambda: self._check_out_and_start_renewing(request, grace)
             )
-        (hold,) = await self._check_out_and_start_renewing(request, grace)
-        return hold
+        (checkout,) = await self._check_out_and_start_renewing(request, grace)
+        return checkout
 
     async def acquire_all(
         self,
@@ -492,7 +492,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             )
             for feature, count in acceptable_seat_counts(request).items()
         }
-        if len(self._keeper) + len(self._checkout_tasks) + len(wanted) > MAX_SEATS:
+        if len(self._checkout_manager) + len(self._checkout_tasks) + len(wanted) > MAX_SEATS:
             raise LimitReached(f"this client already holds {MAX_SEATS} seats", "limit_reached")
         # Use a separate task, so that closing the client can cancel it. Run it in a clean context,
         # because the connections that it opens are shared by all checkouts.
@@ -513,35 +513,42 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             self._cancel_checkout(granting)
         return [
             self._start_renewing(
-                hold, reacquire_requests[hold.feature], repeated=request.id is not None
+                checkout, reacquire_requests[checkout.feature], repeated=request.id is not None
             )
-            for hold in holds
+            for checkout in holds
         ]
 
     def _start_renewing(
-        self, hold: HeldCheckout, reacquire_request: CheckoutRequest, *, repeated: bool
+        self, checkout: HeldCheckout, reacquire_request: CheckoutRequest, *, repeated: bool
     ) -> HeldCheckout:
         """Start renewing a checkout. If the client already holds it, return the existing
         `HeldCheckout`.
         """
-        known = self._keeper.find_by_token(hold.token) if repeated else None
+        known = self._checkout_manager.find_by_token(checkout.token) if repeated else None
         if known is not None:
             # The server returned, and renewed, a checkout that this client already holds.
-            again = hold.current_validity()
+            again = checkout.current_validity()
             if not known.mark_renewed(again.sent_at, again.ttl_s).has_ended:
                 return known
-        hold.request = reacquire_request
-        reacquire = self._reacquire_local_seats if hold.local_model else self._granter.reacquire
-        hold.reacquire, hold.grace_s = partial(reacquire, reacquire_request), reacquire_request.wait
-        self._keeper.start_renewing(hold)
-        return hold
+        checkout.request = reacquire_request
+        reacquire = (
+            self._reacquire_local_seats if checkout.local_model else self._requester.reacquire
+        )
+        checkout.reacquire, checkout.grace_s = (
+            partial(reacquire, reacquire_request),
+            reacquire_request.wait,
+        )
+        self._checkout_manager.start_renewing(checkout)
+        return checkout
 
     async def _reacquire_local_seats(self, request: CheckoutRequest, token: str) -> HeldCheckout:
         """Replace seats whose local license has ended, from another license or from the pool."""
         assert self._local_licenses is not None
         request = replace(request, instead_of=token) if token else request
-        (hold,) = await self._local_licenses.check_out(request, self._check_out_offline_or_online)
-        return hold
+        (checkout,) = await self._local_licenses.check_out(
+            request, self._check_out_offline_or_online
+        )
+        return checkout
 
     def _cancel_checkout(self, granting: asyncio.Task[list[HeldCheckout]]) -> None:
         """Cancel a checkout task whose caller is gone, and check in any seats that it was granted.
@@ -552,7 +559,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         def take_back(granting: asyncio.Task[list[HeldCheckout]]) -> None:
             if not granting.cancelled() and granting.exception() is None:
                 for url, tokens in group_tokens_by_server(granting.result()).items():
-                    self._keeper.check_in_in_background(tokens, url)
+                    self._checkout_manager.check_in_in_background(tokens, url)
 
         if granting.done():
             take_back(granting)
@@ -573,9 +580,9 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         self._ensure_open()
         held = [each for each in (hold, *others) if each.mark_checked_in()]
         for each in (hold, *others):
-            self._keeper.stop_renewing(each)
+            self._checkout_manager.stop_renewing(each)
         returning = [
-            self._keeper.run_in_background(self._keeper.check_in(tokens, url))
+            self._checkout_manager.run_in_background(self._checkout_manager.check_in(tokens, url))
             for url, tokens in group_tokens_by_server(held).items()
         ]
         if returning:
@@ -588,9 +595,9 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             seat._checked_in = True
             seat._strong_refs.discard(seat)
         holds = [
-            seat._hold
+            seat._checkout
             for seat in seats
-            if not (seat._hold.sharing_key and seat._hold.live_seat_views())
+            if not (seat._checkout.sharing_key and seat._checkout.live_seat_views())
         ]
         return await self.release(*holds) if holds else True
 
@@ -655,9 +662,9 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
                 gate=gate,
             )
 
-        walk = self._routes.iter_servers(self._clock)
+        walk = self._server_selector.iter_servers(self._clock)
         if (at_site := AT_SITE.get()) is not None:
-            walk = (url for url in walk if (url in self._routes.site_urls) == at_site)
+            walk = (url for url in walk if (url in self._server_selector.site_urls) == at_site)
         refusals: list[RetryableFailure] = []
         wrong_pool: list[LicraftError] = []
         maybe_executed = False
@@ -668,31 +675,31 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
         def heard(outcome: ReceivedResponse | NoResponse) -> tuple[T] | None:
             nonlocal maybe_executed
-            answer = self._contact.process_response(outcome, body_type)
-            if isinstance(answer, LicraftError):
+            response = self._sender.process_response(outcome, body_type)
+            if isinstance(response, LicraftError):
                 is_for_ticket = path.endswith(("/renewal", "/return"))
-                has_others = self._routes.may_list_other_pool(outcome.url)
-                if is_for_ticket and is_wrong_pool(answer) and has_others:
-                    wrong_pool.append(answer)
+                has_others = self._server_selector.may_list_other_pool(outcome.url)
+                if is_for_ticket and is_wrong_pool(response) and has_others:
+                    wrong_pool.append(response)
                     return None
-                raise build_unknown_outcome_error() if maybe_executed else answer
-            if not isinstance(answer, RetryableFailure):
-                self._record_success(outcome.url, path, answer)
-                return (answer,)
-            refusals.append(answer)
-            may_repeat = answer.is_repeatable and not self._routes.is_direct(outcome.url)
+                raise build_unknown_outcome_error() if maybe_executed else response
+            if not isinstance(response, RetryableFailure):
+                self._record_success(outcome.url, path, response)
+                return (response,)
+            refusals.append(response)
+            may_repeat = response.is_repeatable and not self._server_selector.is_direct(outcome.url)
             if may_repeat and path.endswith("/return"):
                 # A load balancer may have resent the request after another server executed it. A
                 # machine that trusted this refusal would keep using an offline seat that is free.
                 maybe_executed = True
-            elif changes and not answer.was_not_executed:
+            elif changes and not response.was_not_executed:
                 maybe_executed = True
                 if not (may_repeat and path.startswith(_IDEMPOTENT_PATHS)):
                     raise build_unknown_outcome_error()
             return None
 
         pause_s = None if changes or is_backup else HANG_S
-        found = await self._contact.send_with_failover(
+        found = await self._sender.send_with_failover(
             walk, send, heard, refusals, pause_s, silence_s=SLOW_READ_S
         )
         if found is None:
@@ -705,19 +712,19 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             )
         return found[0]
 
-    def _record_success(self, url: str, path: str, answer: object) -> None:
+    def _record_success(self, url: str, path: str, response: object) -> None:
         """Prefer the server that has responded, and remember whether it belongs to a site."""
-        self._routes.prefer_server(url)
-        if path == "/v1/pool" and getattr(answer, "site", None):
-            self._routes.mark_site(url)
+        self._server_selector.prefer_server(url)
+        if path == "/v1/pool" and getattr(response, "site", None):
+            self._server_selector.mark_site(url)
 
     def _may_list_parent(self) -> bool:
-        return self._routes.may_list_parent
+        return self._server_selector.may_list_parent
 
     def _stream_events(self, path: str) -> AsyncIterator[PoolEvent]:
-        parts = self._transport, self._contact, self._routes, self._clock
+        parts = self._transport, self._sender, self._server_selector, self._clock
         return EventSubscription(
-            *parts, path, self._ensure_open, self._keeper.run_unless_closed
+            *parts, path, self._ensure_open, self._checkout_manager.run_unless_closed
         ).iter_events()
 
     async def aclose(self) -> None:
@@ -744,11 +751,15 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
     async def _check_in_and_disconnect(self) -> None:
         await end(self._checkout_tasks)
-        await self._keeper.stop_heartbeats()
-        held = [hold for hold in self._keeper.list_checkouts() if hold.mark_checked_in()]
+        await self._checkout_manager.stop_heartbeats()
+        held = [
+            checkout
+            for checkout in self._checkout_manager.list_checkouts()
+            if checkout.mark_checked_in()
+        ]
         for url, tokens in group_tokens_by_server(held).items():
-            self._keeper.check_in_in_background(tokens, url)
-        if not await self._keeper.wait_for_background_tasks(self._close_timeout_s):
+            self._checkout_manager.check_in_in_background(tokens, url)
+        if not await self._checkout_manager.wait_for_background_tasks(self._close_timeout_s):
             log.warning(
                 "not every seat could be checked in; the remaining seats will expire on "
                 "their servers"
@@ -759,7 +770,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
     def _has_checkouts(self) -> bool:
         """Return whether this client holds any checkouts that it has not checked in yet."""
-        return len(self._keeper) > 0
+        return len(self._checkout_manager) > 0
 
     def __del__(self) -> None:
         if getattr(self, "_closed", True) or self._loop is None or os.getpid() != self._pid:
@@ -772,7 +783,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
     def _ensure_open(self) -> None:
         """Raise ClientError if the client is closed or is in use on another event loop."""
-        if self._closed and not self._keeper.is_in_background_task():
+        if self._closed and not self._checkout_manager.is_in_background_task():
             raise ClientError("this client is closed", "closed")
         loop = asyncio.get_running_loop()
         if self._loop is not loop or self._pid != os.getpid():
@@ -796,8 +807,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
                 text = "this AsyncClient is in use on another event loop: create one for each loop"
                 raise ClientError(f"{text}, or use Client", "other_loop")
             self._transport.reset_connections()
-            self._keeper.restart_on_new_loop(self.info.id)
-            self._sharing = SharedCheckouts(self._keeper)
+            self._checkout_manager.restart_on_new_loop(self.info.id)
+            self._sharing = SharedCheckouts(self._checkout_manager)
             self._checkout_tasks, self._callback_tasks = set(), set()
         self._loop, self._pid = loop, os.getpid()
         self._start_offline_recovery()
@@ -815,8 +826,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
     def __repr__(self) -> str:
         return (
-            f"<{type(self).__name__} {', '.join(self._routes.configured_urls)}: "
-            f"{len(self._keeper)} seats>"
+            f"<{type(self).__name__} {', '.join(self._server_selector.configured_urls)}: "
+            f"{len(self._checkout_manager)} seats>"
         )
 
 

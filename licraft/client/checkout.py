@@ -124,10 +124,10 @@ MAX_ORPHAN_RETRY_S = 27.0
 class _PendingCheckout(Struct):
     """The state of one checkout while the client requests it from the pool's servers.
 
-    * `talks`: the running tasks, one for each server that was sent the request.
-    * `unheard`: the servers that may have granted seats that the application never received, in
-      request order.
-    * `silent`: the servers that appear to be hung. Their requests are still open.
+    * `tasks`: the running tasks, one for each server that was sent the request.
+    * `unconfirmed_servers`: the servers that may have granted seats that the application never
+      received, in request order.
+    * `hung_servers`: the servers that appear to be hung. Their requests are still open.
     * `tried`: the servers that were already tried in the current pass through the server list.
     * `maybe_executed`: the URLs at which further requests are marked as a `retry`.
     * `repeats`: how often the request was repeated at each possible load balancer.
@@ -137,14 +137,14 @@ class _PendingCheckout(Struct):
     request: Wish
     began_s: float
     read_timeout_s: float
-    proofs: LicenseProofVerifier | None = None
-    asked: dict[str, Wish] = {}
-    talks: list[asyncio.Task[list[HeldCheckout] | None]] = []
-    unheard: dict[str, None] = {}
-    silent: set[str] = set()
+    verifier: LicenseProofVerifier | None = None
+    sent_requests: dict[str, Wish] = {}
+    tasks: list[asyncio.Task[list[HeldCheckout] | None]] = []
+    unconfirmed_servers: dict[str, None] = {}
+    hung_servers: set[str] = set()
     tried: set[str] = set()
     refusals: dict[str, RetryableFailure] = {}
-    older: set[str] = set()  # servers that reject `_NEWER_FIELDS`
+    older_servers: set[str] = set()  # servers that reject `_NEWER_FIELDS`
     rotations: dict[str, FeatureRotation] = {}  # for the servers that reject `alternatives`
     maybe_executed: set[str] = set()
     repeats: dict[str, int] = {}
@@ -185,24 +185,24 @@ class _PendingCheckout(Struct):
         field.
         """
         waited_s = round(asyncio.get_running_loop().time() - self.began_s, 3)
-        return UNSET if waited_s < TELL_WAITED_S or url in self.older else waited_s
+        return UNSET if waited_s < TELL_WAITED_S or url in self.older_servers else waited_s
 
     def request_for_server(self, url: str) -> Wish:
         """Return the checkout request to send to the server at `url`.
 
         Each server gets its own request ID, and its own nonce for the license proof.
         """
-        if url not in self.asked:
+        if url not in self.sent_requests:
             self.assign_id(url, self.request.id or str(uuid4()))
-        asked = self.asked[url]
+        request = self.sent_requests[url]
         if url in self.rotations:
-            asked = replace(asked, feature=self.rotations[url].feature, alternatives=UNSET)
-        return _strip_newer_fields(asked) if url in self.older else asked
+            request = replace(request, feature=self.rotations[url].feature, alternatives=UNSET)
+        return _strip_newer_fields(request) if url in self.older_servers else request
 
     def assign_id(self, url: str, id: str) -> None:
         """Set the ID, and a nonce to go with it, for further requests to `url`."""
-        nonce = self.proofs.make_nonce(self.nonce_cache_key(url)) if self.proofs else None
-        self.asked[url] = replace(self.request, id=id, nonce=nonce)
+        nonce = self.verifier.make_nonce(self.nonce_cache_key(url)) if self.verifier else None
+        self.sent_requests[url] = replace(self.request, id=id, nonce=nonce)
 
     def skip_feature(self, url: str, denial: NotLicensed) -> None:
         """Try the next alternative, after `url` granted seats without the required options.
@@ -233,23 +233,23 @@ class _PendingCheckout(Struct):
 class _CheckoutAttempt(Struct):
     """One attempt to check out seats, sent to the first reachable server.
 
-    `walk` yields the servers to try. The future `over` completes when the chosen server has failed
-    or appears to be hung, which allows the next attempt to start.
+    `walk` yields the servers to try. The future `given_up` completes when the chosen server has
+    failed or appears to be hung, which allows the next attempt to start.
     """
 
-    wish: _PendingCheckout
+    pending: _PendingCheckout
     walk: Iterator[str]
-    over: asyncio.Future[None]
-    slice_over_s: float = 0.0
+    given_up: asyncio.Future[None]
+    slice_end_s: float = 0.0
 
     def allow_next_attempt(self) -> None:
         """Signal that the checkout request may now be sent to the next server."""
-        if not self.over.done():
-            self.over.set_result(None)
+        if not self.given_up.done():
+            self.given_up.set_result(None)
 
     def set_wait_slice(self, started_s: float, slice_s: float) -> None:
         """Record for how long the latest request was to wait in the server's queue."""
-        self.slice_over_s = started_s + 0.9 * slice_s
+        self.slice_end_s = started_s + 0.9 * slice_s
 
     def should_keep_waiting(self) -> bool:
         """Return whether to resend a checkout request that a server has just denied.
@@ -259,8 +259,8 @@ class _CheckoutAttempt(Struct):
         the time runs out is final.
         """
         return (
-            self.wish.remaining_wait_s() > 0
-            and asyncio.get_running_loop().time() >= self.slice_over_s
+            self.pending.remaining_wait_s() > 0
+            and asyncio.get_running_loop().time() >= self.slice_end_s
         )
 
 
@@ -270,28 +270,28 @@ class CheckoutRequester:
     def __init__(
         self,
         transport: Transport,
-        routes: ServerSelector,
-        keeper: CheckoutManager,
+        server_selector: ServerSelector,
+        checkout_manager: CheckoutManager,
         clock: Clock,
         *,
         read_timeout_s: float,
-        proofs: LicenseProofVerifier | None = None,
+        verifier: LicenseProofVerifier | None = None,
     ) -> None:
         """Create the requester that performs one client's checkouts.
 
-        If the verifier `proofs` is given, seats are accepted only from a server that proves that
+        If a `verifier` is given, seats are accepted only from a server that proves that
         the vendor licensed its pool.
         """
-        self._proofs = proofs
+        self._verifier = verifier
         self._transport = transport
-        self._routes = routes
-        self._contact = HedgedSender(transport, routes, clock)
-        self._keeper = keeper
+        self._server_selector = server_selector
+        self._sender = HedgedSender(transport, server_selector, clock)
+        self._checkout_manager = checkout_manager
         self._clock = clock
         self._read_timeout_s = read_timeout_s
         self.already_sent_to: list[str] = []
         """Servers that were already sent the next checkout request and have not responded."""
-        self._grant_renewer = GrantRenewer(transport, self._contact, clock, proofs, read_timeout_s)
+        self._grant_renewer = GrantRenewer(transport, self._sender, clock, verifier, read_timeout_s)
         self._used_ids: dict[str, tuple[HeldCheckout, Denied] | None] = {}
         """The application's request IDs. For seats from a parent pool: those, and the referral."""
 
@@ -303,8 +303,8 @@ class CheckoutRequester:
 
     async def check_out(self, request: CheckoutRequest) -> HeldCheckout:
         """Check out seats of one feature from the first server that grants them."""
-        (hold,) = await self.check_out_all(request)
-        return hold
+        (checkout,) = await self.check_out_all(request)
+        return checkout
 
     async def reacquire(self, request: CheckoutRequest, token: str) -> HeldCheckout:
         """Check out seats again after an earlier checkout has expired.
@@ -322,40 +322,44 @@ class CheckoutRequester:
         runs out.
         """
         now = asyncio.get_running_loop().time()
-        pending = _PendingCheckout(request, now, self._read_timeout_s, self._proofs)
+        pending = _PendingCheckout(request, now, self._read_timeout_s, self._verifier)
         if request.id is not None:
             if request.id in self._used_ids:
-                pending.maybe_executed.update(self._routes.failover_order(self._clock()))
+                pending.maybe_executed.update(self._server_selector.failover_order(self._clock()))
             earlier = self._used_ids.get(request.id)
             if earlier and not earlier[0].current_validity().has_ended:
                 pending.referral = earlier[1]  # The site would not recognize the repetition.
             self.remember_id(request.id)
-        holds: list[HeldCheckout] | None = None
+        checkouts: list[HeldCheckout] | None = None
         try:
-            holds = await self._try_servers_until_granted(pending)
-            pending.unheard.pop(holds[0].url, None)
-            pending.kept_id = pending.request_for_server(holds[0].url).id
-            is_from_site = holds[0].url in self._routes.site_urls
+            checkouts = await self._try_servers_until_granted(pending)
+            pending.unconfirmed_servers.pop(checkouts[0].url, None)
+            pending.kept_id = pending.request_for_server(checkouts[0].url).id
+            is_from_site = checkouts[0].url in self._server_selector.site_urls
             if pending.referral and not is_from_site and request.id in self._used_ids:
-                self._used_ids[request.id] = holds[0], pending.referral
-            return holds
+                self._used_ids[request.id] = checkouts[0], pending.referral
+            return checkouts
         finally:
             # After a failure, keep the grants if the application supplied an `id`: it may retry.
-            disowned = holds is not None or request.id is None
-            for talk in pending.talks:
-                talk.cancel()
-            if pending.talks or (pending.unheard and disowned):
-                self._keeper.run_in_background(self._clean_up_attempts(pending, disowned=disowned))
+            disowned = checkouts is not None or request.id is None
+            for task in pending.tasks:
+                task.cancel()
+            if pending.tasks or (pending.unconfirmed_servers and disowned):
+                self._checkout_manager.run_in_background(
+                    self._clean_up_attempts(pending, disowned=disowned)
+                )
 
     async def _try_servers_until_granted(self, pending: _PendingCheckout) -> list[HeldCheckout]:
         """Try the servers in turn until one grants the seats. Raise an error if none does."""
         loop = asyncio.get_running_loop()
         servers, pause_s = 2 * MAX_SERVERS, FIRST_PAUSE_S
         while self.already_sent_to:
-            talk = _CheckoutAttempt(pending, iter([self.already_sent_to[-1]]), loop.create_future())
-            talk.allow_next_attempt()
-            pending.silent.add(self.already_sent_to.pop())
-            pending.talks.append(loop.create_task(self._try_next_server(talk)))
+            attempt = _CheckoutAttempt(
+                pending, iter([self.already_sent_to[-1]]), loop.create_future()
+            )
+            attempt.allow_next_attempt()
+            pending.hung_servers.add(self.already_sent_to.pop())
+            pending.tasks.append(loop.create_task(self._try_next_server(attempt)))
         while True:
             if holds := await self._run_round(pending, servers):
                 return holds
@@ -389,17 +393,17 @@ class CheckoutRequester:
         for count in range(2 * MAX_SERVERS):
             if count >= servers and not pending.referral:
                 break
-            but = pending.tried | pending.silent
+            but = pending.tried | pending.hung_servers
             if pending.referral:
-                but |= self._routes.site_urls
-            walk = self._routes.iter_servers(self._clock, suspect_s=suspect_s, exclude=but)
+                but |= self._server_selector.site_urls
+            walk = self._server_selector.iter_servers(self._clock, suspect_s=suspect_s, exclude=but)
             if (url := next(walk, None)) is None:
                 break
             if holds := await self._start_attempt(pending, chain([url], walk)):
                 return holds
         while pending.to_repeat:
             url = pending.to_repeat.pop(0)
-            if self._routes.is_direct(url):  # A server list has arrived meanwhile.
+            if self._server_selector.is_direct(url):  # A server list has arrived meanwhile.
                 continue
             if holds := await self._start_attempt(pending, iter([url])):
                 return holds
@@ -407,7 +411,7 @@ class CheckoutRequester:
 
     def _list_failures(self, pending: _PendingCheckout) -> list[RetryableFailure]:
         """Return why servers have failed. After a referral, only the parent's servers matter."""
-        skipped = self._routes.site_urls if pending.referral else ()
+        skipped = self._server_selector.site_urls if pending.referral else ()
         return [each for each in pending.refusals.values() if each.url not in skipped]
 
     async def _start_attempt(
@@ -415,9 +419,9 @@ class CheckoutRequester:
     ) -> list[HeldCheckout] | None:
         """Try the first reachable of `urls`, and wait until it fails or any server grants seats."""
         loop = asyncio.get_running_loop()
-        talk = _CheckoutAttempt(pending, urls, loop.create_future())
-        pending.talks.append(loop.create_task(self._try_next_server(talk)))
-        return await self._wait_for_grant(pending, talk.over)
+        attempt = _CheckoutAttempt(pending, urls, loop.create_future())
+        pending.tasks.append(loop.create_task(self._try_next_server(attempt)))
+        return await self._wait_for_grant(pending, attempt.given_up)
 
     async def _wait_for_grant(
         self, pending: _PendingCheckout, until: asyncio.Future[None] | None
@@ -431,14 +435,14 @@ class CheckoutRequester:
         denial is raised. One of them may have just granted the last seat to this same checkout.
         """
         denial: LicraftError | None = None
-        while pending.talks or until:
-            news: list[asyncio.Future[Any]] = [*pending.talks, *([until] if until else [])]
+        while pending.tasks or until:
+            news: list[asyncio.Future[Any]] = [*pending.tasks, *([until] if until else [])]
             if not await wait_for_any_task(news, self._read_timeout_s if denial else None):
                 break
-            for talk in [talk for talk in pending.talks if talk.done()]:
-                pending.talks.remove(talk)
+            for task in [task for task in pending.tasks if task.done()]:
+                pending.tasks.remove(task)
                 try:
-                    if holds := talk.result():
+                    if holds := task.result():
                         return holds
                 except TEMPORARY_DENIALS as error:
                     denial, until = error, None
@@ -454,37 +458,39 @@ class CheckoutRequester:
         A server keeps a request in its queue only for a limited time. The request is therefore
         resent to the same server for as long as the application wants to wait for seats.
         """
-        wish = attempt.wish
+        pending = attempt.pending
         try:
             while (outcome := await self._send_to_reachable_server(attempt)) is not None:
                 url = outcome.url
-                wish.tried.add(url)
+                pending.tried.add(url)
                 attempt.walk = iter([url])
-                granted = self._contact.process_response(outcome, response_type_for(wish.request))
-                wish.unheard[url] = None
+                granted = self._sender.process_response(outcome, response_type_for(pending.request))
+                pending.unconfirmed_servers[url] = None
                 if isinstance(granted, RetryableFailure):
-                    wish.record_failure(granted)
-                    is_unsure = url in wish.maybe_executed and not self._routes.is_direct(url)
+                    pending.record_failure(granted)
+                    is_unsure = (
+                        url in pending.maybe_executed and not self._server_selector.is_direct(url)
+                    )
                     if granted.was_not_executed and not is_unsure:
-                        wish.unheard.pop(url, None)
+                        pending.unconfirmed_servers.pop(url, None)
                     if self._should_repeat_now(attempt, granted, outcome.sent_at):
                         continue
                     return None
                 if not isinstance(granted, LicraftError):
                     try:
                         holds = await self._accept_grant(
-                            wish, url, extract_checkouts(granted), outcome.sent_at
+                            pending, url, extract_checkouts(granted), outcome.sent_at
                         )
                     except NotLicensed as denial:
-                        wish.skip_feature(url, denial)
+                        pending.skip_feature(url, denial)
                         continue
                     if holds is None:
-                        wish.unheard.pop(url, None)
+                        pending.unconfirmed_servers.pop(url, None)
                     return holds
-                wish.unheard.pop(url, None)
+                pending.unconfirmed_servers.pop(url, None)
                 if isinstance(granted, Denied) and granted.use_parent:
-                    self._routes.update_server_list(extract_server_list(outcome), url)
-                    self._routes.mark_site(url)
+                    self._server_selector.update_server_list(extract_server_list(outcome), url)
+                    self._server_selector.mark_site(url)
                 if not self._should_retry_after_denial(attempt, url, granted):
                     return None
             return None
@@ -498,16 +504,20 @@ class CheckoutRequester:
 
         If other servers should be tried first, schedule the repetition for later instead.
         """
-        wish, url = attempt.wish, failure.url
-        if not failure.is_repeatable or self._routes.is_direct(url) or wish.is_overdue():
+        pending, url = attempt.pending, failure.url
+        if (
+            not failure.is_repeatable
+            or self._server_selector.is_direct(url)
+            or pending.is_overdue()
+        ):
             return False
-        was_queued = wish.remaining_wait_s() > 0 and self._clock() - sent_at >= QUEUED_S
-        wish.repeats[url] = 1 if was_queued else wish.repeats.get(url, 0) + 1
-        if wish.repeats[url] > MAX_REPEATS:
+        was_queued = pending.remaining_wait_s() > 0 and self._clock() - sent_at >= QUEUED_S
+        pending.repeats[url] = 1 if was_queued else pending.repeats.get(url, 0) + 1
+        if pending.repeats[url] > MAX_REPEATS:
             return False
-        if was_queued or attempt.over.done():
+        if was_queued or attempt.given_up.done():
             return True
-        wish.to_repeat.append(url)
+        pending.to_repeat.append(url)
         return False
 
     def _should_retry_after_denial(
@@ -516,56 +526,60 @@ class CheckoutRequester:
         """Return whether to retry on the same server after a denial. Raise the denial if it is
         final.
         """
-        wish = attempt.wish
-        if is_unknown_field_error(denial) and url not in wish.older:
-            wish.older.add(url)
+        pending = attempt.pending
+        if is_unknown_field_error(denial) and url not in pending.older_servers:
+            pending.older_servers.add(url)
             return True
-        if rejects_field(denial, "options") and wish.asked[url].options:
-            wish.asked[url].options = UNSET  # `_accept_grant` checks the granted options.
+        if rejects_field(denial, "options") and pending.sent_requests[url].options:
+            # `_accept_grant` checks the granted options.
+            pending.sent_requests[url].options = UNSET
             return True
-        asked = wish.request_for_server(url)
-        names_others = isinstance(asked, CheckoutRequest) and asked.alternatives
+        request = pending.request_for_server(url)
+        names_others = isinstance(request, CheckoutRequest) and request.alternatives
         if names_others and rejects_field(denial, "alternatives"):
-            wish.rotations[url] = FeatureRotation(list(acceptable_seat_counts(asked)))
+            pending.rotations[url] = FeatureRotation(list(acceptable_seat_counts(request)))
             return True
         if isinstance(denial, Denied):
             if denial.code == "not_found":
-                wish.record_failure(_describe_missing_endpoint(url, wish.request))
+                pending.record_failure(_describe_missing_endpoint(url, pending.request))
                 return False
-            if isinstance(wish.request, CheckoutRequest):
-                denial.feature, denial.count = wish.request.feature, wish.request.count
-        if (should_retry := self._follow_referral(wish, url, denial)) is not None:
+            if isinstance(pending.request, CheckoutRequest):
+                denial.feature, denial.count = pending.request.feature, pending.request.count
+        if (should_retry := self._follow_referral(pending, url, denial)) is not None:
             return should_retry
-        if url in wish.rotations:
-            wish.rotations[url].advance(denial, wish.remaining_wait_s())
+        if url in pending.rotations:
+            pending.rotations[url].advance(denial, pending.remaining_wait_s())
             return True
         if isinstance(denial, TEMPORARY_DENIALS) and attempt.should_keep_waiting():
-            wish.repeats.pop(url, None)
-            if self._routes.is_indirect(url):  # The next slice may reach a newer server.
-                wish.older.discard(url)
+            pending.repeats.pop(url, None)
+            if self._server_selector.is_indirect(url):  # The next slice may reach a newer server.
+                pending.older_servers.discard(url)
             return True
         raise denial
 
     def _follow_referral(
-        self, wish: _PendingCheckout, url: str, denial: LicraftError
+        self, pending: _PendingCheckout, url: str, denial: LicraftError
     ) -> bool | None:
         """Return whether to retry at `url` (True) or move on (False) because of a site's referral.
 
         Return None if the denial is to be handled like any other.
         """
-        if wish.referral and isinstance(denial, NotAuthorized):
-            wish.record_failure(RetryableFailure(url, str(denial), denial.code))
+        if pending.referral and isinstance(denial, NotAuthorized):
+            pending.record_failure(RetryableFailure(url, str(denial), denial.code))
             return False
         if not isinstance(denial, Denied):
             return None
         if not denial.use_parent:
-            denial.use_parent = wish.referral is not None
+            denial.use_parent = pending.referral is not None
             return None
-        skipped_queue, wish.was_referred = wish.asked_for_referral and not wish.was_referred, True
-        if self._routes.may_list_parent:
-            wish.referral = denial
+        skipped_queue, pending.was_referred = (
+            pending.asked_for_referral and not pending.was_referred,
+            True,
+        )
+        if self._server_selector.may_list_parent:
+            pending.referral = denial
             return False
-        wish.referral = None  # All configured servers have turned out to be the site's.
+        pending.referral = None  # All configured servers have turned out to be the site's.
         return skipped_queue or None
 
     async def _send_to_reachable_server(
@@ -574,15 +588,15 @@ class CheckoutRequester:
         """Send the request to the next reachable server; retry once if the connection breaks."""
         gate = SingleServerLatch()
         try:
-            reached = await self._contact.send_to_first_reachable(
+            reached = await self._sender.send_to_first_reachable(
                 attempt.walk,
                 gate,
                 lambda url, gate: self._send_and_watch_for_hang(url, attempt, gate),
             )
             for refusal in reached.passed_over:
-                attempt.wish.record_failure(refusal)
+                attempt.pending.record_failure(refusal)
                 if refusal.url not in reached.slower:
-                    attempt.wish.tried.add(refusal.url)
+                    attempt.pending.tried.add(refusal.url)
             outcome = reached.outcome
             if not isinstance(outcome, NoResponse) or not outcome.broken:
                 return outcome
@@ -592,7 +606,7 @@ class CheckoutRequester:
             return replace(again, sent_at=outcome.sent_at)
         except BaseException:
             if gate.owner is not None:
-                attempt.wish.unheard[gate.owner] = None
+                attempt.pending.unconfirmed_servers[gate.owner] = None
             raise
 
     async def _accept_grant(
@@ -606,25 +620,25 @@ class CheckoutRequester:
         A seat's time to live (TTL) starts when the request is sent, so a long wait uses up much of
         the TTL. After such a wait, the seats are renewed before they are returned.
         """
-        asked, proofs = pending.request_for_server(url), self._proofs
+        request, verifier = pending.request_for_server(url), self._verifier
         tokens = [each.token for each in granted]
         required = required_terms(pending.request)
-        if proofs:
-            proofs.discard_nonce(pending.nonce_cache_key(url))
-        for each in granted if proofs else ():
-            if proofs and (
-                fault := proofs.verify_checkout(
-                    asked.nonce or "", each, request_id=asked.id, required=required
+        if verifier:
+            verifier.discard_nonce(pending.nonce_cache_key(url))
+        for each in granted if verifier else ():
+            if verifier and (
+                fault := verifier.verify_checkout(
+                    request.nonce or "", each, request_id=request.id, required=required
                 )
             ):
-                self._keeper.check_in_in_background(tokens, url)
+                self._checkout_manager.check_in_in_background(tokens, url)
                 pending.record_failure(RetryableFailure(url, fault, NOT_PROVED))
                 return None
         if granted:
-            self._routes.update_server_list(granted[0].servers, url)
-        self._routes.prefer_server(url)
+            self._server_selector.update_server_list(granted[0].servers, url)
+        self._server_selector.prefer_server(url)
         if not is_valid_grant(granted, pending.request):
-            self._keeper.check_in_in_background(tokens, url)
+            self._checkout_manager.check_in_in_background(tokens, url)
             pending.record_failure(
                 RetryableFailure(url, "granted seats that do not match the request")
             )
@@ -634,8 +648,8 @@ class CheckoutRequester:
                 required.check_options(each.feature, each.options or {})
         except NotLicensed as denial:
             denial.feature, denial.count, denial.server = each.feature, each.count, url
-            self._keeper.check_in_in_background(tokens, url)
-            pending.unheard.pop(url, None)
+            self._checkout_manager.check_in_in_background(tokens, url)
+            pending.unconfirmed_servers.pop(url, None)
             raise
         current = granted
         if self._clock() - sent_at > min(each.heartbeat for each in granted):
@@ -644,8 +658,8 @@ class CheckoutRequester:
             renewal = await self._grant_renewer.renew(url, granted, sent_at)
             current = renewal.checkouts
             if renewal.sent_at is None:
-                self._keeper.check_in_in_background([each.token for each in current], url)
-                if not self._routes.is_direct(url):
+                self._checkout_manager.check_in_in_background([each.token for each in current], url)
+                if not self._server_selector.is_direct(url):
                     # A retry could get the same seats again before that checkin arrives.
                     pending.assign_id(url, str(uuid4()))
                 pending.record_failure(
@@ -654,8 +668,8 @@ class CheckoutRequester:
                 return None
             sent_at = renewal.sent_at
         holds = [HeldCheckout(each, url, sent_at, self._clock) for each in current]
-        for hold, each in zip(holds, granted):
-            hold.terms = proofs.terms_of(each) if proofs else None
+        for checkout, each in zip(holds, granted):
+            checkout.terms = verifier.terms_of(each) if verifier else None
         return holds
 
     async def _send_and_watch_for_hang(
@@ -665,21 +679,21 @@ class CheckoutRequester:
 
         If it hangs, the request stays open and the next server is tried in parallel.
         """
-        wish, wait_s = attempt.wish, attempt.wish.next_slice_s()
+        pending, wait_s = attempt.pending, attempt.pending.next_slice_s()
         asking = asyncio.create_task(self._send_one_slice(url, attempt, gate))
         try:
             # At a load balancer, a failed health check could put the request in a second queue.
-            is_balanced = self._routes.is_indirect(url)
-            has_others = len(self._routes.failover_order(self._clock())) > 1
-            if has_others and not attempt.over.done() and not (is_balanced and wait_s):
+            is_balanced = self._server_selector.is_indirect(url)
+            has_others = len(self._server_selector.failover_order(self._clock())) > 1
+            if has_others and not attempt.given_up.done() and not (is_balanced and wait_s):
                 await wait_for_any_task([gate.entered, asking], None)
-                patience_s = HANG_S * 2 ** len(wish.silent)
+                patience_s = HANG_S * 2 ** len(pending.hung_servers)
                 if gate.owner == url and await self._is_server_hung(
                     url, asking, patience_s, patience_s
                 ):
                     self._handle_silent_server(url, attempt)
             while wait_s > WATCH_S and not await wait_for_any_task([asking], WATCH_S):
-                if self._routes.is_direct(url) and await self._is_server_hung(
+                if self._server_selector.is_direct(url) and await self._is_server_hung(
                     url, asking, 0.0, self._read_timeout_s
                 ):
                     return NoResponse(
@@ -690,45 +704,49 @@ class CheckoutRequester:
                     )
             return await asking
         finally:
-            if url in wish.silent:
-                wish.silent.remove(url)
+            if url in pending.hung_servers:
+                pending.hung_servers.remove(url)
                 if not asking.done():
-                    self._routes.record_failure(url, self._clock())
+                    self._server_selector.record_failure(url, self._clock())
             await end([asking])
 
     def _handle_silent_server(self, url: str, attempt: _CheckoutAttempt) -> None:
         """Let the checkout try the next server while its request to `url` stays open."""
-        self._routes.record_failure(url, self._clock())
-        attempt.wish.silent.add(url)
+        self._server_selector.record_failure(url, self._clock())
+        attempt.pending.hung_servers.add(url)
         attempt.allow_next_attempt()
 
     async def _send_one_slice(
         self, url: str, attempt: _CheckoutAttempt, gate: SingleServerLatch
     ) -> ReceivedResponse | NoResponse:
         """Send a request that waits in the queue for at most one slice, and return its outcome."""
-        wish = attempt.wish
+        pending = attempt.pending
 
         def post(
             wait_s: float, is_retry: bool
         ) -> Coroutine[Any, Any, ReceivedResponse | NoResponse]:
-            waited, retry = wish.reported_wait_s(url), is_retry or UNSET
-            named = replace(wish.request_for_server(url), waited=waited, retry=retry)
-            if url in wish.rotations:
-                wait_s = min(wait_s, wish.rotations[url].wait_s)
+            waited, retry = pending.reported_wait_s(url), is_retry or UNSET
+            sent_request = replace(pending.request_for_server(url), waited=waited, retry=retry)
+            if url in pending.rotations:
+                wait_s = min(wait_s, pending.rotations[url].wait_s)
             prefer = ""
-            if wait_s and not wish.was_referred and self._routes.may_list_other_pool(url):
-                prefer, wish.asked_for_referral = PREFER_REFERRAL, True
-            return self._post_checkout_request(url, named, wait_s, gate, prefer)
+            if (
+                wait_s
+                and not pending.was_referred
+                and self._server_selector.may_list_other_pool(url)
+            ):
+                prefer, pending.asked_for_referral = PREFER_REFERRAL, True
+            return self._post_checkout_request(url, sent_request, wait_s, gate, prefer)
 
-        if self._routes.is_direct(url):
-            wait_s = wish.next_slice_s()
+        if self._server_selector.is_direct(url):
+            wait_s = pending.next_slice_s()
             attempt.set_wait_slice(asyncio.get_running_loop().time(), wait_s)
             return await post(wait_s, is_retry=False)
         sent = await HedgedCheckout(
             self._transport,
-            self._routes,
+            self._server_selector,
             url,
-            wish,
+            pending,
             post=post,
             on_silent=lambda: self._handle_silent_server(url, attempt),
             read_timeout_s=self._read_timeout_s,
@@ -737,34 +755,34 @@ class CheckoutRequester:
         return sent.task.result()
 
     async def _is_server_hung(
-        self, url: str, asking: asyncio.Task[Any], quiet_s: float, patience_s: float
+        self, url: str, task: asyncio.Task[Any], quiet_s: float, timeout_s: float
     ) -> bool:
         """Return whether a server that was sent a checkout request appears to be hung.
 
         If the request gets no response within `quiet_s`, a health check is sent too. The server is
-        considered hung if it responds to neither within a further `patience_s`.
+        considered hung if it responds to neither within a further `timeout_s`.
         """
-        if await wait_for_any_task([asking], quiet_s):
+        if await wait_for_any_task([task], quiet_s):
             return False
         looking = asyncio.create_task(
-            self._transport.request("GET", url, "/healthz", read_timeout_s=patience_s, repeat=True)
+            self._transport.request("GET", url, "/healthz", read_timeout_s=timeout_s, repeat=True)
         )
         try:
-            await wait_for_any_task([asking, looking], patience_s)
+            await wait_for_any_task([task, looking], timeout_s)
             lives = looking.done() and isinstance(looking.result(), ReceivedResponse)
-            return not lives and not asking.done()
+            return not lives and not task.done()
         finally:
             await end([looking])
 
     async def _post_checkout_request(
-        self, url: str, named: Wish, wait_s: float, gate: SingleServerLatch, prefer: str = ""
+        self, url: str, sent_request: Wish, wait_s: float, gate: SingleServerLatch, prefer: str = ""
     ) -> ReceivedResponse | NoResponse:
         wait_s = round(wait_s, 3)
-        body = msgspec.json.encode(msgspec.structs.replace(named, wait=wait_s))
+        body = msgspec.json.encode(msgspec.structs.replace(sent_request, wait=wait_s))
         return await self._transport.request(
             "POST",
             url,
-            "/v1/authorizations" if isinstance(named, CheckoutRequest) else "/v1/checkouts",
+            "/v1/authorizations" if isinstance(sent_request, CheckoutRequest) else "/v1/checkouts",
             body,
             read_timeout_s=wait_s + self._read_timeout_s,
             gate=gate,
@@ -780,51 +798,53 @@ class CheckoutRequester:
         A duplicate of the checkout that the application received is left to expire if it is behind
         a load balancer. Both have the same ID, so the checkin could end the wrong one.
         """
-        await asyncio.gather(*pending.talks, return_exceptions=True)
+        await asyncio.gather(*pending.tasks, return_exceptions=True)
         if disowned:
             await asyncio.gather(
                 *(
                     self._check_in_orphaned_grant(url, pending.request_for_server(url))
-                    for url in pending.unheard
-                    if self._routes.is_direct(url)
+                    for url in pending.unconfirmed_servers
+                    if self._server_selector.is_direct(url)
                     or pending.request_for_server(url).id != pending.kept_id
                 )
             )
 
-    async def _check_in_orphaned_grant(self, url: str, named: Wish) -> None:
+    async def _check_in_orphaned_grant(self, url: str, sent_request: Wish) -> None:
         """Check in any seats that the server at `url` granted to an abandoned request.
 
         The server may be unreachable for a while, so retry with exponential backoff.
         """
         pause_s, patience_s = ORPHAN_RETRY_S, HANG_S
         while (
-            not await self._try_check_in_orphaned_grant(url, named, patience_s)
+            not await self._try_check_in_orphaned_grant(url, sent_request, patience_s)
             and pause_s <= MAX_ORPHAN_RETRY_S
         ):
-            if not await self._keeper.sleep_unless_closed(pause_s):
+            if not await self._checkout_manager.sleep_unless_closed(pause_s):
                 return
             pause_s, patience_s = 3 * pause_s, 3 * patience_s
 
-    async def _try_check_in_orphaned_grant(self, url: str, named: Wish, patience_s: float) -> bool:
+    async def _try_check_in_orphaned_grant(
+        self, url: str, sent_request: Wish, timeout_s: float
+    ) -> bool:
         """Try once to check in any seats that a server granted to an abandoned request.
 
         The request is repeated with the same ID to find out which seats were granted. Return
         whether the server responded. Give up if the server hangs, so that the application can still
         exit.
         """
-        asking = asyncio.create_task(self._repeat_abandoned_request(url, named))
+        asking = asyncio.create_task(self._repeat_abandoned_request(url, sent_request))
         try:
-            if await self._is_server_hung(url, asking, HANG_S, patience_s):
+            if await self._is_server_hung(url, asking, HANG_S, timeout_s):
                 return False
-            answer = classify_response(await asking, response_type_for(named))
+            response = classify_response(await asking, response_type_for(sent_request))
         finally:
             await end([asking])
-        if isinstance(answer, (RetryableFailure, LicraftError)):
-            return isinstance(answer, LicraftError)
+        if isinstance(response, (RetryableFailure, LicraftError)):
+            return isinstance(response, LicraftError)
         tokens = [
             each.token
-            for each in extract_checkouts(answer)
-            if self._keeper.find_by_token(each.token) is None
+            for each in extract_checkouts(response)
+            if self._checkout_manager.find_by_token(each.token) is None
         ]
         if not tokens:
             return True
@@ -837,17 +857,17 @@ class CheckoutRequester:
         return not isinstance(classify_response(outcome, CheckinAnswer), RetryableFailure)
 
     async def _repeat_abandoned_request(
-        self, url: str, named: Wish
+        self, url: str, sent_request: Wish
     ) -> ReceivedResponse | NoResponse:
         """Send a request again without waiting, as a `retry` if `url` may be a load balancer."""
-        if not self._routes.is_direct(url):
+        if not self._server_selector.is_direct(url):
             self._transport.drop_idle_connections(url)
-            retry = replace(named, retry=True)
+            retry = replace(sent_request, retry=True)
             outcome = await self._post_checkout_request(url, retry, 0.0, SingleServerLatch())
-            answer = classify_response(outcome, response_type_for(named))
-            if not (isinstance(answer, LicraftError) and rejects_field(answer, "retry")):
+            response = classify_response(outcome, response_type_for(sent_request))
+            if not (isinstance(response, LicraftError) and rejects_field(response, "retry")):
                 return outcome
-        return await self._post_checkout_request(url, named, 0.0, SingleServerLatch())
+        return await self._post_checkout_request(url, sent_request, 0.0, SingleServerLatch())
 
 
 def is_unknown_field_error(error: LicraftError) -> bool:
@@ -866,13 +886,13 @@ def _strip_newer_fields(request: Wish) -> Wish:
     return replace(request, booking=UNSET, client=client)
 
 
-def _describe_missing_endpoint(url: str, asked: Wish) -> RetryableFailure:
+def _describe_missing_endpoint(url: str, request: Wish) -> RetryableFailure:
     """Describe why a server has no endpoint (`not_found`) for a checkout request.
 
     If the request was for several features, the server runs an older release. If it was for one
     feature, which every release supports, the server is not a license server.
     """
-    if isinstance(asked, CheckoutRequest):
+    if isinstance(request, CheckoutRequest):
         return RetryableFailure(url, "is not a license server: it has no checkout endpoint")
     return RetryableFailure(
         url, "runs an older release, which checks out one feature at a time", _UNSUPPORTED_CODE

@@ -72,7 +72,7 @@ class HedgedCheckout:
     def __init__(
         self,
         transport: Transport,
-        routes: ServerSelector,
+        server_selector: ServerSelector,
         url: str,
         progress: CheckoutProgress,
         *,
@@ -82,7 +82,7 @@ class HedgedCheckout:
     ) -> None:
         """`post(wait_s, is_retry)` sends one request. `on_silent` reports that several hang."""
         self._transport = transport
-        self._routes = routes
+        self._server_selector = server_selector
         self._url = url
         self._progress = progress
         self._post = post
@@ -103,7 +103,7 @@ class HedgedCheckout:
             first = self._start_request(is_retry=self._url in self._progress.maybe_executed)
             await wait_for_any_task([gate.entered, first.task], None)
             self._due_s = self._loop.time() + FIRST_RETRY_S
-            is_known = self._routes.has_server_list(self._url)
+            is_known = self._server_selector.has_server_list(self._url)
             if not (is_known or first.task.done() or await wait_for_any_task([first.task], HANG_S)):
                 self._tasks.append(self._loop.create_task(self._fetch_server_list()))
             while True:
@@ -136,7 +136,7 @@ class HedgedCheckout:
         self._start_request(is_retry=True)
 
     def _may_repeat(self) -> bool:
-        return not (self._routes.is_direct(self._url) or self._progress.is_overdue())
+        return not (self._server_selector.is_direct(self._url) or self._progress.is_overdue())
 
     def _handle_silence(self) -> None:
         if not self._may_repeat():
@@ -151,20 +151,24 @@ class HedgedCheckout:
         outcome = sent.task.result()
         position = self._open.index(sent)
         del self._open[position]
-        answer = classify_response(outcome, msgspec.Raw)
-        if isinstance(answer, RetryableFailure):
-            if answer.code == SUPERSEDED and position < len(self._open):
+        response = classify_response(outcome, msgspec.Raw)
+        if isinstance(response, RetryableFailure):
+            if response.code == SUPERSEDED and position < len(self._open):
                 self._accept_proof(position)
                 return False
-            return self._is_final_failure(answer)
+            return self._is_final_failure(response)
         self._silent = 0
-        if isinstance(answer, TEMPORARY_DENIALS):
+        if isinstance(response, TEMPORARY_DENIALS):
             # A slow server may have granted the last seat to one of the other requests.
             if self._denied is None:
                 self._due_s = self._loop.time() + self._read_timeout_s
             self._denied = sent
             return False
-        if isinstance(answer, LicraftError) and sent.is_retry and rejects_field(answer, "retry"):
+        if (
+            isinstance(response, LicraftError)
+            and sent.is_retry
+            and rejects_field(response, "retry")
+        ):
             # An older server cannot take over a queue position, so the request would wait twice.
             if not self._denied and not (self._open and self._progress.remaining_wait_s()):
                 self._start_request(is_retry=False)
@@ -188,7 +192,7 @@ class HedgedCheckout:
             self._progress.maybe_executed.add(self._url)
         if self._denied or not self._open:
             return self._denied is None
-        self._routes.update_server_list(failure.servers, self._url)
+        self._server_selector.update_server_list(failure.servers, self._url)
         if failure.is_repeatable and self._repeats < MAX_REPEATS and self._may_repeat():
             self._repeats += 1
             self._unproven = max(0, self._unproven - 1)
@@ -204,6 +208,6 @@ class HedgedCheckout:
         outcome = await self._transport.request(
             "POST", self._url, "/v1/heartbeats", body, read_timeout_s=self._read_timeout_s
         )
-        answer = classify_response(outcome, HeartbeatAnswer)
-        if not isinstance(answer, LicraftError):
-            self._routes.update_server_list(answer.servers, self._url)
+        response = classify_response(outcome, HeartbeatAnswer)
+        if not isinstance(response, LicraftError):
+            self._server_selector.update_server_list(response.servers, self._url)

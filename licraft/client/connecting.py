@@ -46,7 +46,7 @@ class SessionOffer:
 
 
 async def connect(
-    names: DnsCache,
+    dns_cache: DnsCache,
     url: str,
     context: ssl.SSLContext | SessionOffer | None,
     within_s: float,
@@ -54,7 +54,7 @@ async def connect(
 ) -> Connection:
     """Connect to a server, trying its addresses in parallel with staggered starts.
 
-    The DNS cache `names` must already have resolved the host. If the TLS context `context` is
+    `dns_cache` must already have resolved the host. If the TLS context `context` is
     given, use TLS; the handshake may take `TLS_TIMEOUT_FACTOR` times the connect timeout
     `within_s`. Raises OSError on failure.
 
@@ -69,11 +69,11 @@ async def connect(
 
     async def to(address: str) -> Connection | None:
         try:
-            wire = await _connect_socket(address, next_port)
-            accepted.append(wire)
+            sock = await _connect_socket(address, next_port)
+            accepted.append(sock)
             if proxy and context:
-                await _open_tunnel(proxy, wire, host, port)
-            connection = await _wrap_socket(wire, context, host)
+                await _open_tunnel(proxy, sock, host, port)
+            connection = await _wrap_socket(sock, context, host)
         except OSError as error:
             errors.append(error)
             return None
@@ -81,7 +81,7 @@ async def connect(
         return connection
 
     first = None
-    tries = (to(address) for address in names.addresses(next_host))
+    tries = (to(address) for address in dns_cache.addresses(next_host))
     connecting = asyncio.create_task(race_for_first_result(tries, NEXT_ADDRESS_S))
     try:
         in_time = await wait_for_any_task([connecting], within_s)
@@ -96,7 +96,7 @@ async def connect(
             if connection is not first:
                 connection.close()
     if first is None:
-        names.mark_stale(next_host)
+        dns_cache.mark_stale(next_host)
         what = "encrypted connection" if accepted else "connection"
         late = TimeoutError(
             f"no {what} within {within_s:g} s; increase connect_timeout_s to wait longer"
@@ -107,38 +107,38 @@ async def connect(
 
 async def _connect_socket(address: str, port: int) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    wire = socket.socket(family, socket.SOCK_STREAM)
+    sock = socket.socket(family, socket.SOCK_STREAM)
     try:
-        wire.setblocking(False)
-        wire.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        sock.setblocking(False)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in PROBES.items():
             if (option := getattr(socket, name, None)) is not None:  # if supported
-                wire.setsockopt(socket.IPPROTO_TCP, option, value)
-        await asyncio.get_running_loop().sock_connect(wire, (address, port))
+                sock.setsockopt(socket.IPPROTO_TCP, option, value)
+        await asyncio.get_running_loop().sock_connect(sock, (address, port))
     except BaseException:
-        wire.close()
+        sock.close()
         raise
-    return wire
+    return sock
 
 
-async def _open_tunnel(proxy: HttpProxy, wire: socket.socket, host: str, port: int) -> None:
+async def _open_tunnel(proxy: HttpProxy, sock: socket.socket, host: str, port: int) -> None:
     try:
-        await proxy.open_tunnel(wire, host, port)
+        await proxy.open_tunnel(sock, host, port)
     except BaseException:
-        wire.close()
+        sock.close()
         raise
 
 
 async def _wrap_socket(
-    wire: socket.socket, context: ssl.SSLContext | SessionOffer | None, host: str
+    sock: socket.socket, context: ssl.SSLContext | SessionOffer | None, host: str
 ) -> Connection:
     """Wrap a connected socket in a `Connection`, with TLS if `context` is given.
 
     The event loop takes ownership of the socket and closes it on error.
     """
     reader, writer = await asyncio.open_connection(
-        sock=wire,
+        sock=sock,
         ssl=cast("ssl.SSLContext | None", context),
         server_hostname=host if context else None,
     )
-    return Connection(wire, reader, writer)
+    return Connection(sock, reader, writer)

@@ -36,9 +36,9 @@ class Connection:
     """An open HTTP connection. It closes itself after a failed request."""
 
     def __init__(
-        self, wire: socket.socket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self, sock: socket.socket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        self.sock = wire
+        self.sock = sock
         self.tls: ssl.SSLObject | None = writer.get_extra_info("ssl_object")
         self._reader = reader
         self._writer = writer
@@ -141,11 +141,11 @@ def _check_content_encoding(headers: Sequence[tuple[bytes, bytes]]) -> None:
         raise UnusableResponseError("responded with a content encoding that was not requested")
 
 
-def _is_readable(wire: socket.socket) -> bool:
+def _is_readable(sock: socket.socket) -> bool:
     if not hasattr(select, "poll"):  # Windows, where `select` accepts any descriptor
-        return bool(select.select([wire], [], [], 0)[0])
+        return bool(select.select([sock], [], [], 0)[0])
     looking = select.poll()
-    looking.register(wire, select.POLLIN)
+    looking.register(sock, select.POLLIN)
     return bool(looking.poll(0))
 
 

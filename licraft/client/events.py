@@ -60,8 +60,8 @@ class EventSubscription:
     def __init__(
         self,
         transport: Transport,
-        contact: HedgedSender,
-        routes: ServerSelector,
+        sender: HedgedSender,
+        server_selector: ServerSelector,
         clock: Clock,
         path: str,
         check_open: Callable[[], None],
@@ -75,8 +75,8 @@ class EventSubscription:
         raises ClientError, and `run_unless_closed` cancels the coroutine that was passed to it.
         """
         self._transport = transport
-        self._contact = contact
-        self._routes = routes
+        self._sender = sender
+        self._server_selector = server_selector
         self._clock = clock
         self._path = path
         self._check_open = check_open
@@ -136,7 +136,7 @@ class EventSubscription:
         Return the servers' failures.
         """
         refusals = []
-        walk = self._contact.start_walk(self._routes.iter_servers(self._clock))
+        walk = self._sender.start_walk(self._server_selector.iter_servers(self._clock))
         for url in walk:
             reader = EventReader()
 
@@ -150,17 +150,17 @@ class EventSubscription:
 
             headers = {"last-event-id": self._last_event_id} if self._last_event_id else {}
             outcome = await self._transport.stream(url, self._path, headers, take, QUIET_S)
-            answer = self._contact.process_response(outcome, type(None))
-            if isinstance(answer, LicraftError):
-                raise answer
-            if isinstance(answer, RetryableFailure):
-                refusals.append(answer)
+            response = self._sender.process_response(outcome, type(None))
+            if isinstance(response, LicraftError):
+                raise response
+            if isinstance(response, RetryableFailure):
+                refusals.append(response)
                 is_silent = isinstance(outcome, NoResponse) and outcome.late
-                if answer.is_repeatable or is_silent:
+                if response.is_repeatable or is_silent:
                     walk.repeat(url)
             else:
                 # The server is shutting down, so try the others first.
-                self._routes.record_failure(url, self._clock())
+                self._server_selector.record_failure(url, self._clock())
         return refusals
 
 

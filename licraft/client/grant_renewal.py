@@ -38,15 +38,15 @@ class GrantRenewer:
     def __init__(
         self,
         transport: Transport,
-        contact: HedgedSender,
+        sender: HedgedSender,
         clock: Clock,
-        proofs: LicenseProofVerifier | None,
+        verifier: LicenseProofVerifier | None,
         read_timeout_s: float,
     ) -> None:
         self._transport = transport
-        self._contact = contact
+        self._sender = sender
         self._clock = clock
-        self._proofs = proofs
+        self._verifier = verifier
         self._read_timeout_s = read_timeout_s
 
     async def renew(self, url: str, granted: list[Authorization], sent_at: float) -> GrantRenewal:
@@ -58,7 +58,7 @@ class GrantRenewer:
             response = await self._send_heartbeat(url, granted, confirm)
             if response is None:
                 break
-            answer, renewed_at = response
+            reply, renewed_at = response
             granted = [
                 replace(
                     each,
@@ -68,9 +68,9 @@ class GrantRenewer:
                 )
                 if result.status in HELPED
                 else each
-                for each, result in zip(granted, answer.results)
+                for each, result in zip(granted, reply.results)
             ]
-            unrenewed = [result for result in answer.results if result.status not in HELPED]
+            unrenewed = [result for result in reply.results if result.status not in HELPED]
             if not unrenewed:
                 return GrantRenewal(granted, renewed_at)
             if any(result.status not in ("pending", "confirm") for result in unrenewed):
@@ -88,7 +88,7 @@ class GrantRenewer:
         self, url: str, granted: list[Authorization], confirm: dict[str, int]
     ) -> tuple[HeartbeatAnswer, float] | None:
         """Return a valid response to a heartbeat and the time when its request was sent."""
-        nonce = self._proofs.make_nonce() if self._proofs else UNSET
+        nonce = self._verifier.make_nonce() if self._verifier else UNSET
         tokens = [each.token for each in granted]
         body = msgspec.json.encode(HeartbeatRequest(tokens=tokens, confirm=confirm, nonce=nonce))
         timeout_s = self._read_timeout_s
@@ -109,18 +109,18 @@ class GrantRenewer:
         def validate(
             outcome: ReceivedResponse | NoResponse,
         ) -> tuple[HeartbeatAnswer, float] | None:
-            answer = self._contact.process_response(outcome, HeartbeatAnswer)
-            if not isinstance(answer, HeartbeatAnswer) or len(answer.results) != len(granted):
+            response = self._sender.process_response(outcome, HeartbeatAnswer)
+            if not isinstance(response, HeartbeatAnswer) or len(response.results) != len(granted):
                 return None
-            is_proved = self._proofs is None or self._proofs.is_valid_renewal(
-                nonce, answer, summarize_checkouts(granted)
+            is_proved = self._verifier is None or self._verifier.is_valid_renewal(
+                nonce, response, summarize_checkouts(granted)
             )
             is_own = all(
                 result.id in (each.id, "") or result.status == "converted"
-                for each, result in zip(granted, answer.results)
+                for each, result in zip(granted, response.results)
             )
-            return (answer, outcome.sent_at) if is_proved and is_own else None
+            return (response, outcome.sent_at) if is_proved and is_own else None
 
-        return await self._contact.send_with_failover(
+        return await self._sender.send_with_failover(
             iter([url]), send, validate, [], QUICK_S, backoff=1.0
         )

@@ -63,18 +63,18 @@ def retry_delay(failures: int, ttl_s: float, chance: float) -> float:
     return min(growing, ttl_s / 10, MAX_RETRY_S) * (0.67 + 0.66 * chance)
 
 
-def overload_delay(retry_s: float, told_s: float, ttl_s: float, chance: float) -> float:
-    """Return the retry delay after an overloaded server asked for a retry in `told_s` seconds."""
-    return max(retry_s, min(told_s, ttl_s / 6) * (1.0 + 0.25 * chance))
+def overload_delay(retry_s: float, retry_after_s: float, ttl_s: float, chance: float) -> float:
+    """Return the retry delay after an overloaded server asked for a retry in `retry_after_s`."""
+    return max(retry_s, min(retry_after_s, ttl_s / 6) * (1.0 + 0.25 * chance))
 
 
-def pending_retry_delay(told_s: float, ttl_s: float, chance: float) -> float:
+def pending_retry_delay(retry_after_s: float, ttl_s: float, chance: float) -> float:
     """Return the delay before repeating a heartbeat that got the result `pending`.
 
     `pending` means that the server cannot renew the checkout yet. The delay is 50 to 100% of
-    `told_s`, the delay that the server suggested.
+    `retry_after_s`, the delay that the server suggested.
     """
-    return min(max(told_s * (0.5 + 0.5 * chance), MIN_PENDING_S), ttl_s / 4)
+    return min(max(retry_after_s * (0.5 + 0.5 * chance), MIN_PENDING_S), ttl_s / 4)
 
 
 def connect_timeout_factor(chance: float) -> float:

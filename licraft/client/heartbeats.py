@@ -124,30 +124,30 @@ class _OutgoingHeartbeat(Struct):
         Otherwise the value is UNSET, which omits the field.
         """
         holds = [renewal.hold for renewal in self.batch]
-        if all(hold.idle_since is None or hold.idle_after is None for hold in holds):
+        if all(checkout.idle_since is None or checkout.idle_after is None for checkout in holds):
             return UNSET
-        return [0.0 if hold.idle_after is None else hold.idle_s() for hold in holds]
+        return [0.0 if checkout.idle_after is None else checkout.idle_s() for checkout in holds]
 
 
 class _RenewalAttempt(Struct):
-    """One attempt to renew a batch of checkouts that are owned by the server `home`.
+    """One attempt to renew a batch of checkouts that are owned by the server `owner_url`.
 
     `walk` yields the servers that remain to be tried. `waiting` holds the checkouts that have no
-    result yet, and `pended` those whose result was `pending` (retry later). `told_s` is the longest
-    retry delay that an overloaded server requested. `confirm` holds the confirmations that were
-    requested through a load balancer: later heartbeats repeat them, in case they get lost.
-    `slow_until` is the end of an interrupted wait for slow servers.
+    result yet, and `deferred` those whose result was `pending` (retry later). `retry_after_s` is
+    the longest retry delay that an overloaded server requested. `confirm` holds the confirmations
+    that were requested through a load balancer: later heartbeats repeat them, in case they get
+    lost. `slow_until` is the end of an interrupted wait for slow servers.
     """
 
     clock: Clock
-    home: str
+    owner_url: str
     walk: ServerWalk
     waiting: dict[HeartbeatSchedule, None]
     ttl_s: float
-    pended: dict[HeartbeatSchedule, None] = {}
+    deferred: dict[HeartbeatSchedule, None] = {}
     passed_over: set[str] = set()
     gates: list[SingleServerLatch] = []
-    told_s: float = 0.0
+    retry_after_s: float = 0.0
     slow_until: float | None = None
     connect_retries: int = 0
     confirm: dict[str, int] = {}
@@ -164,7 +164,7 @@ class _RenewalAttempt(Struct):
     def record_failure(self, failure: RetryableFailure) -> None:
         """Note an overloaded server's retry delay, or try a possible load balancer again."""
         if failure.code == OVERLOADED:
-            self.told_s = max(self.told_s, failure.retry_after_s)
+            self.retry_after_s = max(self.retry_after_s, failure.retry_after_s)
         elif failure.is_repeatable:
             self.walk.repeat(failure.url)
 
@@ -197,46 +197,50 @@ class HeartbeatSender:
     def __init__(
         self,
         transport: Transport,
-        routes: ServerSelector,
+        server_selector: ServerSelector,
         clock: Clock,
         *,
         client_id: str,
         chance: Callable[[], float],
         give_back: Callable[[Sequence[str], str], None],
-        proofs: LicenseProofVerifier | None = None,
+        verifier: LicenseProofVerifier | None = None,
     ) -> None:
-        self._proofs = proofs
+        self._verifier = verifier
         self._transport = transport
-        self._routes = routes
+        self._server_selector = server_selector
         self._connect_factor = connect_timeout_factor(chance())
-        self._contact = HedgedSender(transport, routes, clock, HEDGE_S * self._connect_factor)
+        self._sender = HedgedSender(
+            transport, server_selector, clock, HEDGE_S * self._connect_factor
+        )
         self._timeouts = AdaptiveTimeout()
         self._clock = clock
         self._client_id = client_id
         self._chance = chance
         self._check_in = give_back
 
-    async def renew(self, home: str, batch: list[HeartbeatSchedule]) -> None:
+    async def renew(self, owner_url: str, batch: list[HeartbeatSchedule]) -> None:
         """Make one attempt to renew a batch of checkouts, and schedule their next heartbeats.
 
-        `home` is the server that owns the checkouts.
+        `owner_url` is the server that owns the checkouts.
         """
         failures = min(renewal.failures for renewal in batch)
         ttl_s = min(renewal.hold.ttl_s for renewal in batch)
 
         def walk(only: set[str]) -> ServerWalk:
-            urls = self._routes.iter_servers(
-                self._clock, home, trust_home=not failures, suspect_s=ttl_s
+            urls = self._server_selector.iter_servers(
+                self._clock, owner_url, trust_home=not failures, suspect_s=ttl_s
             )
             first_end = min(renewal.hold.valid_until for renewal in batch)
             hurry = first_end - self._clock() < LAST_PART * ttl_s
             urls = (url for url in urls if not only or url in only)
-            return self._contact.start_walk(
-                url for url in urls if hurry or url == home or not self._routes.is_draining(url)
+            return self._sender.start_walk(
+                url
+                for url in urls
+                if hurry or url == owner_url or not self._server_selector.is_draining(url)
             )
 
-        attempt = _RenewalAttempt(self._clock, home, walk(set()), dict.fromkeys(batch), ttl_s)
-        asking: list[asyncio.Task[_HeartbeatOutcome]] = []
+        attempt = _RenewalAttempt(self._clock, owner_url, walk(set()), dict.fromkeys(batch), ttl_s)
+        tasks: list[asyncio.Task[_HeartbeatOutcome]] = []
         tries, servers = 0, max_servers_per_attempt(failures)
         try:
             while valid := attempt.drop_ended_checkouts():
@@ -244,28 +248,28 @@ class HeartbeatSender:
                 latest = asyncio.create_task(
                     self._send_to_next_server(attempt, question, attempt.walk)
                 )
-                asking.append(latest)
-                await self._wait_for_response(attempt, asking, question.gate)
+                tasks.append(latest)
+                await self._wait_for_response(attempt, tasks, question.gate)
                 tries += 1
-                asking = [task for task in asking if not task.done()]
+                tasks = [task for task in tasks if not task.done()]
                 said = latest.result() if latest.done() else None
-                if said is _HeartbeatOutcome.NOBODY and asking:
+                if said is _HeartbeatOutcome.NOBODY and tasks:
                     # Every server has been tried. Give slow ones time to respond before the next
                     # round.
-                    attempt.walk = walk(await self._wait_for_slow_servers(attempt, asking))
+                    attempt.walk = walk(await self._wait_for_slow_servers(attempt, tasks))
                 elif said is _HeartbeatOutcome.NOBODY or (
                     said and tries >= servers and attempt.slow_until is None
                 ):
                     break
             for renewal in attempt.waiting:
-                self._schedule_retry(renewal, attempt.told_s)
-            if attempt.pended:
-                await self._retry_pending_at_owning_server(attempt, asking)
+                self._schedule_retry(renewal, attempt.retry_after_s)
+            if attempt.deferred:
+                await self._retry_pending_at_owning_server(attempt, tasks)
         finally:
-            await end(asking)
+            await end(tasks)
 
     async def _retry_pending_at_owning_server(
-        self, attempt: _RenewalAttempt, asking: list[asyncio.Task[_HeartbeatOutcome]]
+        self, attempt: _RenewalAttempt, tasks: list[asyncio.Task[_HeartbeatOutcome]]
     ) -> None:
         """Resend a heartbeat to the server that owns the checkouts, if failover did not help.
 
@@ -273,17 +277,17 @@ class HeartbeatSender:
         yet (`pending`). The owner may be reachable again by now. An owner that is recovering from a
         crash can renew its checkouts, although it cannot hand them over.
         """
-        attempt.waiting = dict(attempt.pended)
+        attempt.waiting = dict(attempt.deferred)
         until_s = min(renewal.due_at for renewal in attempt.waiting)
         valid = attempt.drop_ended_checkouts()
-        if valid and not attempt.has_tried_server(attempt.home):
-            home = iter([attempt.home])
-            asking.append(
+        if valid and not attempt.has_tried_server(attempt.owner_url):
+            owner_url = iter([attempt.owner_url])
+            tasks.append(
                 asyncio.create_task(
-                    self._send_to_next_server(attempt, self._build_heartbeat(valid), home)
+                    self._send_to_next_server(attempt, self._build_heartbeat(valid), owner_url)
                 )
             )
-        while attempt.waiting and (left := [task for task in asking if not task.done()]):
+        while attempt.waiting and (left := [task for task in tasks if not task.done()]):
             wait_s = max(0.0, until_s - self._clock())
             if not await wait_for_any_task(left, wait_s):
                 return
@@ -291,7 +295,7 @@ class HeartbeatSender:
     async def _wait_for_response(
         self,
         attempt: _RenewalAttempt,
-        asking: list[asyncio.Task[_HeartbeatOutcome]],
+        tasks: list[asyncio.Task[_HeartbeatOutcome]],
         gate: SingleServerLatch,
     ) -> None:
         """Wait for the response to the latest heartbeat request, or for its timeout.
@@ -299,8 +303,8 @@ class HeartbeatSender:
         Return early if every checkout already has a result, or if the request still has no
         connection when it is time to resend the heartbeat to the slow servers.
         """
-        latest = asking[-1]
-        news: list[asyncio.Future[Any]] = [gate.entered, *asking]
+        latest = tasks[-1]
+        news: list[asyncio.Future[Any]] = [gate.entered, *tasks]
         wait_s = left_s = None
         while attempt.waiting and not latest.done():
             if gate.owner is not None:
@@ -315,12 +319,12 @@ class HeartbeatSender:
                 return
             if wait_s is not None:
                 self._handle_heartbeat_timeout(attempt, wait_s)
-                self._routes.record_failure(gate.owner, self._clock())
+                self._server_selector.record_failure(gate.owner, self._clock())
                 attempt.walk.repeat(gate.owner)
                 return
 
     async def _wait_for_slow_servers(
-        self, attempt: _RenewalAttempt, asking: list[asyncio.Task[_HeartbeatOutcome]]
+        self, attempt: _RenewalAttempt, tasks: list[asyncio.Task[_HeartbeatOutcome]]
     ) -> set[str]:
         """Wait a little longer for the servers that have not responded to a heartbeat yet.
 
@@ -332,21 +336,25 @@ class HeartbeatSender:
         """
         remaining_s = attempt.remaining_s()
         wait_s = min(self._timeouts.failover_timeout_s(attempt.ttl_s, remaining_s), remaining_s / 2)
-        if not self._routes.is_direct(attempt.home):
+        if not self._server_selector.is_direct(attempt.owner_url):
             wait_s = min(wait_s, load_balancer_timeout_s(attempt.ttl_s, remaining_s))
         left_s = wait_s if attempt.slow_until is None else attempt.slow_until - self._clock()
         attempt.slow_until = None
-        unreached = attempt.unreached_servers() if self._routes.is_direct(attempt.home) else set()
+        unreached = (
+            attempt.unreached_servers()
+            if self._server_selector.is_direct(attempt.owner_url)
+            else set()
+        )
         if unreached:
             attempt.connect_retries += 1
             pause_s = retry_delay(attempt.connect_retries, attempt.ttl_s, self._chance())
             if pause_s < left_s:
                 until = self._clock() + left_s
-                if await wait_for_any_task(asking, pause_s):
+                if await wait_for_any_task(tasks, pause_s):
                     return set()
                 attempt.slow_until = until
                 return unreached
-        if not await wait_for_any_task(asking, max(0.0, left_s)):
+        if not await wait_for_any_task(tasks, max(0.0, left_s)):
             self._handle_heartbeat_timeout(attempt, wait_s)
         return set()
 
@@ -366,12 +374,12 @@ class HeartbeatSender:
         short timeout. All other requests get the longer failover timeout.
         """
         first = sum(gate.owner == url for gate in attempt.gates) == 1
-        at_home = url == attempt.home and first
+        at_home = url == attempt.owner_url and first
         wait = (
             self._timeouts.owning_server_timeout_s if at_home else self._timeouts.failover_timeout_s
         )
         times = attempt.ttl_s, attempt.remaining_s()
-        if self._routes.is_direct(url):
+        if self._server_selector.is_direct(url):
             return wait(*times)
         return min(wait(*times), load_balancer_timeout_s(*times))
 
@@ -384,7 +392,7 @@ class HeartbeatSender:
         confirmation too.
         """
         attempt.gates.append(heartbeat.gate)
-        reached = await self._contact.send_to_first_reachable(
+        reached = await self._sender.send_to_first_reachable(
             walk, heartbeat.gate, self._make_heartbeat_request_function(attempt, heartbeat)
         )
         attempt.passed_over |= {passed.url for passed in reached.passed_over}
@@ -399,7 +407,7 @@ class HeartbeatSender:
         ]
         if confirm and batch:
             heartbeat = self._build_heartbeat(batch, {r.hold.id: confirm[r] for r in batch})
-            if not self._routes.is_direct(outcome.url):
+            if not self._server_selector.is_direct(outcome.url):
                 attempt.confirm.update(heartbeat.confirm)
             outcome = await self._make_heartbeat_request_function(attempt, heartbeat)(
                 outcome.url, heartbeat.gate
@@ -416,7 +424,7 @@ class HeartbeatSender:
         self, batch: list[HeartbeatSchedule], confirm: dict[str, int] | None = None
     ) -> _OutgoingHeartbeat:
         return _OutgoingHeartbeat(
-            batch, confirm or {}, self._proofs.make_nonce() if self._proofs else UNSET
+            batch, confirm or {}, self._verifier.make_nonce() if self._verifier else UNSET
         )
 
     def _make_heartbeat_request_function(
@@ -429,7 +437,7 @@ class HeartbeatSender:
         request = HeartbeatRequest(
             tokens=heartbeat.tokens,
             client=self._client_id,
-            servers_version=self._routes.server_list_for(attempt.home).version,
+            servers_version=self._server_selector.server_list_for(attempt.owner_url).version,
             confirm=heartbeat.confirm,
             nonce=heartbeat.nonce,
             idle=heartbeat.idle_times_s,
@@ -466,32 +474,32 @@ class HeartbeatSender:
         unusable.
         """
         url = outcome.url
-        in_pool = self._routes.is_same_pool(url, attempt.home)
-        answer = self._contact.process_response(outcome, HeartbeatAnswer)
-        if isinstance(answer, RetryableFailure):
-            log.info("heartbeat not answered by %s: %s", url, answer.detail)
-            attempt.record_failure(answer)
+        in_pool = self._server_selector.is_same_pool(url, attempt.owner_url)
+        response = self._sender.process_response(outcome, HeartbeatAnswer)
+        if isinstance(response, RetryableFailure):
+            log.info("heartbeat not answered by %s: %s", url, response.detail)
+            attempt.record_failure(response)
             return None
-        if isinstance(answer, LicraftError) or len(answer.results) != len(heartbeat.batch):
-            log.warning("heartbeat refused by %s: %s", url, answer)
+        if isinstance(response, LicraftError) or len(response.results) != len(heartbeat.batch):
+            log.warning("heartbeat refused by %s: %s", url, response)
             for renewal in heartbeat.batch:
-                renewal.hold.token_refused = in_pool and isinstance(answer, NotAuthorized)
-            self._routes.record_failure(url, self._clock())
+                renewal.hold.token_refused = in_pool and isinstance(response, NotAuthorized)
+            self._server_selector.record_failure(url, self._clock())
             return None
         holds = summarize_checkouts(renewal.hold for renewal in heartbeat.batch)
-        if self._proofs and not self._proofs.is_valid_renewal(heartbeat.nonce, answer, holds):
+        if self._verifier and not self._verifier.is_valid_renewal(heartbeat.nonce, response, holds):
             log.warning("ignored a heartbeat response from %s: it has no valid license proof", url)
-            self._routes.record_failure(url, self._clock())
+            self._server_selector.record_failure(url, self._clock())
             return None
-        if not in_pool and all(map(_is_token_from_other_pool, answer.results)):
+        if not in_pool and all(map(_is_token_from_other_pool, response.results)):
             log.info("heartbeat not answered by %s: it belongs to another pool", url)
-            self._routes.record_failure(url, self._clock())
+            self._server_selector.record_failure(url, self._clock())
             return None
-        self._routes.update_server_list(answer.servers, url)
-        if url == attempt.home:
+        self._server_selector.update_server_list(response.servers, url)
+        if url == attempt.owner_url:
             self._timeouts.record_response(heartbeat.gate.seconds_since_sent())
         confirm: dict[HeartbeatSchedule, int] = {}
-        for renewal, token, result in zip(heartbeat.batch, heartbeat.tokens, answer.results):
+        for renewal, token, result in zip(heartbeat.batch, heartbeat.tokens, response.results):
             helps = result.status in HELPED
             if renewal.hold.token != token or not (helps or renewal in attempt.waiting):
                 continue  # another server responded first
@@ -500,20 +508,22 @@ class HeartbeatSender:
                 continue
             attempt.waiting.pop(renewal, None)
             if helps:
-                self._apply_delivered_code(renewal.hold, answer, result)
+                self._apply_delivered_code(renewal.hold, response, result)
             if self._apply_renewal_result(renewal, url, outcome.sent_at, result):
-                attempt.pended[renewal] = None
+                attempt.deferred[renewal] = None
         return confirm
 
     def _apply_delivered_code(
-        self, hold: HeldCheckout, answer: HeartbeatAnswer, result: HeartbeatResult
+        self, checkout: HeldCheckout, response: HeartbeatAnswer, result: HeartbeatResult
     ) -> None:
         """Move a checkout to the license code in its heartbeat result, if that code is valid."""
-        is_own = result.id in (hold.id, "") or result.status == "converted"
-        if self._proofs and hold.request and is_own:
-            required = required_terms(hold.request)
-            if terms := self._proofs.delivered_terms(answer, result, hold.feature, required):
-                hold.set_terms(terms)
+        is_own = result.id in (checkout.id, "") or result.status == "converted"
+        if self._verifier and checkout.request and is_own:
+            required = required_terms(checkout.request)
+            if terms := self._verifier.delivered_terms(
+                response, result, checkout.feature, required
+            ):
+                checkout.set_terms(terms)
 
     def _apply_renewal_result(
         self, renewal: HeartbeatSchedule, url: str, sent_at: float, result: HeartbeatResult
@@ -523,15 +533,15 @@ class HeartbeatSender:
         Return whether the result is `pending`, which means that the server cannot renew the
         checkout yet.
         """
-        hold = renewal.hold
-        if result.id not in (hold.id, "") and result.status != "converted":
+        checkout = renewal.hold
+        if result.id not in (checkout.id, "") and result.status != "converted":
             self._schedule_retry(renewal)  # the result is for a different checkout
             return False
         if result.status in HELPED:
             self._handle_renewed_result(renewal, url, sent_at, result)
-        elif result.status == "lost" and hold.unanswered_proof_request is None:
+        elif result.status == "lost" and checkout.unanswered_proof_request is None:
             detail = _SITE_LEASE_ENDED if result.cause == SITE_LEASE else ""
-            hold.mark_lost(result.code or "lost", detail)
+            checkout.mark_lost(result.code or "lost", detail)
         elif result.status == "pending":
             self._handle_pending_result(renewal, url, result)
             return True
@@ -542,26 +552,26 @@ class HeartbeatSender:
     def _handle_renewed_result(
         self, renewal: HeartbeatSchedule, url: str, sent_at: float, result: HeartbeatResult
     ) -> None:
-        hold = renewal.hold
+        checkout = renewal.hold
         ttl_s = result.ttl if result.ttl is not None and 0 < result.ttl <= MAX_TTL_S else None
-        if hold.terms is not None:
-            ttl_s = hold.terms.clamp_ttl(ttl_s or hold.ttl_s)
-        if hold.mark_renewed(sent_at, ttl_s).has_ended:
+        if checkout.terms is not None:
+            ttl_s = checkout.terms.clamp_ttl(ttl_s or checkout.ttl_s)
+        if checkout.mark_renewed(sent_at, ttl_s).has_ended:
             # The renewal arrived too late. Check the seat in, so that it is freed before its TTL.
-            self._check_in([result.token or hold.token], url)
+            self._check_in([result.token or checkout.token], url)
             return
-        hold.token_refused = False
-        hold.update_owning_server(
-            url, result.id or hold.id, result.token or hold.token, result.server
+        checkout.token_refused = False
+        checkout.update_owning_server(
+            url, result.id or checkout.id, result.token or checkout.token, result.server
         )
-        hold.set_time_limit(result.ends_in, result.cause or TIME_LIMIT)
+        checkout.set_time_limit(result.ends_in, result.cause or TIME_LIMIT)
         if result.ask is not None:
-            _deliver_release_request(hold, result.ask)
+            _deliver_release_request(checkout, result.ask)
         # After a failure, many clients retry at once, so add more jitter to the next heartbeat.
         usual = result.status == "renewed" and not renewal.failures
         early = HEARTBEAT_EARLY if usual else FIRST_HEARTBEAT_EARLY
         renewal.failures = 0
-        renewal.due_at = sent_at + heartbeat_delay(hold.heartbeat_s, self._chance(), early)
+        renewal.due_at = sent_at + heartbeat_delay(checkout.heartbeat_s, self._chance(), early)
 
     def _handle_pending_result(
         self, renewal: HeartbeatSchedule, url: str, result: HeartbeatResult
@@ -571,44 +581,57 @@ class HeartbeatSender:
         `pending` means that the server has not obtained the checkout's seats yet. The result says
         when and where to retry.
         """
-        hold = renewal.hold
-        tenure = hold.mark_suspended()
+        checkout = renewal.hold
+        validity = checkout.mark_suspended()
         renewal.failures = 1
-        elsewhere = self._routes.server_list_for(url).named.get(result.server or "")
+        elsewhere = self._server_selector.server_list_for(url).named.get(result.server or "")
         if elsewhere is not None:
-            hold.update_owning_server(elsewhere, hold.id, hold.token, result.server)
-        told_s = FIRST_RETRY_S if result.retry_after is None else result.retry_after
-        renewal.due_at = self._clock() + pending_retry_delay(told_s, tenure.ttl_s, self._chance())
+            checkout.update_owning_server(elsewhere, checkout.id, checkout.token, result.server)
+        retry_after_s = FIRST_RETRY_S if result.retry_after is None else result.retry_after
+        renewal.due_at = self._clock() + pending_retry_delay(
+            retry_after_s, validity.ttl_s, self._chance()
+        )
 
-    def _schedule_retry(self, renewal: HeartbeatSchedule, told_s: float = 0.0) -> None:
+    def _schedule_retry(self, renewal: HeartbeatSchedule, retry_after_s: float = 0.0) -> None:
         """Mark a checkout whose renewal failed as suspended, and schedule a retry with backoff."""
-        tenure = renewal.hold.mark_suspended()
+        validity = renewal.hold.mark_suspended()
         renewal.failures += 1
-        delay_s = retry_delay(renewal.failures, tenure.ttl_s, self._chance())
-        if told_s:
-            delay_s = overload_delay(delay_s, told_s, tenure.ttl_s, self._chance())
+        delay_s = retry_delay(renewal.failures, validity.ttl_s, self._chance())
+        if retry_after_s:
+            delay_s = overload_delay(delay_s, retry_after_s, validity.ttl_s, self._chance())
         renewal.due_at = self._clock() + delay_s
 
 
-def _deliver_release_request(hold: HeldCheckout, ask: AskNote) -> None:
+def _deliver_release_request(checkout: HeldCheckout, release_request: AskNote) -> None:
     """Pass a server's request to release a seat on to the application, once per request.
 
     The request comes either from another user who wants the seat, or from the pool because the
     checkout's time limit is near.
     """
-    if ask.id in hold.delivered_release_requests:
+    if release_request.id in checkout.delivered_release_requests:
         return
-    hold.delivered_release_requests.add(ask.id)
-    by, note = to_safe_line(ask.by[:64]), to_safe_line(ask.note[:200])
-    if ask.cause == TIME_LIMIT:
-        log.warning("seat %s of %s: %s", hold.id, hold.feature, note, context=hold.caller_context())
-        hold.warn_of_time_limit(by, note)
+    checkout.delivered_release_requests.add(release_request.id)
+    by, note = to_safe_line(release_request.by[:64]), to_safe_line(release_request.note[:200])
+    if release_request.cause == TIME_LIMIT:
+        log.warning(
+            "seat %s of %s: %s",
+            checkout.id,
+            checkout.feature,
+            note,
+            context=checkout.caller_context(),
+        )
+        checkout.warn_of_time_limit(by, note)
     else:
         text = "%s asks for seat %s of %s%s"
         log.warning(
-            text, by, hold.id, hold.feature, note and f": {note}", context=hold.caller_context()
+            text,
+            by,
+            checkout.id,
+            checkout.feature,
+            note and f": {note}",
+            context=checkout.caller_context(),
         )
-        hold.fire_callbacks("on_asked", by, note)
+        checkout.fire_callbacks("on_asked", by, note)
 
 
 def _is_token_from_other_pool(result: HeartbeatResult) -> bool:

@@ -56,9 +56,11 @@ class ServerWalk(Iterator[str]):
     Unlike other iterators, it can yield again after it was exhausted.
     """
 
-    def __init__(self, urls: Iterator[str], routes: ServerSelector, transport: Transport) -> None:
+    def __init__(
+        self, urls: Iterator[str], server_selector: ServerSelector, transport: Transport
+    ) -> None:
         self._urls = urls
-        self._routes = routes
+        self._server_selector = server_selector
         self._transport = transport
         self._front: list[str] = []
         self._to_repeat: dict[str, None] = {}
@@ -66,7 +68,7 @@ class ServerWalk(Iterator[str]):
 
     def repeat(self, url: str) -> bool:
         """Yield `url` again, last, if it may be a load balancer. Return whether it will be."""
-        if self._routes.is_direct(url) or self._repeats[url] >= MAX_REPEATS:
+        if self._server_selector.is_direct(url) or self._repeats[url] >= MAX_REPEATS:
             return False
         self._to_repeat[url] = None
         return True
@@ -87,7 +89,8 @@ class ServerWalk(Iterator[str]):
         while url is None and self._to_repeat:
             candidate = next(iter(self._to_repeat))
             del self._to_repeat[candidate]
-            if not self._routes.is_direct(candidate):  # A server list may have arrived meanwhile.
+            # A server list may have arrived meanwhile.
+            if not self._server_selector.is_direct(candidate):
                 url = candidate
                 self._repeats[url] += 1
                 self._transport.drop_idle_connections(url)
@@ -103,11 +106,15 @@ class HedgedSender:
     """
 
     def __init__(
-        self, transport: Transport, routes: ServerSelector, clock: Clock, hedge_s: float = HEDGE_S
+        self,
+        transport: Transport,
+        server_selector: ServerSelector,
+        clock: Clock,
+        hedge_s: float = HEDGE_S,
     ) -> None:
         self._hedge_s = hedge_s
         self._transport = transport
-        self._routes = routes
+        self._server_selector = server_selector
         self._clock = clock
 
     async def send_to_first_reachable(
@@ -202,24 +209,24 @@ class HedgedSender:
 
     def start_walk(self, urls: Iterator[str]) -> ServerWalk:
         """Return an iterator over `urls` that can repeat possible load balancers."""
-        return ServerWalk(urls, self._routes, self._transport)
+        return ServerWalk(urls, self._server_selector, self._transport)
 
     async def _wait_while_host_alive(
-        self, asked: asyncio.Task[ReceivedResponse | NoResponse], url: str
+        self, request_task: asyncio.Task[ReceivedResponse | NoResponse], url: str
     ) -> ReceivedResponse | NoResponse:
         """Wait for a response, but give up as soon as the server's host appears dead.
 
         In that case, return `NoResponse`.
         """
         while True:
-            if await wait_for_any_task([asked], LOOK_S):
-                return asked.result()
+            if await wait_for_any_task([request_task], LOOK_S):
+                return request_task.result()
             if self._transport.is_host_unresponsive(url):
                 return NoResponse(url, 0.0, "the host does not respond", may_have_arrived=True)
 
     def _record_unreachable(self, passed: list[NoResponse]) -> tuple[RetryableFailure, ...]:
         for outcome in passed:
-            self._routes.record_failure(outcome.url, self._clock())
+            self._server_selector.record_failure(outcome.url, self._clock())
         return tuple(RetryableFailure(outcome.url, outcome.detail) for outcome in passed)
 
     def process_response(
@@ -229,15 +236,15 @@ class HedgedSender:
 
         If an error response includes the pool's server list, store that list too.
         """
-        answer = classify_response(outcome, body_type)
-        if isinstance(answer, RetryableFailure):
-            self._routes.update_server_list(answer.servers, answer.url)
-            self._routes.record_failure(outcome.url, self._clock())
-            if answer.is_repeatable and not self._routes.is_direct(outcome.url):
+        response = classify_response(outcome, body_type)
+        if isinstance(response, RetryableFailure):
+            self._server_selector.update_server_list(response.servers, response.url)
+            self._server_selector.record_failure(outcome.url, self._clock())
+            if response.is_repeatable and not self._server_selector.is_direct(outcome.url):
                 self._transport.drop_idle_connections(outcome.url)
         else:
-            self._routes.record_success(outcome.url)
-        return answer
+            self._server_selector.record_success(outcome.url)
+        return response
 
 
 def _assert_no_response(outcome: ReceivedResponse | NoResponse) -> NoResponse:

@@ -71,7 +71,7 @@ LOCAL = "local"
 class OfflineSeatSource(Protocol):
     """A manager that renews and checks in seats without a server: offline seats or local ones."""
 
-    async def renew(self, home: str, batch: list[HeartbeatSchedule]) -> None:
+    async def renew(self, owner_url: str, batch: list[HeartbeatSchedule]) -> None:
         """Renew a batch of offline checkouts, and schedule the next renewal of each."""
 
     def release_locks(self, tokens: Sequence[str]) -> None:
@@ -84,33 +84,33 @@ class CheckoutManager:
     def __init__(
         self,
         transport: Transport,
-        routes: ServerSelector,
+        server_selector: ServerSelector,
         clock: Clock,
         *,
         client_id: str,
         read_timeout_s: float,
         chance: Callable[[], float] = random.random,
-        proofs: LicenseProofVerifier | None = None,
+        verifier: LicenseProofVerifier | None = None,
     ) -> None:
         """Create the manager that renews one client's checkouts.
 
-        If the verifier `proofs` is given, a renewal counts only if the server proves that the
+        If a `verifier` is given, a renewal counts only if the server proves that the
         vendor licensed its pool.
         """
         self._transport = transport
-        self._routes = routes
-        self._contact = HedgedSender(transport, routes, clock)
-        self._renewer = HeartbeatSender(
+        self._server_selector = server_selector
+        self._sender = HedgedSender(transport, server_selector, clock)
+        self._heartbeat_sender = HeartbeatSender(
             transport,
-            routes,
+            server_selector,
             clock,
             client_id=client_id,
             chance=chance,
             give_back=self.check_in_in_background,
-            proofs=proofs,
+            verifier=verifier,
         )
-        self._proof_renewer = proofs and ProofRenewer(
-            transport, routes, clock, proofs, self.check_in_in_background, read_timeout_s
+        self._proof_renewer = verifier and ProofRenewer(
+            transport, server_selector, clock, verifier, self.check_in_in_background, read_timeout_s
         )
         self.sources: dict[str, OfflineSeatSource] = {}
         """The managers of the checkouts whose server URL is `HERE` or `LOCAL`."""
@@ -149,38 +149,40 @@ class CheckoutManager:
     def __len__(self) -> int:
         return len(self._renewals) + len(self._reacquire_tasks)
 
-    def start_renewing(self, hold: HeldCheckout) -> None:
-        """Start renewing the checkout `hold`."""
-        early = heartbeat_delay(hold.heartbeat_s, self._chance(), FIRST_HEARTBEAT_EARLY)
-        due_at = hold.current_validity().sent_at + early
-        self._renewals[hold] = HeartbeatSchedule(hold, due_at)
+    def start_renewing(self, checkout: HeldCheckout) -> None:
+        """Start renewing `checkout`."""
+        early = heartbeat_delay(checkout.heartbeat_s, self._chance(), FIRST_HEARTBEAT_EARLY)
+        due_at = checkout.current_validity().sent_at + early
+        self._renewals[checkout] = HeartbeatSchedule(checkout, due_at)
         if self._next_tick is None or due_at < self._clock() + WATCH_S:
             self._schedule_checkout_scan()
         else:
             self._first_due = min(self._first_due, due_at)
             self._idle_until = min(self._idle_until, due_at)
-        if hold.expires_in_days is not None and hold.expires_in_days <= EXPIRY_WARNING_DAYS:
-            self._warn_license_expiry(hold)
+        if checkout.expires_in_days is not None and checkout.expires_in_days <= EXPIRY_WARNING_DAYS:
+            self._warn_license_expiry(checkout)
 
-    def _warn_license_expiry(self, hold: HeldCheckout) -> None:
+    def _warn_license_expiry(self, checkout: HeldCheckout) -> None:
         """Warn that a feature's license expires soon, once for each feature and expiry date."""
-        if (end := (hold.feature, hold.expires)) not in self._warned_expiries:
+        if (end := (checkout.feature, checkout.expires)) not in self._warned_expiries:
             self._warned_expiries.add(end)
-            if hold.local_model == "trial":
+            if checkout.local_model == "trial":
                 log.warning("the trial of %s ends on %s", *end)
             else:
                 log.warning("the license of %s expires on %s, at the end of the day (UTC)", *end)
 
-    def stop_renewing(self, hold: HeldCheckout) -> None:
-        """Stop renewing the checkout `hold`, and cancel any attempt to reacquire it."""
-        self._renewals.pop(hold, None)
-        if (asking := self._reacquire_tasks.pop(hold, None)) is not None:
+    def stop_renewing(self, checkout: HeldCheckout) -> None:
+        """Stop renewing `checkout`, and cancel any attempt to reacquire it."""
+        self._renewals.pop(checkout, None)
+        if (asking := self._reacquire_tasks.pop(checkout, None)) is not None:
             asking.cancel()
 
     def find_by_token(self, token: str) -> HeldCheckout | None:
         """Return this client's valid checkout that has the given checkout token, or None."""
-        same = (hold for hold in self._renewals if hold.token == token)
-        return next((hold for hold in same if not hold.current_validity().has_ended), None)
+        same = (checkout for checkout in self._renewals if checkout.token == token)
+        return next(
+            (checkout for checkout in same if not checkout.current_validity().has_ended), None
+        )
 
     def list_checkouts(self) -> list[HeldCheckout]:
         """Return all checkouts that are being renewed or reacquired."""
@@ -196,19 +198,19 @@ class CheckoutManager:
 
     def restart_on_new_loop(self, client_id: str) -> None:
         """Resume renewals on a new event loop. The tasks of the old loop ended with that loop."""
-        self._renewer._client_id = client_id
+        self._heartbeat_sender._client_id = client_id
         self._next_tick = None
         for bound in ("_reacquire_slots", "_closing"):
             self.__dict__.pop(bound, None)
         self._heartbeat_tasks, self._background_tasks = set(), set()
         held, self._renewals, self._reacquire_tasks = self.list_checkouts(), {}, {}
-        for hold in held:
-            if hold.current_validity().reason != FORKED:
-                self.start_renewing(hold)
+        for checkout in held:
+            if checkout.current_validity().reason != FORKED:
+                self.start_renewing(checkout)
 
-    def run_in_background(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
-        """Run `work` as a background task, which `wait_for_background_tasks` waits for."""
-        task = asyncio.get_running_loop().create_task(work)
+    def run_in_background(self, coroutine: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
+        """Run `coroutine` as a background task, which `wait_for_background_tasks` waits for."""
+        task = asyncio.get_running_loop().create_task(coroutine)
         self._background_tasks.add(task)
         task.add_done_callback(self._background_tasks.discard)
         return task
@@ -226,28 +228,32 @@ class CheckoutManager:
             await asyncio.wait_for(self._closing_event.wait(), pause_s)
         return not self._stopped
 
-    async def run_unless_closed(self, work: Coroutine[Any, Any, T]) -> T | None:
-        """Await `work` and return its result, unless the client is closed first.
+    async def run_unless_closed(self, coroutine: Coroutine[Any, Any, T]) -> T | None:
+        """Await `coroutine` and return its result, unless the client is closed first.
 
-        In that case, cancel `work` and return None.
+        In that case, cancel `coroutine` and return None.
         """
         loop = asyncio.get_running_loop()
-        doing, closing = loop.create_task(work), loop.create_task(self._closing_event.wait())
+        doing, closing = loop.create_task(coroutine), loop.create_task(self._closing_event.wait())
         try:
             await wait_for_any_task([doing, closing], None)
             return doing.result() if doing.done() else None
         finally:
             await end([doing, closing])
 
-    def check_in_in_background(self, tokens: Sequence[str], home: str) -> None:
+    def check_in_in_background(self, tokens: Sequence[str], owner_url: str) -> None:
         """Check in unwanted checkouts, given by their tokens, without waiting for the result.
 
         A token is skipped if the application still holds its checkout. That can happen because a
         repeated request with the same `id` returns the same checkout token.
         """
-        kept = {hold.token for hold in self._renewals if not hold.current_validity().has_ended}
+        kept = {
+            checkout.token
+            for checkout in self._renewals
+            if not checkout.current_validity().has_ended
+        }
         if unused := [token for token in tokens if token not in kept]:
-            self.run_in_background(self.check_in(unused, home))
+            self.run_in_background(self.check_in(unused, owner_url))
 
     async def wait_for_background_tasks(self, timeout_s: float) -> bool:
         """Wait for the background tasks, and return whether all of them finished in time.
@@ -305,143 +311,159 @@ class CheckoutManager:
         Return the time of the next expiry, and whether every checkout is being renewed normally.
         """
         first_end, quiet, now = math.inf, True, self._clock()
-        for hold in list(self._renewals):
-            if hold.is_valid_and_active(now):
-                first_end = min(first_end, hold.valid_until)
+        for checkout in list(self._renewals):
+            if checkout.is_valid_and_active(now):
+                first_end = min(first_end, checkout.valid_until)
                 continue
             quiet = False
-            tenure = hold.current_validity()
-            if not tenure.has_ended:
-                first_end = min(first_end, tenure.valid_until)
-                self._notify_suspended_or_resumed(hold, tenure)
-                self._warn_idle_timeout(hold)
+            validity = checkout.current_validity()
+            if not validity.has_ended:
+                first_end = min(first_end, validity.valid_until)
+                self._notify_suspended_or_resumed(checkout, validity)
+                self._warn_idle_timeout(checkout)
                 continue
-            self.stop_renewing(hold)
-            asks = hold.grace_s or hold.needs_no_server or self._was_process_paused(hold)
-            if tenure.may_be_reacquired and hold.reacquire and asks:
-                asking = asyncio.get_running_loop().create_task(self._reacquire(hold))
-                self._reacquire_tasks[hold] = asking
-                asking.add_done_callback(partial(self._on_reacquire_done, hold))
-            elif tenure.state is SeatState.LOST:
-                self._report_loss(hold)
+            self.stop_renewing(checkout)
+            asks = (
+                checkout.grace_s or checkout.needs_no_server or self._was_process_paused(checkout)
+            )
+            if validity.may_be_reacquired and checkout.reacquire and asks:
+                asking = asyncio.get_running_loop().create_task(self._reacquire(checkout))
+                self._reacquire_tasks[checkout] = asking
+                asking.add_done_callback(partial(self._on_reacquire_done, checkout))
+            elif validity.state is SeatState.LOST:
+                self._report_loss(checkout)
         return first_end, quiet
 
-    def _notify_suspended_or_resumed(self, hold: HeldCheckout, tenure: SeatValidity) -> None:
+    def _notify_suspended_or_resumed(self, checkout: HeldCheckout, validity: SeatValidity) -> None:
         """Call `on_suspended` when renewals start to fail, and `on_resumed` when they recover."""
-        if tenure.state is SeatState.HELD and hold.suspension_reported:
-            hold.suspension_reported = False
-            hold.fire_callbacks("on_resumed")
-        elif tenure.state is not SeatState.HELD and not hold.suspension_reported:
-            left_s = max(0.0, tenure.valid_until - self._clock())
-            if hold.until or left_s <= tenure.ttl_s - hold.heartbeat_s - SUSPENDED_S:
-                hold.suspension_reported = True
-                hold.fire_callbacks("on_suspended", left_s)
+        if validity.state is SeatState.HELD and checkout.suspension_reported:
+            checkout.suspension_reported = False
+            checkout.fire_callbacks("on_resumed")
+        elif validity.state is not SeatState.HELD and not checkout.suspension_reported:
+            left_s = max(0.0, validity.valid_until - self._clock())
+            if checkout.until or left_s <= validity.ttl_s - checkout.heartbeat_s - SUSPENDED_S:
+                checkout.suspension_reported = True
+                checkout.fire_callbacks("on_suspended", left_s)
 
-    def _warn_idle_timeout(self, hold: HeldCheckout) -> None:
+    def _warn_idle_timeout(self, checkout: HeldCheckout) -> None:
         """Warn the holder of an idle seat that the pool will soon reclaim it."""
-        if hold.idle_since is None:
-            hold.idle_warning_sent = False
-        elif hold.idle_after is not None and not hold.idle_warning_sent:
-            left_s = hold.idle_after - hold.idle_s()
-            if left_s <= max(IDLE_WARNING_S, 2 * hold.heartbeat_s):
-                hold.idle_warning_sent = True
-                hold.fire_callbacks("on_suspended", max(0.0, left_s))
+        if checkout.idle_since is None:
+            checkout.idle_warning_sent = False
+        elif checkout.idle_after is not None and not checkout.idle_warning_sent:
+            left_s = checkout.idle_after - checkout.idle_s()
+            if left_s <= max(IDLE_WARNING_S, 2 * checkout.heartbeat_s):
+                checkout.idle_warning_sent = True
+                checkout.fire_callbacks("on_suspended", max(0.0, left_s))
 
-    def _was_process_paused(self, hold: HeldCheckout) -> bool:
-        """Return whether this process was paused when the checkout `hold` was due for renewal."""
+    def _was_process_paused(self, checkout: HeldCheckout) -> bool:
+        """Return whether this process was paused when `checkout` was due for renewal."""
         away = self._pause_detector.last_pause
-        tenure = hold.current_validity()
-        return away is not None and away.until > tenure.sent_at and away.length_s > hold.heartbeat_s
+        validity = checkout.current_validity()
+        return (
+            away is not None
+            and away.until > validity.sent_at
+            and away.length_s > checkout.heartbeat_s
+        )
 
-    async def _reacquire(self, hold: HeldCheckout) -> None:
+    async def _reacquire(self, checkout: HeldCheckout) -> None:
         """Check out new seats to replace an expired checkout, or report the loss if that fails."""
-        assert hold.reacquire is not None
-        hold.last_gap = self._describe_loss(hold)
-        self._notify_suspended_or_resumed(hold, hold.current_validity())
-        asking: list[asyncio.Task[HeldCheckout]] = []
+        assert checkout.reacquire is not None
+        checkout.last_gap = self._describe_loss(checkout)
+        self._notify_suspended_or_resumed(checkout, checkout.current_validity())
+        tasks: list[asyncio.Task[HeldCheckout]] = []
         new: HeldCheckout | None = None
         try:
             async with self._reacquire_semaphore:
-                if hold.needs_no_server:
-                    await self._check_in_expired_checkout(hold)
-                token = "" if hold.needs_no_server else hold.token
-                asking.append(asyncio.create_task(hold.reacquire(token)))
-                await wait_for_any_task(asking, TURN_S)
-            granted = await asking[0]
-            if not hold.needs_no_server:
+                if checkout.needs_no_server:
+                    await self._check_in_expired_checkout(checkout)
+                token = "" if checkout.needs_no_server else checkout.token
+                tasks.append(asyncio.create_task(checkout.reacquire(token)))
+                await wait_for_any_task(tasks, TURN_S)
+            granted = await tasks[0]
+            if not checkout.needs_no_server:
                 await self._check_in_expired_checkout(
-                    hold
+                    checkout
                 )  # Older servers do not end the old checkout themselves.
             new = granted
         except LicraftError as error:
-            self._reacquire_tasks.pop(hold, None)
-            self._report_loss(hold, error)
+            self._reacquire_tasks.pop(checkout, None)
+            self._report_loss(checkout, error)
             return
         finally:
-            await end(asking)
-            for task in asking:
+            await end(tasks)
+            for task in tasks:
                 if new is None and not task.cancelled() and task.exception() is None:
                     # The application checked the seat in just as its replacement was granted.
                     self.check_in_in_background([task.result().token], task.result().url)
             if new is None:
-                self.check_in_in_background([hold.token], hold.url)
-        self._reacquire_tasks.pop(hold, None)
-        why, old = self._describe_loss(hold), hold.id
-        if hold.replace_with(new):
+                self.check_in_in_background([checkout.token], checkout.url)
+        self._reacquire_tasks.pop(checkout, None)
+        reason, old = self._describe_loss(checkout), checkout.id
+        if checkout.replace_with(new):
             text = "seat %s of %s replaced by %s: %s"
-            log.warning(text, old, hold.feature, new.id, why, context=hold.caller_context())
-            self.start_renewing(hold)
+            log.warning(
+                text, old, checkout.feature, new.id, reason, context=checkout.caller_context()
+            )
+            self.start_renewing(checkout)
             self._schedule_checkout_scan()
         else:
             self.check_in_in_background([new.token], new.url)
 
-    async def _check_in_expired_checkout(self, hold: HeldCheckout) -> None:
+    async def _check_in_expired_checkout(self, checkout: HeldCheckout) -> None:
         """Check in an expired checkout before reacquiring its seats, waiting only briefly."""
-        old_seats = self.run_in_background(self.check_in([hold.token], hold.url))
+        old_seats = self.run_in_background(self.check_in([checkout.token], checkout.url))
         await wait_for_any_task([old_seats], OLD_SEAT_S)
 
-    def _on_reacquire_done(self, hold: HeldCheckout, asking: asyncio.Task[None]) -> None:
+    def _on_reacquire_done(self, checkout: HeldCheckout, task: asyncio.Task[None]) -> None:
         """Try again to reacquire a checkout if the task that was doing so crashed.
 
         The task can crash with a MemoryError, for example.
         """
-        if asking.cancelled() or self._reacquire_tasks.get(hold) is not asking:
+        if task.cancelled() or self._reacquire_tasks.get(checkout) is not task:
             return
-        del self._reacquire_tasks[hold]
-        self._renewals[hold] = HeartbeatSchedule(hold, math.inf)
+        del self._reacquire_tasks[checkout]
+        self._renewals[checkout] = HeartbeatSchedule(checkout, math.inf)
         loop = asyncio.get_running_loop()
         loop.call_later(WATCH_S, self._schedule_checkout_scan)
         text = "failed to reacquire expired seats"
-        loop.call_exception_handler({"message": text, "exception": asking.exception()})
+        loop.call_exception_handler({"message": text, "exception": task.exception()})
 
-    def _report_loss(self, hold: HeldCheckout, refusal: LicraftError | None = None) -> None:
+    def _report_loss(self, checkout: HeldCheckout, refusal: LicraftError | None = None) -> None:
         """Notify the application that its seat is lost.
 
         `refusal` is the error from the attempt to reacquire the seat.
         """
-        tenure = hold.finalize_loss(self._describe_loss(hold, refusal))
-        context = hold.caller_context()
-        hold.fire_callbacks("on_lost")
-        log.warning("seat %s of %s lost: %s", hold.id, hold.feature, tenure.detail, context=context)
+        validity = checkout.finalize_loss(self._describe_loss(checkout, refusal))
+        context = checkout.caller_context()
+        checkout.fire_callbacks("on_lost")
+        log.warning(
+            "seat %s of %s lost: %s",
+            checkout.id,
+            checkout.feature,
+            validity.detail,
+            context=context,
+        )
 
-    def _describe_loss(self, hold: HeldCheckout, refusal: LicraftError | None = None) -> str:
+    def _describe_loss(self, checkout: HeldCheckout, refusal: LicraftError | None = None) -> str:
         """Explain why a checkout expired and, given a `refusal`, why it could not be reacquired."""
-        if hold.token_refused or isinstance(refusal, NotAuthorized):
+        if checkout.token_refused or isinstance(refusal, NotAuthorized):
             return "the access token is refused (401)"
         if isinstance(refusal, (Denied, NotProved)):
-            return f"{self._describe_loss(hold)}, and the seat could not be reacquired: {refusal}"
-        if hold.local_model == "trial":
+            return (
+                f"{self._describe_loss(checkout)}, and the seat could not be reacquired: {refusal}"
+            )
+        if checkout.local_model == "trial":
             return "the trial has ended"
-        if hold.local_model and hold.expires:
-            return f"the license expired on {hold.expires}"
-        if hold.until:
-            return f"the offline seat expired on {hold.until}"
-        if self._was_process_paused(hold):
+        if checkout.local_model and checkout.expires:
+            return f"the license expired on {checkout.expires}"
+        if checkout.until:
+            return f"the offline seat expired on {checkout.until}"
+        if self._was_process_paused(checkout):
             then = ", and no license server answers" if refusal else ""
             return f"{self._pause_detector.last_pause}{then}"
         return (
             "no license server answered for "
-            f"{format_rough_duration(self._clock() - hold.current_validity().sent_at)}"
+            f"{format_rough_duration(self._clock() - checkout.current_validity().sent_at)}"
         )
 
     def _start_due_heartbeats(self) -> None:
@@ -468,7 +490,7 @@ class CheckoutManager:
                 self._heartbeat_tasks.add(task)
                 task.add_done_callback(self._heartbeat_tasks.discard)
 
-    def _handle_leaked_seat(self, hold: HeldCheckout) -> None:
+    def _handle_leaked_seat(self, checkout: HeldCheckout) -> None:
         """Handle a checkout whose `Seat` object the application dropped without checking in.
 
         Normally this issues a ResourceWarning that points to the line that checked the seat out. If
@@ -478,26 +500,26 @@ class CheckoutManager:
         A seat that was used in a `with` block is checked in instead. It can have leaked only
         because the block's exit was interrupted.
         """
-        if hold.in_with_block:
-            hold.mark_checked_in()
-            self.stop_renewing(hold)
-            self.check_in_in_background([hold.token], hold.url)
-        elif not hold.leak_reported:
-            hold.leak_reported = True
-            more = sum(each.feature == hold.feature for each in self._renewals) > 1
-            text = f"a seat of {hold.feature} is no longer referenced but is still checked out"
+        if checkout.in_with_block:
+            checkout.mark_checked_in()
+            self.stop_renewing(checkout)
+            self.check_in_in_background([checkout.token], checkout.url)
+        elif not checkout.leak_reported:
+            checkout.leak_reported = True
+            more = sum(each.feature == checkout.feature for each in self._renewals) > 1
+            text = f"a seat of {checkout.feature} is no longer referenced but is still checked out"
             category = RuntimeWarning if more else ResourceWarning
             call_and_report_errors(
                 warn_at_call_site,
                 f"{text}: use `with` or `shared=True`",
                 category,
-                hold.call_site or ("?", 0),
+                checkout.call_site or ("?", 0),
             )
 
-    async def _renew_batch(self, home: str, batch: list[HeartbeatSchedule]) -> None:
-        renewer = self.sources.get(home) or self._renewer
+    async def _renew_batch(self, owner_url: str, batch: list[HeartbeatSchedule]) -> None:
+        renewer = self.sources.get(owner_url) or self._heartbeat_sender
         try:
-            await renewer.renew(home, batch)
+            await renewer.renew(owner_url, batch)
             if self._proof_renewer:
                 await self._proof_renewer.enforce_expiry([renewal.hold for renewal in batch])
         finally:
@@ -505,27 +527,27 @@ class CheckoutManager:
                 renewal.in_flight = False
             self._schedule_checkout_scan()
 
-    async def check_in(self, tokens: Sequence[str], home: str) -> bool:
+    async def check_in(self, tokens: Sequence[str], owner_url: str) -> bool:
         """Check in the checkouts with these tokens, and return whether a server confirmed it.
 
-        The request goes to `home`, the server that owns the checkouts, or to another server if
-        `home` does not respond.
+        The request goes to `owner_url`, the server that owns the checkouts, or to another server if
+        `owner_url` does not respond.
         """
-        if home in self.sources:
-            self.sources[home].release_locks(tokens)
+        if owner_url in self.sources:
+            self.sources[owner_url].release_locks(tokens)
             return True
         done = True
         for part in split_into_batches(tokens):
-            done = await self._check_in_batch(list(tokens[part]), home) and done
+            done = await self._check_in_batch(list(tokens[part]), owner_url) and done
         return done
 
-    async def _check_in_batch(self, tokens: list[str], home: str) -> bool:
+    async def _check_in_batch(self, tokens: list[str], owner_url: str) -> bool:
         """Check in a batch of checkouts in one request, trying other servers if necessary.
 
         A request to a slow server stays open while the next server is tried.
         """
         body = msgspec.json.encode(CheckinRequest(tokens=tokens))
-        walk = self._routes.iter_servers(self._clock, home, trust_home=True)
+        walk = self._server_selector.iter_servers(self._clock, owner_url, trust_home=True)
         wait_s = min(self._read_timeout_s, CHECKIN_WAIT_S)
 
         def send(
@@ -536,23 +558,27 @@ class CheckoutManager:
             )
 
         def heard(outcome: ReceivedResponse | NoResponse) -> CheckinAnswer | None:
-            answer = self._contact.process_response(outcome, CheckinAnswer)
-            if isinstance(answer, CheckinAnswer):
+            response = self._sender.process_response(outcome, CheckinAnswer)
+            if isinstance(response, CheckinAnswer):
                 # A server of another pool does not recognize the IDs in the tokens.
-                knows = any((*answer.released, *answer.unknown))
-                return answer if knows or self._routes.is_same_pool(outcome.url, home) else None
-            log.info("checkin not accepted by %s: %s", outcome.url, answer)
+                knows = any((*response.released, *response.unknown))
+                return (
+                    response
+                    if knows or self._server_selector.is_same_pool(outcome.url, owner_url)
+                    else None
+                )
+            log.info("checkin not accepted by %s: %s", outcome.url, response)
             return None
 
-        answer = await self._contact.send_with_failover(walk, send, heard, [], HANG_S, backoff=1.0)
-        return answer is not None
+        response = await self._sender.send_with_failover(walk, send, heard, [], HANG_S, backoff=1.0)
+        return response is not None
 
 
-def group_tokens_by_server(holds: Iterable[HeldCheckout]) -> dict[str, list[str]]:
+def group_tokens_by_server(checkouts: Iterable[HeldCheckout]) -> dict[str, list[str]]:
     """Group the tokens of checkouts by the URL of the server that owns them."""
     tokens: dict[str, list[str]] = {}
-    for hold in holds:
-        tokens.setdefault(hold.url, []).append(hold.token)
+    for checkout in checkouts:
+        tokens.setdefault(checkout.url, []).append(checkout.token)
     return tokens
 
 

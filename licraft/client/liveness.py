@@ -30,25 +30,25 @@ class SocketRegistry:
     def __init__(self) -> None:
         self._open: dict[str, list[SocketLike]] = {}
 
-    def add(self, url: str, wire: SocketLike | None) -> None:
+    def add(self, url: str, sock: SocketLike | None) -> None:
         """Register a new socket, and forget the sockets that have been closed."""
         self._open = {known: found for known in self._open if (found := self._open_sockets(known))}
-        if wire is not None:
-            self._open.setdefault(url, []).append(wire)
+        if sock is not None:
+            self._open.setdefault(url, []).append(sock)
 
     def is_host_unresponsive(self, url: str) -> bool:
         """Return whether the host of `url` has stopped acknowledging retransmitted TCP data."""
         return any(map(_has_unacked_retransmission, self._open_sockets(url)))
 
     def _open_sockets(self, url: str) -> list[SocketLike]:
-        return [wire for wire in self._open.get(url, ()) if wire.fileno() >= 0]
+        return [sock for sock in self._open.get(url, ()) if sock.fileno() >= 0]
 
 
-def _has_unacked_retransmission(wire: SocketLike) -> bool:
+def _has_unacked_retransmission(sock: SocketLike) -> bool:
     if sys.platform != "linux":
         return False
     try:
-        with socket.socket(fileno=os.dup(wire.fileno())) as own:
+        with socket.socket(fileno=os.dup(sock.fileno())) as own:
             info = own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)
     except OSError:
         return False  # the socket was just closed, or no file descriptor is available

@@ -212,7 +212,11 @@ class LicenseSearch:
 
     def list_terms(self) -> list[LocalTerms]:
         """Return the terms of the vendor's node-locked and trial codes, for any machine."""
-        codes = {found.code.text: found.terms for found in self._codes if found.terms.is_local}
+        codes = {
+            found_code.code.text: found_code.terms
+            for found_code in self._codes
+            if found_code.terms.is_local
+        }
         return [terms for text, terms in codes.items() if self._keys.find_signer(text)]
 
     def find(self, feature: str, count: int, *, trials: bool = True) -> LocalGrant | None:
@@ -239,28 +243,28 @@ class LicenseSearch:
     def _select_own_codes(self, feature: str) -> list[_FoundCode]:
         """Return the feature's codes that the vendor has signed for this machine."""
         return [
-            found
-            for found in self._codes
-            if found.terms.feature == feature
-            and found.terms.is_local
-            and (found.terms.machine is None or is_for_this_machine(found.terms.machine))
-            and not found.code.has_unknown_fields
-            and self._keys.find_signer(found.code.text)
+            found_code
+            for found_code in self._codes
+            if found_code.terms.feature == feature
+            and found_code.terms.is_local
+            and (found_code.terms.machine is None or is_for_this_machine(found_code.terms.machine))
+            and not found_code.code.has_unknown_fields
+            and self._keys.find_signer(found_code.code.text)
         ]
 
-    def _find_replaced(self, own: Sequence[_FoundCode], day: date) -> dict[_FoundCode, str]:
+    def _find_replaced(self, own_codes: Sequence[_FoundCode], day: date) -> dict[_FoundCode, str]:
         """Return the codes that are replaced on `day`, each with the ID of its replacement.
 
         As in a pool, this is transitive, and the first of two codes that replace each other stays.
         A trial replaces only trials, so that its end cannot take a purchase with it.
         """
         by_id: dict[tuple[str, str], list[_FoundCode]] = {}
-        for found in self._codes:
-            by_id.setdefault((found.terms.feature, found.terms.id), []).append(found)
+        for found_code in self._codes:
+            by_id.setdefault((found_code.terms.feature, found_code.terms.id), []).append(found_code)
         replaced: dict[_FoundCode, str] = {}
-        for found in own:
-            new = found.terms
-            ids = new.replaces if new.is_in_force(day) and found not in replaced else []
+        for found_code in own_codes:
+            new = found_code.terms
+            ids = new.replaces if new.is_in_force(day) and found_code not in replaced else []
             while ids:
                 for old in by_id.get((new.feature, ids.pop()), ()):
                     if (
@@ -273,59 +277,60 @@ class LicenseSearch:
                         ids += old.terms.replaces
         return replaced
 
-    def _check_terms(self, found: _FoundCode, count: int, day: date) -> LicenseProblem | None:
+    def _check_terms(self, found_code: _FoundCode, count: int, day: date) -> LicenseProblem | None:
         """Return why a code does not permit the request on `day`, or None if it does."""
-        terms = found.terms
+        terms = found_code.terms
         if violation := terms.find_violation(self._required, day):
             if violation.startswith("starts"):
-                return found.describe("not_started", f"is not valid yet: it {violation}")
+                return found_code.describe("not_started", f"is not valid yet: it {violation}")
             cause = "expired" if violation.startswith("expired") else "other_terms"
-            return found.describe(cause, violation)
+            return found_code.describe(cause, violation)
         if terms.count is not None and count > terms.count:
             text = f"allows a count of at most {terms.count}, not {count}"
-            return found.describe("other_terms", text)
+            return found_code.describe("other_terms", text)
         return None
 
-    def _check_clock(self, found: _FoundCode) -> LicenseProblem | None:
+    def _check_clock(self, found_code: _FoundCode) -> LicenseProblem | None:
         """Update a code's expiry record. Return a problem if the clock was set back since then."""
-        terms = found.terms
+        terms = found_code.terms
         if terms.expires is None:
             return None
-        paths = self._find_records(found, f"{terms.expires} {terms.id}")
+        paths = self._find_records(found_code, f"{terms.expires} {terms.id}")
         ends_s = terms.ends_s + 1 + TOLERANCE.days * DAY_S
         if not self._is_dry_run:
             expiry_record.record_check(paths, ends_s, self._now)
         if not expiry_record.is_revived(paths, ends_s, self._now):
             return None
-        return found.describe(
+        return found_code.describe(
             "clock_set_back",
             f"expired on {terms.expires}, and then the clock was set back to {self.today}: if that "
             "date is right, ask for a new code",
         )
 
-    def _find_records(self, found: _FoundCode, subject: str) -> list[str]:
-        signer = self._keys.find_signer(found.code.text) or ""
+    def _find_records(self, found_code: _FoundCode, subject: str) -> list[str]:
+        signer = self._keys.find_signer(found_code.code.text) or ""
         name = trial_clock.record_name(signer, subject, machine_id.read_machine().legacy_id)
         return trial_clock.record_paths(name)
 
     def _follow_renewals(
-        self, own: Sequence[_FoundCode], count: int, last_day: date | None
+        self, own_codes: Sequence[_FoundCode], count: int, last_day: date | None
     ) -> date | None:
         """Extend `last_day` by the node-locked codes that start later and leave no gap."""
         later = [
-            found
-            for found in own
-            if found.terms.trial_days is None and (found.terms.starts or date.min) > self.today
+            found_code
+            for found_code in own_codes
+            if found_code.terms.trial_days is None
+            and (found_code.terms.starts or date.min) > self.today
         ]
         while later and last_day is not None and last_day < date.max:
             day = last_day + timedelta(days=1)
-            replaced = self._find_replaced(own, day)
+            replaced = self._find_replaced(own_codes, day)
             ends = [
-                found.terms.expires
-                for found in later
-                if found.terms.is_in_force(day)
-                and found not in replaced
-                and self._check_terms(found, count, day) is None
+                found_code.terms.expires
+                for found_code in later
+                if found_code.terms.is_in_force(day)
+                and found_code not in replaced
+                and self._check_terms(found_code, count, day) is None
             ]
             if not ends:
                 break
@@ -333,88 +338,92 @@ class LicenseSearch:
         return last_day
 
     def _use_node_locked(self, usable: Sequence[_FoundCode]) -> LocalGrant | None:
-        for found in usable:
-            if found.terms.trial_days is None:
-                return LocalGrant(found.terms, self._now.wall_s, found.terms.expires)
+        for found_code in usable:
+            if found_code.terms.trial_days is None:
+                return LocalGrant(found_code.terms, self._now.wall_s, found_code.terms.expires)
         return None
 
     def _use_trials(self, usable: Sequence[_FoundCode]) -> LocalGrant | None:
         """Continue a running trial, so that an extension keeps its days, or else start one."""
-        trials = [found for found in usable if found.terms.trial_days is not None]
-        for found in trials:
-            found.record_paths = self._find_records(found, found.terms.id)
-            length_s = (found.terms.trial_days or 0) * DAY_S
-            record = trial_clock.peek_trial(found.record_paths, self._now, length_s)
-            found.trial_used_s = None if record is None else record.used_s
+        trials = [found_code for found_code in usable if found_code.terms.trial_days is not None]
+        for found_code in trials:
+            found_code.record_paths = self._find_records(found_code, found_code.terms.id)
+            length_s = (found_code.terms.trial_days or 0) * DAY_S
+            record = trial_clock.peek_trial(found_code.record_paths, self._now, length_s)
+            found_code.trial_used_s = None if record is None else record.used_s
         trials.sort(
             key=lambda t: (t.trial_used_s is None, t.terms.ends_s, -(t.terms.trial_days or 0))
         )
         now_s = self._now.wall_s
-        for index, found in enumerate(trials):
-            found.problem = self._advance_trial(found)
-            if found.problem is None:
+        for index, found_code in enumerate(trials):
+            found_code.problem = self._advance_trial(found_code)
+            if found_code.problem is None:
                 end_s = _find_end_of_trials(trials[index:], now_s)
-                left_s = max(_trial_left_s(found), end_s - now_s)
+                left_s = max(_trial_left_s(found_code), end_s - now_s)
                 return LocalGrant(
-                    found.terms, now_s, to_utc(end_s).date(), found.record_paths, left_s
+                    found_code.terms, now_s, to_utc(end_s).date(), found_code.record_paths, left_s
                 )
         return None
 
-    def _advance_trial(self, found: _FoundCode) -> LicenseProblem | None:
+    def _advance_trial(self, found_code: _FoundCode) -> LicenseProblem | None:
         """Start or continue a trial. Return why that is impossible, or None."""
-        now, day, paths = self._now, self.today, found.record_paths
-        if self._is_dry_run and found.trial_used_s is None:
+        now, day, paths = self._now, self.today, found_code.record_paths
+        if self._is_dry_run and found_code.trial_used_s is None:
             return None
         update = trial_clock.peek_trial if self._is_dry_run else trial_clock.advance_trial
-        days = found.terms.trial_days or 0
+        days = found_code.terms.trial_days or 0
         record = update(paths, now, days * DAY_S)
         if record is None:
             text = f"is a trial that cannot start: cannot write {paths[0]}"
-            return found.describe("trial_not_saved", text)
+            return found_code.describe("trial_not_saved", text)
         if record.used_s >= days * DAY_S:
             ended = to_utc(record.start_s + days * DAY_S).date()
             when = f"ended on {ended}" if ended <= day else "has ended"
-            return found.describe("trial_ended", f"is a {days}-day trial that {when}")
+            return found_code.describe("trial_ended", f"is a {days}-day trial that {when}")
         if record.is_clock_set_back(now):
             text = f"is a trial, and the clock was set back to {day}: correct the date to continue"
-            return found.describe("clock_set_back", text)
+            return found_code.describe("clock_set_back", text)
         return None
 
-    def _describe_origin(self, found: _FoundCode) -> LicenseProblem:
+    def _describe_origin(self, found_code: _FoundCode) -> LicenseProblem:
         """Return why `_select_own_codes` has left out a code for a requested feature."""
-        if self._keys.find_signer(found.code.text) is None:
-            return self._describe_bad_signature(found, is_relevant=True)
-        if found.terms.machine is not None and not is_for_this_machine(found.terms.machine):
-            return found.describe("other_machine", "is for another machine")
-        return found.describe("unsupported", "needs a newer version of the program")
+        if self._keys.find_signer(found_code.code.text) is None:
+            return self._describe_bad_signature(found_code, is_relevant=True)
+        if found_code.terms.machine is not None and not is_for_this_machine(
+            found_code.terms.machine
+        ):
+            return found_code.describe("other_machine", "is for another machine")
+        return found_code.describe("unsupported", "needs a newer version of the program")
 
-    def _describe_bad_signature(self, found: _FoundCode, *, is_relevant: bool) -> LicenseProblem:
-        terms, name = found.terms, found.source.name
+    def _describe_bad_signature(
+        self, found_code: _FoundCode, *, is_relevant: bool
+    ) -> LicenseProblem:
+        terms, name = found_code.terms, found_code.source.name
         if self._keys.has_key(terms.vendor):
             text = "is damaged: a license code in it was changed"
-            return LicenseProblem("damaged", name, text, is_relevant or found.source.is_named)
+            return LicenseProblem("damaged", name, text, is_relevant or found_code.source.is_named)
         text = "is from another vendor, or is damaged: this program's vendor did not sign it"
         return LicenseProblem("other_vendor", name, text, is_relevant)
 
     def list_problems(self, features: Sequence[str]) -> Iterator[LicenseProblem]:
         """Yield the reasons why `find` has returned nothing for these features."""
         yield from self._file_problems
-        for found in self._codes:
-            terms, name = found.terms, found.source.name
+        for found_code in self._codes:
+            terms, name = found_code.terms, found_code.source.name
             if not terms.is_local:
                 text = (
                     "is a pool's license: install it on a license server, and set LICRAFT_SERVERS"
                 )
                 yield LicenseProblem("pool_license", name, text, False)
             elif terms.feature in features:
-                yield found.problem or self._describe_origin(found)
-            elif self._keys.find_signer(found.code.text):
+                yield found_code.problem or self._describe_origin(found_code)
+            elif self._keys.find_signer(found_code.code.text):
                 text = f"is for the feature {terms.feature}"
                 yield LicenseProblem("other_feature", name, text, False, terms.id)
             else:
-                problem = self._describe_bad_signature(found, is_relevant=False)
+                problem = self._describe_bad_signature(found_code, is_relevant=False)
                 # Programs of several vendors share the default directories.
-                if found.source.is_named or problem.cause == "damaged":
+                if found_code.source.is_named or problem.cause == "damaged":
                     yield problem
 
 

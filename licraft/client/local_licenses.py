@@ -59,13 +59,13 @@ class LocalLicenseManager:
     def __init__(
         self,
         license: str | os.PathLike[str] | None,
-        keys: LicenseProofVerifier,
+        verifier: LicenseProofVerifier,
         clock: Clock,
         *,
         has_pool: bool,
     ) -> None:
         self._license = license
-        self._keys = keys
+        self._verifier = verifier
         self._clock = clock
         self._has_pool = has_pool
         self._in_use: dict[str, _LicenseInUse] = {}
@@ -79,11 +79,11 @@ class LocalLicenseManager:
         counts, now = acceptable_seat_counts(request), self._clock()
         if sources := list_sources(self._license):
             search, grants = await asyncio.to_thread(self._search, sources, request)
-        holds: list[HeldCheckout] = []
+        checkouts: list[HeldCheckout] = []
         if len(grants) < len(requested_seat_counts(request)):
             rest = {name: count for name, count in counts.items() if name not in grants}
             try:
-                holds = await fall_back(replace(request, features=rest) if grants else request)
+                checkouts = await fall_back(replace(request, features=rest) if grants else request)
             except ClientError as error:
                 problems = list(search.list_problems(list(rest))) if search else []
                 raise self._explain(error, rest, request, problems) from None
@@ -91,12 +91,12 @@ class LocalLicenseManager:
         return [
             self._create_checkout(_LicenseInUse(grant, required, now + grant.left_s), counts[name])
             for name, grant in grants.items()
-        ] + holds
+        ] + checkouts
 
     def _search(
         self, sources: Sequence[LicenseSource], request: Wish
     ) -> tuple[LicenseSearch, dict[str, LocalGrant]]:
-        search, grants = LicenseSearch(sources, self._keys, required_terms(request)), {}
+        search, grants = LicenseSearch(sources, self._verifier, required_terms(request)), {}
         for feature, count in acceptable_seat_counts(request).items():
             if grant := search.find(feature, count):
                 grants[feature] = grant
@@ -121,25 +121,28 @@ class LocalLicenseManager:
             denial.feature, denial.count = request.feature, request.count
         return denial
 
-    def _create_checkout(self, use: _LicenseInUse, count: int) -> HeldCheckout:
-        terms, now = use.grant.terms, self._clock()
+    def _create_checkout(self, license_in_use: _LicenseInUse, count: int) -> HeldCheckout:
+        terms, now = license_in_use.grant.terms, self._clock()
         granted = Authorization(
             terms.id,
             str(uuid4()),
             terms.feature,
             count,
             "",
-            min(use.ends_at - now, MAX_TTL_S),
+            min(license_in_use.ends_at - now, MAX_TTL_S),
             REFRESH_S,
             "",
             ServerList(0, []),
         )
-        hold = HeldCheckout(granted, LOCAL, now, self._clock)
-        _show_terms(hold, use.grant)
-        is_ending = hold.ttl_s <= WARNING_S  # Then the first renewal, which warns, is due at once.
-        hold.heartbeat_ratio = 0.0 if is_ending else _refresh_interval_s(hold.ttl_s) / hold.ttl_s
-        self._in_use[hold.token] = use
-        return hold
+        checkout = HeldCheckout(granted, LOCAL, now, self._clock)
+        _show_terms(checkout, license_in_use.grant)
+        # Then the first renewal, which warns, is due at once.
+        is_ending = checkout.ttl_s <= WARNING_S
+        checkout.heartbeat_ratio = (
+            0.0 if is_ending else _refresh_interval_s(checkout.ttl_s) / checkout.ttl_s
+        )
+        self._in_use[checkout.token] = license_in_use
+        return checkout
 
     def release_locks(self, tokens: Sequence[str]) -> None:
         """Forget the checkouts with these tokens. Local licenses are not counted."""
@@ -149,33 +152,38 @@ class LocalLicenseManager:
     async def renew(self, home: str, batch: list[HeartbeatSchedule]) -> None:
         """Save the trial records, switch to newer licenses, and warn before the end."""
         for renewal in batch:
-            hold, now = renewal.hold, self._clock()
-            if (use := self._in_use.get(hold.token)) is None:
+            checkout, now = renewal.hold, self._clock()
+            if (license_in_use := self._in_use.get(checkout.token)) is None:
                 continue
             renewal.due_at = now + REFRESH_S
-            if await asyncio.to_thread(self._refresh, use, hold.count, now):
-                _show_terms(hold, use.grant)
-            left_s = max(0.0, use.ends_at - now)
-            hold.heartbeat_ratio = 0.0
-            hold.mark_renewed(now, min(left_s, MAX_TTL_S))
+            if await asyncio.to_thread(self._refresh, license_in_use, checkout.count, now):
+                _show_terms(checkout, license_in_use.grant)
+            left_s = max(0.0, license_in_use.ends_at - now)
+            checkout.heartbeat_ratio = 0.0
+            checkout.mark_renewed(now, min(left_s, MAX_TTL_S))
             if left_s <= WARNING_S:
-                hold.mark_suspended()
+                checkout.mark_suspended()
             renewal.due_at = now + _refresh_interval_s(left_s)
 
-    def _refresh(self, use: _LicenseInUse, count: int, now: float) -> bool:
-        """Update `use`, and return whether it has switched to another code or last day."""
+    def _refresh(self, license_in_use: _LicenseInUse, count: int, now: float) -> bool:
+        """Update `license_in_use`, and return whether its code or last day has changed."""
         clocks = trial_clock.read_clocks()
-        if use.grant.record_paths:
-            trial_clock.advance_trial(use.grant.record_paths, clocks)
-        if use.grant.grace_ends_s <= clocks.wall_s:
-            use.ends_at = min(use.ends_at, now)
-        search = LicenseSearch(list_sources(self._license), self._keys, use.required)
-        found = search.find(use.grant.terms.feature, count, trials=use.grant.model == TRIAL)
-        if found is None or now + found.left_s < use.ends_at - _SAME_END_S:
+        if license_in_use.grant.record_paths:
+            trial_clock.advance_trial(license_in_use.grant.record_paths, clocks)
+        if license_in_use.grant.grace_ends_s <= clocks.wall_s:
+            license_in_use.ends_at = min(license_in_use.ends_at, now)
+        search = LicenseSearch(list_sources(self._license), self._verifier, license_in_use.required)
+        found = search.find(
+            license_in_use.grant.terms.feature, count, trials=license_in_use.grant.model == TRIAL
+        )
+        if found is None or now + found.left_s < license_in_use.ends_at - _SAME_END_S:
             return False
-        if (found.terms, found.last_day) == (use.grant.terms, use.grant.last_day):
+        if (found.terms, found.last_day) == (
+            license_in_use.grant.terms,
+            license_in_use.grant.last_day,
+        ):
             return False
-        use.grant, use.ends_at = found, now + found.left_s
+        license_in_use.grant, license_in_use.ends_at = found, now + found.left_s
         return True
 
 
@@ -185,12 +193,12 @@ def _refresh_interval_s(left_s: float) -> float:
     return max(_MIN_REFRESH_S, min(REFRESH_S, due_s))
 
 
-def _show_terms(hold: HeldCheckout, grant: LocalGrant) -> None:
+def _show_terms(checkout: HeldCheckout, grant: LocalGrant) -> None:
     """Set the properties of a checkout that come from its code."""
     terms, last_day = grant.terms, grant.last_day
-    hold.id, hold.local_model = terms.id, grant.model
-    hold.version, hold.options = terms.version or None, terms.application_options
-    hold.expires = None if last_day is None else str(last_day)
-    hold.expires_in_days = grant.days_left
+    checkout.id, checkout.local_model = terms.id, grant.model
+    checkout.version, checkout.options = terms.version or None, terms.application_options
+    checkout.expires = None if last_day is None else str(last_day)
+    checkout.expires_in_days = grant.days_left
     end = to_utc(grant.checked_at_s + grant.left_s)
-    hold.until = None if grant.left_s == math.inf else f"{end:%Y-%m-%dT%H:%M:%SZ}"
+    checkout.until = None if grant.left_s == math.inf else f"{end:%Y-%m-%dT%H:%M:%SZ}"

@@ -109,18 +109,18 @@ class _LockedSeats(msgspec.Struct):
     """The offline seats that this process is using: the seat file and the locks held on it."""
 
     saved: SavedSeat
-    places: SeatLocks
+    seat_locks: SeatLocks
 
 
 class OfflineSeatManager:
     """One client's manager for the offline seats that are stored on this machine."""
 
     def __init__(
-        self, pool: AsyncAdminMethods, clock: Clock, proofs: LicenseProofVerifier | None
+        self, pool: AsyncAdminMethods, clock: Clock, verifier: LicenseProofVerifier | None
     ) -> None:
         self._pool = pool
         self._clock = clock
-        self._proofs = proofs
+        self._verifier = verifier
         self.files = OfflineSeatStore(_MonotonicAndWallClock(clock))
         self._locked_by_token: dict[str, _LockedSeats] = {}
         self._next_verify_at = -math.inf  # Set when the pool was unreachable on the last attempt.
@@ -129,16 +129,18 @@ class OfflineSeatManager:
     # -- checkouts --------------------------------------------------------------------------
 
     async def check_out_locally(
-        self, wanted: Mapping[str, int], required: RequiredTerms
+        self, wanted_seats: Mapping[str, int], required: RequiredTerms
     ) -> tuple[list[HeldCheckout], str]:
         """Check out the features that have offline seats on this machine.
 
         Return the checkouts, and a message that explains why any other offline seats were unusable.
         """
-        here = await self.list_seats(wanted)
+        here = await self.list_seats(wanted_seats)
         now = self._clock()
-        found, why = await asyncio.to_thread(self._lock_matching_seats, here, wanted, required)
-        return [self._create_held_checkout(use, granted, now) for use, granted in found], why
+        found, reason = await asyncio.to_thread(
+            self._lock_matching_seats, here, wanted_seats, required
+        )
+        return [self._create_held_checkout(use, granted, now) for use, granted in found], reason
 
     async def list_seats(self, features: Collection[str] | None = None) -> list[SeatFileStatus]:
         """List this machine's offline seats.
@@ -181,12 +183,15 @@ class OfflineSeatManager:
         return await asyncio.to_thread(self.files.look, saved.ticket.id)
 
     def _lock_matching_seats(
-        self, here: Sequence[SeatFileStatus], wanted: Mapping[str, int], required: RequiredTerms
+        self,
+        local_seats: Sequence[SeatFileStatus],
+        wanted_seats: Mapping[str, int],
+        required: RequiredTerms,
     ) -> tuple[list[tuple[_LockedSeats, Authorization]], str]:
         found: list[tuple[_LockedSeats, Authorization]] = []
         faults = []
-        for feature, count in wanted.items():
-            for seat in here:
+        for feature, count in wanted_seats.items():
+            for seat in local_seats:
                 saved = seat.saved
                 if saved is not None and saved.ticket.feature != feature:
                     continue
@@ -221,7 +226,9 @@ class OfflineSeatManager:
             options=ticket.options,
             paid=saved.paid or UNSET,
         )
-        if self._proofs and (fault := self._proofs.verify_offline_seat(saved, granted, required)):
+        if self._verifier and (
+            fault := self._verifier.verify_offline_seat(saved, granted, required)
+        ):
             return fault
         if not covers_version(ticket.version or None, required.version):
             return f"it is for version {ticket.version}, not {required.version}"
@@ -230,35 +237,35 @@ class OfflineSeatManager:
             return f"it does not have {missing}"
         try:
             # With a license proof, the vendor's options decide how many processes share a seat.
-            places = self.files.places(
+            seat_locks = self.files.places(
                 replace(saved, ticket=replace(ticket, options=options)), count
             )
         except InvalidRequest as error:
             return str(error)
-        if places is None:
+        if seat_locks is None:
             return (
                 "other programs on this machine are using too many of its "
                 f"{format_count(ticket.count, 'seat')}"
             )
         if fault := self.files.look(ticket.id).fault:  # Another process just checked it in.
-            places.free()
+            seat_locks.free()
             return fault
-        return _LockedSeats(saved, places), granted
+        return _LockedSeats(saved, seat_locks), granted
 
     def _create_held_checkout(
-        self, use: _LockedSeats, granted: Authorization, now: float
+        self, locked_seats: _LockedSeats, granted: Authorization, now: float
     ) -> HeldCheckout:
-        hold = HeldCheckout(granted, HERE, now, self._clock)
-        hold.heartbeat_ratio = 0.0  # Make the first renewal due immediately.
-        hold.until = use.saved.until
-        self._locked_by_token[hold.token] = use
-        return hold
+        checkout = HeldCheckout(granted, HERE, now, self._clock)
+        checkout.heartbeat_ratio = 0.0  # Make the first renewal due immediately.
+        checkout.until = locked_seats.saved.until
+        self._locked_by_token[checkout.token] = locked_seats
+        return checkout
 
     def release_locks(self, tokens: Sequence[str]) -> None:
         """Unlock the offline seats with these checkout tokens for other local processes."""
         for token in tokens:
-            if (use := self._locked_by_token.pop(token, None)) is not None:
-                use.places.free()
+            if (locked_seats := self._locked_by_token.pop(token, None)) is not None:
+                locked_seats.seat_locks.free()
 
     # -- renewal ----------------------------------------------------------------------------
 
@@ -269,30 +276,34 @@ class OfflineSeatManager:
         and warns if they are about to expire.
         """
         for renewal in batch:
-            use = self._locked_by_token.get(renewal.hold.token)
-            if use is not None:
+            locked_seats = self._locked_by_token.get(renewal.hold.token)
+            if locked_seats is not None:
                 renewal.due_at = self._clock() + LOOK_S
-                await self._refresh_checkout(renewal, use)
+                await self._refresh_checkout(renewal, locked_seats)
 
-    async def _refresh_checkout(self, renewal: HeartbeatSchedule, use: _LockedSeats) -> None:
-        hold = renewal.hold
+    async def _refresh_checkout(
+        self, renewal: HeartbeatSchedule, locked_seats: _LockedSeats
+    ) -> None:
+        checkout = renewal.hold
         now = self._clock()
-        use.saved = saved = await asyncio.to_thread(self._save_current_time, use.saved)
+        locked_seats.saved = saved = await asyncio.to_thread(
+            self._save_current_time, locked_seats.saved
+        )
         if saved.left_s < RENEWED_AT * saved.length_s or not self.files.is_held(saved):
             now = self._clock()
             try:
-                use.saved = saved = await self._renew_with_pool(saved, saved.length_s)
+                locked_seats.saved = saved = await self._renew_with_pool(saved, saved.length_s)
             except LicraftError as error:
-                log.info("offline seat %s is not renewed: %s", hold.id, error)
+                log.info("offline seat %s is not renewed: %s", checkout.id, error)
                 if is_checkout_ended(error):
-                    self.release_locks([hold.token])
-                    hold.mark_lost("removed")
+                    self.release_locks([checkout.token])
+                    checkout.mark_lost("removed")
                     return
-        hold.until = saved.until
-        hold.mark_renewed(now, saved.left_s)
+        checkout.until = saved.until
+        checkout.mark_renewed(now, saved.left_s)
         last_s = min(LAST_S, saved.length_s / 3)
         if saved.left_s <= last_s:
-            hold.mark_suspended()
+            checkout.mark_suspended()
         # Keep polling: the user may renew from the command line, even in the last minute.
         to_last_s = saved.left_s - last_s if saved.left_s > last_s else saved.left_s / 4
         renewal.due_at = now + max(LEAST_S, min(LOOK_S, saved.length_s / 20, to_last_s))
@@ -305,15 +316,15 @@ class OfflineSeatManager:
         try:
             with self.files.lock() as is_locked:
                 stored = self.files.read(saved.ticket.id)
-                proofs = self._proofs if stored.ticket != saved.ticket else None
-                if proofs and (violation := proofs.verify_offline_seat(stored)):
+                verifier = self._verifier if stored.ticket != saved.ticket else None
+                if verifier and (violation := verifier.verify_offline_seat(stored)):
                     raise InvalidRequest(f"the renewed offline seat {stored.ticket.id} {violation}")
                 saved = stored
                 saved.moment = saved.moment.advance(self.files.clock)
                 if is_locked:
                     self.files.save(saved)
-        except (TextError, InvalidRequest) as fault:
-            log.warning("%s", fault)
+        except (TextError, InvalidRequest) as error:
+            log.warning("%s", error)
             saved.moment = saved.moment.advance(self.files.clock)
         return saved
 
@@ -355,7 +366,7 @@ class OfflineSeatManager:
             except LicraftError as error:
                 if not is_checkout_ended(error) and not is_wrong_pool(error):
                     raise
-        if self._proofs and pools[0].at_site:
+        if self._verifier and pools[0].at_site:
             raise NotProved(
                 f"{feature}: an offline seat from a site has no license proof, and the parent pool "
                 f"{pools[0].parent} is unavailable or not among the configured servers",
@@ -364,7 +375,7 @@ class OfflineSeatManager:
         try:
             return await self._check_out_new(pools[0], feature, days, count, required)
         except NoSeatsAvailable:
-            if len(pools) > 1 and not self._proofs:
+            if len(pools) > 1 and not self._verifier:
                 with suppress(Denied):  # The site's floor may have unused seats.
                     return await self._check_out_new(pools[1], feature, days, count, required)
             raise
@@ -393,10 +404,10 @@ class OfflineSeatManager:
             seconds = None if days is None else days * DAY_S
             client = msgspec.to_builtins(self._pool.info)
             with only_at(pool.at_site):
-                answer = await self._request_seats(asked, seconds, client)
+                response = await self._request_seats(asked, seconds, client)
             # If the application never receives the seats, `finish_interrupted_operations` checks
             # them in.
-            return _to_offline_seat(self._verify_and_save_grant(asked, answer, required))
+            return _to_offline_seat(self._verify_and_save_grant(asked, response, required))
         except PoolUnavailable as error:
             if error.code == "unreachable" and asked.ticket.id not in before:
                 self.files.forget(asked.ticket.id)  # No server received the request.
@@ -405,10 +416,10 @@ class OfflineSeatManager:
             places.free()
 
     async def _request_seats(
-        self, asked: SavedSeat, seconds: float | None, client: dict[str, object]
+        self, pending_seat: SavedSeat, seconds: float | None, client: dict[str, object]
     ) -> OfflineSeat:
         """Request offline seats from the pool. Idempotent. Raises LicraftError on failure."""
-        ticket = asked.ticket
+        ticket = pending_seat.ticket
         options = [f"{name}={value}" for name, value in ticket.options.items()]
 
         async def post(**newer_fields: object) -> OfflineSeat:
@@ -439,20 +450,24 @@ class OfflineSeatManager:
             raise
 
     def _verify_and_save_grant(
-        self, asked: SavedSeat, answer: OfflineSeat, required: RequiredTerms = ANY_TERMS
+        self, pending_seat: SavedSeat, response: OfflineSeat, required: RequiredTerms = ANY_TERMS
     ) -> SavedSeat:
         """Save the offline seats that the pool granted, after checking its license proof.
 
         Raises NotProved if the response does not prove that the vendor licensed the pool, and
         NotLicensed if the seats do not have the required options.
         """
-        ticket = parse_ticket(answer.ticket)[0]
-        saved = replace(asked, ticket=ticket, signed=answer.ticket, paid=answer.paid or None)
-        if self._proofs and (fault := self._proofs.verify_offline_seat(saved, required=required)):
+        ticket = parse_ticket(response.ticket)[0]
+        saved = replace(
+            pending_seat, ticket=ticket, signed=response.ticket, paid=response.paid or None
+        )
+        if self._verifier and (
+            fault := self._verifier.verify_offline_seat(saved, required=required)
+        ):
             raise NotProved(f"the offline seat of {ticket.feature} {fault}", NOT_PROVED)
-        if not self._proofs:
+        if not self._verifier:
             required.check_options(ticket.feature, ticket.options)
-        if not self.files.save_grant(saved, asked.ticket):
+        if not self.files.save_grant(saved, pending_seat.ticket):
             raise Denied(f"{ticket.feature}: {GIVEN_BACK}", "removed")
         return saved
 
@@ -481,15 +496,15 @@ class OfflineSeatManager:
             is_new = not ids
             id = ids.pop() if ids else generate_offline_id()
             ticket = Ticket(id, feature, count, "", self._pool_key, "", [], 0, 0, *by, options)
-            asked = SavedSeat(ticket, moment.seen_s, moment)
-            if (places := self.files.places(asked, max(0, asked.places))) is None:
+            pending_seat = SavedSeat(ticket, moment.seen_s, moment)
+            if (seat_locks := self.files.places(pending_seat, max(0, pending_seat.places))) is None:
                 continue
             with ExitStack() as unless_saved:
-                unless_saved.callback(places.free)
+                unless_saved.callback(seat_locks.free)
                 if is_new or self.files.is_unanswered(id):
-                    self.files.save(asked, ASKED_SUFFIX)
+                    self.files.save(pending_seat, ASKED_SUFFIX)
                     unless_saved.pop_all()
-                    return asked, places
+                    return pending_seat, seat_locks
 
     async def extend(self, name: str, days: float | None) -> OfflineSeat:
         """Extend the offline checkout whose ID or feature is `name`."""
@@ -504,7 +519,7 @@ class OfflineSeatManager:
         body = OfflineRenewal(ticket.key, self.files.fingerprint_for(ticket), seconds)
         path = f"/v1/offline/{ticket.id}/renewal"
         try:
-            answer = await self.post_with_retry(path, OfflineSeat, msgspec.json.encode(body))
+            response = await self.post_with_retry(path, OfflineSeat, msgspec.json.encode(body))
         except LicraftError as error:
             if is_checkout_ended(error):
                 # The checkout has ended even if that cannot be saved.
@@ -515,7 +530,7 @@ class OfflineSeatManager:
             # The pool may have extended the checkout without our knowledge, so verify it later.
             self.files.remove(ticket.id, HELD_SUFFIX)
             raise
-        return self._verify_and_save_grant(SavedSeat(ticket, moment.seen_s, moment), answer)
+        return self._verify_and_save_grant(SavedSeat(ticket, moment.seen_s, moment), response)
 
     async def return_to_pool(self, name: str) -> str | None:
         """Return offline seats to the pool before they expire.
@@ -529,8 +544,8 @@ class OfflineSeatManager:
         saved = again[-1] if is_repeated else await self.find_seat(name)
         if self.files.has_file(saved.ticket.id, RETURNED):
             return await self._return_online_or_by_text(saved)
-        places = self.files.places(saved, saved.places)
-        if places is None:
+        seat_locks = self.files.places(saved, saved.places)
+        if seat_locks is None:
             raise InvalidRequest(
                 f"{name}: another program on this machine is returning the seat"
                 if is_repeated
@@ -542,7 +557,7 @@ class OfflineSeatManager:
                 return await self._return_online_or_by_text(saved)
             return await self._return_usable_seats(name, saved)
         finally:
-            places.free()
+            seat_locks.free()
 
     async def _return_usable_seats(self, name: str, saved: SavedSeat) -> str | None:
         ticket, held = saved.ticket, self.files.is_held(saved)
@@ -579,10 +594,10 @@ class OfflineSeatManager:
         left = False
         asked = [each for each in self.files.asked() if not each.by_text]
         for saved in [*self.files.returning(), *asked]:
-            places = None
+            seat_locks = None
             try:
-                places = self.files.places(saved, saved.places)
-                if places is None:
+                seat_locks = self.files.places(saved, saved.places)
+                if seat_locks is None:
                     continue  # Another process is handling this one.
                 await self._finish_operation(saved)
             except PoolUnavailable:
@@ -590,8 +605,8 @@ class OfflineSeatManager:
             except LicraftError as error:
                 left = left or is_wrong_pool(error)
             finally:
-                if places is not None:
-                    places.free()
+                if seat_locks is not None:
+                    seat_locks.free()
         return not any(seat.old for seat in await self.list_seats()) and not left
 
     async def _finish_operation(self, saved: SavedSeat) -> None:
@@ -605,15 +620,17 @@ class OfflineSeatManager:
         else:
             self.files.remove(id, ASKED_SUFFIX)
 
-    async def _return_orphaned_seats(self, asked: SavedSeat) -> None:
+    async def _return_orphaned_seats(self, pending_seat: SavedSeat) -> None:
         """Return any seats that the pool granted to a request whose response was never received."""
-        ticket = asked.ticket
+        ticket = pending_seat.ticket
         for pool in await list_pools(self._pool):
-            if _belongs_to_pool(asked, pool.key):
+            if _belongs_to_pool(pending_seat, pool.key):
                 with only_at(pool.at_site):
                     client: dict[str, object] = {"user": ticket.user, "host": ticket.host}
-                    answer = await self._request_seats(asked, None, client)
-                    await self.send_return_request(answer.id, parse_ticket(answer.ticket)[0].key)
+                    response = await self._request_seats(pending_seat, None, client)
+                    await self.send_return_request(
+                        response.id, parse_ticket(response.ticket)[0].key
+                    )
                 self.files.forget(ticket.id)
 
     async def submit_request_text(self, text: str, *, proof: bool) -> str:
@@ -622,24 +639,26 @@ class OfflineSeatManager:
         Return the text to enter on that machine. It is short enough to type, unless `proof` asks
         for the full signed ticket.
         """
-        asked = decode_request_text(text)
+        request = decode_request_text(text)
         body = _encode_request(
-            feature=asked.feature,
-            id=encode_id(asked.id),
-            machine=asked.fingerprint,
-            count=asked.count,
-            seconds=asked.minutes * 60.0 or None,
-            version=asked.version or None,
-            client={"user": asked.user, "host": asked.host},
+            feature=request.feature,
+            id=encode_id(request.id),
+            machine=request.fingerprint,
+            count=request.count,
+            seconds=request.minutes * 60.0 or None,
+            version=request.version or None,
+            client={"user": request.user, "host": request.host},
         )
         with only_at((await list_pools(self._pool))[0].at_site):
-            answer = await self.post_with_retry("/v1/offline", OfflineSeat, body)
+            reply = await self.post_with_retry("/v1/offline", OfflineSeat, body)
         if proof:
-            return answer.ticket
-        ticket = parse_ticket(answer.ticket)[0]
-        lasts_s = ticket.until - ticket.taken
-        answered = ResponsePayload(lasts_s, decode_id(ticket.key), ticket.version, ticket.options)
-        return encode_response_text(ticket.id, answered)
+            return reply.ticket
+        ticket = parse_ticket(reply.ticket)[0]
+        duration_s = ticket.until - ticket.taken
+        response = ResponsePayload(
+            duration_s, decode_id(ticket.key), ticket.version, ticket.options
+        )
+        return encode_response_text(ticket.id, response)
 
     async def send_return_request(self, id: str, key: str) -> None:
         """Return offline seats to the pool. `key` is the secret that authorizes the return."""

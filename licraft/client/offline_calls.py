@@ -42,10 +42,10 @@ class AsyncOfflineMethods(AsyncAdminMethods):
 
     _clock: Clock
     _closed: bool
-    _granter: CheckoutRequester
-    _keeper: CheckoutManager
-    _proofs: LicenseProofVerifier | None
-    _routes: ServerSelector
+    _requester: CheckoutRequester
+    _checkout_manager: CheckoutManager
+    _verifier: LicenseProofVerifier | None
+    _server_selector: ServerSelector
     _offline_seats: OfflineSeatManager | None = None
     _active_offline_operations = 0
     """The number of operations in progress that modify offline seats."""
@@ -135,12 +135,14 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         idle = not (self._closed or self._active_offline_operations) and (
             not self._recovery_task or self._recovery_task.done()
         )
-        if idle and self._routes.configured_urls and has_interrupted_operations():
-            self._recovery_task = self._keeper.run_in_background(self._run_offline_recovery())
+        if idle and self._server_selector.configured_urls and has_interrupted_operations():
+            self._recovery_task = self._checkout_manager.run_in_background(
+                self._run_offline_recovery()
+            )
 
     async def _run_offline_recovery(self) -> None:
         while not await self._get_offline_seat_manager().finish_interrupted_operations():
-            if not await self._keeper.sleep_unless_closed(RECOVERY_RETRY_S):
+            if not await self._checkout_manager.sleep_unless_closed(RECOVERY_RETRY_S):
                 return
 
     def _get_offline_seat_manager(self) -> OfflineSeatManager:
@@ -148,24 +150,24 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         if self._offline_seats is None:
             from licraft.client.offline import OfflineSeatManager
 
-            self._offline_seats = OfflineSeatManager(self, self._clock, self._proofs)
-            self._keeper.sources[HERE] = self._offline_seats
+            self._offline_seats = OfflineSeatManager(self, self._clock, self._verifier)
+            self._checkout_manager.sources[HERE] = self._offline_seats
         return self._offline_seats
 
     async def _check_out_offline_or_online(self, request: Wish) -> list[HeldCheckout]:
         """Check out this machine's offline seats where possible, and the rest from a server."""
         here: list[HeldCheckout] = []
-        why = ""
+        reason = ""
         # A booking that is only inferred from Slurm's variables may not exist.
         if not os.environ.get("LICRAFT_BOOKING") and has_offline_seats():
             if isinstance(request, CheckoutRequest) and request.alternatives:
                 return await self._check_out_best_choice(request)
-            here, why = await self._get_offline_seat_manager().check_out_locally(
+            here, reason = await self._get_offline_seat_manager().check_out_locally(
                 requested_seat_counts(request), required_terms(request)
             )
         if not here:
-            return await self._check_out_online(request, why)
-        found = {hold.feature for hold in here}
+            return await self._check_out_online(request, reason)
+        found = {checkout.feature for checkout in here}
         rest = {
             name: count
             for name, count in requested_seat_counts(request).items()
@@ -174,21 +176,21 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         if not rest:
             return here
         try:
-            return here + await self._check_out_online(replace(request, features=rest), why)
+            return here + await self._check_out_online(replace(request, features=rest), reason)
         except BaseException:
-            self._get_offline_seat_manager().release_locks([hold.token for hold in here])
+            self._get_offline_seat_manager().release_locks([checkout.token for checkout in here])
             raise
 
     async def _check_out_best_choice(self, request: CheckoutRequest) -> list[HeldCheckout]:
         """Check out the most preferred feature that this machine or the pool has seats of."""
         manager, choices, faults = self._get_offline_seat_manager(), list_choices(request), []
         for feature in choices:
-            here, why = await manager.check_out_locally(
+            here, reason = await manager.check_out_locally(
                 {feature: request.count}, required_terms(request)
             )
             if here:
                 break
-            faults.append(why)
+            faults.append(reason)
         else:
             return await self._check_out_online(request, "; ".join(filter(None, faults)))
         better = choices[: choices.index(feature)]
@@ -206,14 +208,14 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         manager.release_locks([here[0].token])
         return found
 
-    async def _check_out_online(self, request: Wish, why: str) -> list[HeldCheckout]:
-        """Check out seats from a server. `why` explains why the offline seats were unusable."""
-        if not self._routes.configured_urls:
-            raise PoolUnavailable(f"no license server is configured; {why}", "unreachable")
+    async def _check_out_online(self, request: Wish, reason: str) -> list[HeldCheckout]:
+        """Check out seats from a server. `reason` explains why the offline seats were unusable."""
+        if not self._server_selector.configured_urls:
+            raise PoolUnavailable(f"no license server is configured; {reason}", "unreachable")
         try:
-            return await self._granter.check_out_all(request)
+            return await self._requester.check_out_all(request)
         except PoolUnavailable as error:
-            detail = f"{error}; {why}" if why else str(error)
+            detail = f"{error}; {reason}" if reason else str(error)
             raise PoolUnavailable(detail, error.code, error.cause) from None
 
 

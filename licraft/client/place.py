@@ -87,18 +87,18 @@ async def _fetch_queue_position(
     pool: AsyncAdminMethods, wait: _ActiveCheckout, feature: str
 ) -> tuple[QueuePosition, float | None]:
     """Return the position in one feature's queue (0 if not queued) and the typical wait there."""
-    found = await pool.queue(feature, pool.info.id)
+    listing = await pool.queue(feature, pool.info.id)
     before = [each for each in _active_checkouts[pool] if feature in each.features].index(wait)
     # A request for a product stands in the queue of each feature that can pay for it.
     queues: dict[str, list[QueuedView]] = {}
-    for each in found.waiting:
+    for each in listing.waiting:
         if (each.product or each).feature == feature:
             queues.setdefault(each.feature, []).append(each)
     entries = [queue[before] for queue in queues.values() if before < len(queue)]
     if not entries:
         return QueuePosition(0), None
     own = min(entries, key=lambda each: each.place)
-    usual_s = found.usual.get(feature, found.usual.get(own.feature))
+    usual_s = listing.usual.get(feature, listing.usual.get(own.feature))
     if own.reason in NON_COMPETING_REASONS:
         usual_s = None
     return QueuePosition(own.place, own.reason, own.ahead), usual_s

@@ -149,8 +149,8 @@ class LicenseProofVerifier:
                 )
             ):
                 raise _InvalidProof("its response is for a different request")
-        except _InvalidProof as fault:
-            return f"sent an invalid proof: {fault}"
+        except _InvalidProof as error:
+            return f"sent an invalid proof: {error}"
         _store_in_cache(self._verified_pool_keys, proof.pool_key, key)
         code.apply_to(granted, day)
         if code.max_ttl is not None:
@@ -199,8 +199,8 @@ class LicenseProofVerifier:
             if ticket != saved.ticket:
                 raise _InvalidProof("its file was changed")
             _verify_offline_period(ticket, code, now.timestamp())
-        except (_InvalidProof, TextError) as fault:
-            return f"has an invalid proof: {fault}"
+        except (_InvalidProof, TextError) as error:
+            return f"has an invalid proof: {error}"
         if granted is not None:
             code.apply_to(granted, now.date())
         return None
@@ -208,24 +208,24 @@ class LicenseProofVerifier:
     def is_valid_renewal(
         self,
         nonce: str | msgspec.UnsetType | None,
-        answer: HeartbeatAnswer,
+        response: HeartbeatAnswer,
         seats: Sequence[tuple[str, str, int]],
     ) -> bool:
         """Return whether a heartbeat response is signed by a pool with a verified license.
 
         `seats` lists the (id, feature, count) of each checkout, in request order. License codes
-        that the signature does not cover are removed from `answer`.
+        that the signature does not cover are removed from `response`.
         """
-        if len(answer.results) != len(seats):
+        if len(response.results) != len(seats):
             return False
         renewed = [
             (before, result, feature, count)
-            for result, (before, feature, count) in zip(answer.results, seats)
+            for result, (before, feature, count) in zip(response.results, seats)
             if result.status in _RENEWED_STATUSES
         ]
         if not renewed:
             return True
-        proof = answer.proof
+        proof = response.proof
         key = self._verified_pool_keys.get(proof.pool_key) if proof is not None else None
         told = [
             (result.id, feature, count, result.ttl)
@@ -236,7 +236,9 @@ class LicenseProofVerifier:
             return False
         asked = [(before, result.status) for before, result, _, _ in renewed]
         codes = [_delivered_code(proof, result.license_code) for _, result, _, _ in renewed]
-        payments = [(_delivered_code(proof, row.units_license_code), 0) for _, row, _, _ in renewed]
+        payments = [
+            (_delivered_code(proof, renewal.units_license_code), 0) for _, renewal, _, _ in renewed
+        ]
         try:
             version = _verify_proof_signature(
                 key, proof, nonce, told, asked, codes, payments, utc_now().date()
@@ -249,7 +251,7 @@ class LicenseProofVerifier:
 
     def delivered_terms(
         self,
-        answer: HeartbeatAnswer,
+        response: HeartbeatAnswer,
         result: HeartbeatResult,
         feature: str,
         required: RequiredTerms,
@@ -257,9 +259,9 @@ class LicenseProofVerifier:
         """Return the terms of the code that a heartbeat delivered for a renewed checkout.
 
         Return None if there is no code, or if it would not be accepted at a checkout.
-        `is_valid_renewal` must have accepted `answer`.
+        `is_valid_renewal` must have accepted `response`.
         """
-        proof = answer.proof
+        proof = response.proof
         if proof is None or not (code := _delivered_code(proof, result.license_code)):
             return None
         day = utc_now().date()
@@ -279,8 +281,8 @@ class LicenseProofVerifier:
         feature = price.paid_with or ""
         try:
             return price.limited_by(self._verify_shown_code(proof, text, feature, day, ANY_TERMS))
-        except _InvalidProof as fault:
-            raise _InvalidProof(f"for the units that were paid, {fault}") from None
+        except _InvalidProof as error:
+            raise _InvalidProof(f"for the units that were paid, {error}") from None
 
     def _verify_shown_code(
         self, proof: Proof, text: str, feature: str, day: date, required: RequiredTerms
@@ -347,12 +349,12 @@ def _find_signer(keys: dict[str, Ed25519PublicKey], code: str) -> str | None:
     )
 
 
-def _store_in_cache(known: dict[str, Any], name: str, value: object) -> None:
-    """Store a value in the cache `known`, and evict the oldest entry if the cache is full."""
-    known.pop(name, None)
-    known[name] = value
-    if len(known) > _MAX_CACHE_ENTRIES:
-        del known[next(iter(known))]
+def _store_in_cache(cache: dict[str, Any], name: str, value: object) -> None:
+    """Store a value in `cache`, and evict the oldest entry if the cache is full."""
+    cache.pop(name, None)
+    cache[name] = value
+    if len(cache) > _MAX_CACHE_ENTRIES:
+        del cache[next(iter(cache))]
 
 
 def _load_vendor_keys(vendor_key: str | Path) -> Iterator[tuple[str, Ed25519PublicKey]]:
@@ -461,14 +463,14 @@ def _verify_site_delegation(
     return _decode_public_key(site.key)
 
 
-def _checkout_id_matches_request(id: str, asked: str) -> bool:
-    """Return whether the checkout ID `id` was derived from the request ID `asked`.
+def _checkout_id_matches_request(id: str, requested_id: str) -> bool:
+    """Return whether the checkout ID `id` was derived from the request ID `requested_id`.
 
     The two IDs need not be equal. Older servers append a number if the request is for several
     features, and prepend the booking's name if the seats come from a booking.
     """
     own = id.partition("@")[2].partition(".")[2] or id
-    return own == asked or own.startswith((f"{asked}.", f"{asked}+"))
+    return own == requested_id or own.startswith((f"{requested_id}.", f"{requested_id}+"))
 
 
 def _decode_public_key(text: str) -> Ed25519PublicKey:
@@ -481,10 +483,10 @@ def _decode_public_key(text: str) -> Ed25519PublicKey:
 
 
 def _require_valid_signature(
-    key: Ed25519PublicKey, signature: str, message: bytes, fault: str
+    key: Ed25519PublicKey, signature: str, message: bytes, problem: str
 ) -> None:
     if not _is_valid_signature(key, signature, message):
-        raise _InvalidProof(fault)
+        raise _InvalidProof(problem)
 
 
 def _is_valid_signature(key: Ed25519PublicKey, signature: str, message: bytes) -> bool:

@@ -44,56 +44,59 @@ class ProofRenewer:
     def __init__(
         self,
         transport: Transport,
-        routes: ServerSelector,
+        server_selector: ServerSelector,
         clock: Clock,
-        proofs: LicenseProofVerifier,
+        verifier: LicenseProofVerifier,
         check_in: Callable[[Sequence[str], str], None],
         read_timeout_s: float,
     ) -> None:
         self._transport = transport
-        self._routes = routes
+        self._server_selector = server_selector
         self._clock = clock
-        self._proofs = proofs
+        self._verifier = verifier
         self._check_in = check_in
         self._read_timeout_s = read_timeout_s
 
-    async def enforce_expiry(self, holds: Sequence[HeldCheckout]) -> None:
-        """Handle the expired codes among `holds`. Call this after their heartbeat."""
+    async def enforce_expiry(self, checkouts: Sequence[HeldCheckout]) -> None:
+        """Handle the expired codes among `checkouts`. Call this after their heartbeat."""
         day = utc_now().date()
         expired = [
-            hold
-            for hold in holds
-            if hold.terms and (hold.terms.has_expired(day) or hold.unanswered_proof_request)
+            checkout
+            for checkout in checkouts
+            if checkout.terms
+            and (checkout.terms.has_expired(day) or checkout.unanswered_proof_request)
         ]
         if not expired:
             return
         # The next heartbeat waits for this method. Checkouts that miss the deadline follow then.
-        lifetimes_s = [left_s for hold in holds if (left_s := hold.remaining_s())]
+        lifetimes_s = [left_s for checkout in checkouts if (left_s := checkout.remaining_s())]
         timeout_s = min(self._read_timeout_s, min(lifetimes_s, default=0.0) / 4)
         deadline = self._clock() + timeout_s
-        for hold in expired:
+        for checkout in expired:
             if self._clock() > deadline:
                 return
-            state = hold.current_validity().state
-            if hold.terms is None or hold.current_validity().has_ended:
+            state = checkout.current_validity().state
+            if checkout.terms is None or checkout.current_validity().has_ended:
                 continue
-            is_due = state is SeatState.HELD and self._clock() >= hold.next_proof_at
-            if is_due or hold.unanswered_proof_request or hold.terms.is_grace_over(day):
-                hold.next_proof_at = self._clock() + RETRY_S
-                await self._renew_proof(hold, timeout_s)
-            if hold.terms.is_grace_over(day) and not hold.current_validity().has_ended:
-                hold.mark_lost("not_licensed", f"the license expired on {hold.terms.expires}")
-                self._check_in([hold.token], hold.url)
+            is_due = state is SeatState.HELD and self._clock() >= checkout.next_proof_at
+            if is_due or checkout.unanswered_proof_request or checkout.terms.is_grace_over(day):
+                checkout.next_proof_at = self._clock() + RETRY_S
+                await self._renew_proof(checkout, timeout_s)
+            if checkout.terms.is_grace_over(day) and not checkout.current_validity().has_ended:
+                checkout.mark_lost(
+                    "not_licensed", f"the license expired on {checkout.terms.expires}"
+                )
+                self._check_in([checkout.token], checkout.url)
 
-    async def _renew_proof(self, hold: HeldCheckout, timeout_s: float) -> None:
+    async def _renew_proof(self, checkout: HeldCheckout, timeout_s: float) -> None:
         """Replace the checkout on its server, and use the new license code if it is valid."""
-        assert hold.request is not None
-        url, token = hold.url, hold.token
-        request: CheckoutRequest | None = hold.unanswered_proof_request or replace(
-            hold.request,
+        assert checkout.request is not None
+        url, token = checkout.url, checkout.token
+        request: CheckoutRequest | None = checkout.unanswered_proof_request or replace(
+            checkout.request,
             wait=0.0,
             id=str(uuid4()),
-            nonce=self._proofs.make_nonce(),
+            nonce=self._verifier.make_nonce(),
             instead_of=token,
         )
         while request is not None:
@@ -106,43 +109,43 @@ class ProofRenewer:
                 connect_timeout_s=min(timeout_s, self._transport.connect_timeout_s),
                 repeat=True,
             )
-            answer = classify_response(outcome, Authorization)
-            if isinstance(answer, RetryableFailure):
-                log.info("no new license proof from %s: %s", url, answer.detail)
-                if not answer.was_not_executed and hold.token == token:
-                    retry = UNSET if self._routes.is_direct(url) else True
-                    hold.unanswered_proof_request = replace(request, retry=retry)
+            response = classify_response(outcome, Authorization)
+            if isinstance(response, RetryableFailure):
+                log.info("no new license proof from %s: %s", url, response.detail)
+                if not response.was_not_executed and checkout.token == token:
+                    retry = UNSET if self._server_selector.is_direct(url) else True
+                    checkout.unanswered_proof_request = replace(request, retry=retry)
                 return
-            hold.unanswered_proof_request = None
-            if isinstance(answer, Authorization):
-                self._take_over(hold, token, url, request, answer)
+            checkout.unanswered_proof_request = None
+            if isinstance(response, Authorization):
+                self._take_over(checkout, token, url, request, response)
                 return
-            log.info("no new license proof from %s: %s", url, answer)
-            request = _adapt_to_older_server(request, answer, hold.id)
+            log.info("no new license proof from %s: %s", url, response)
+            request = _adapt_to_older_server(request, response, checkout.id)
 
     def _take_over(
         self,
-        hold: HeldCheckout,
+        checkout: HeldCheckout,
         token: str,
         url: str,
         request: CheckoutRequest,
         granted: Authorization,
     ) -> None:
-        """Continue `hold` with the checkout that replaced the one with `token`."""
-        if hold.current_validity().has_ended or hold.token != token:
+        """Continue `checkout` with the checkout that replaced the one with `token`."""
+        if checkout.current_validity().has_ended or checkout.token != token:
             self._check_in([granted.token], url)
             return
         if not is_valid_grant([granted], request):
             return
-        hold.update_owning_server(url, granted.id, granted.token, granted.server)
-        hold.paid = granted.paid or None
-        fault = self._proofs.verify_checkout(
+        checkout.update_owning_server(url, granted.id, granted.token, granted.server)
+        checkout.paid = granted.paid or None
+        fault = self._verifier.verify_checkout(
             request.nonce or "", granted, request_id=request.id, required=required_terms(request)
         )
         if fault:
             log.info("%s %s", url, fault)
         else:
-            hold.set_terms(self._proofs.terms_of(granted))
+            checkout.set_terms(self._verifier.terms_of(granted))
 
 
 def _adapt_to_older_server(

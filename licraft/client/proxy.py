@@ -35,17 +35,17 @@ class HttpProxy:
     def __str__(self) -> str:
         return str(ServerUrl("http", self.host, self.port))
 
-    async def open_tunnel(self, wire: socket.socket, host: str, port: int) -> None:
-        """Have the proxy connect the socket `wire` to a server. Raises OSError on failure."""
+    async def open_tunnel(self, sock: socket.socket, host: str, port: int) -> None:
+        """Have the proxy connect the socket `sock` to a server. Raises OSError on failure."""
         loop = asyncio.get_running_loop()
         target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         fields = (f"{name}: {value}" for name, value in {"host": target, **self.headers}.items())
         lines = [f"CONNECT {target} HTTP/1.1", *fields, "", ""]
-        await loop.sock_sendall(wire, "\r\n".join(lines).encode())
+        await loop.sock_sendall(sock, "\r\n".join(lines).encode())
         # The client speaks first in TLS, so nothing follows the headers of a successful response.
         received = b""
         while not _END_OF_HEADERS.search(received) and len(received) < _MAX_HEADER_BYTES:
-            if not (data := await loop.sock_recv(wire, _MAX_HEADER_BYTES)):
+            if not (data := await loop.sock_recv(sock, _MAX_HEADER_BYTES)):
                 break
             received += data
         status_line = _STATUS_LINE.match(received)

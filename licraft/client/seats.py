@@ -106,7 +106,7 @@ class HeldCheckout:
         """The request parameters under which this checkout is shared within the process, or
         None.
         """
-        self._tenure = SeatValidity(sent_at, granted.ttl)
+        self._validity = SeatValidity(sent_at, granted.ttl)
         self.call_site: CallSite | None = None
         """The file and line at which the application checked out the seats."""
         self.in_with_block = False
@@ -128,27 +128,27 @@ class HeldCheckout:
     @property
     def heartbeat_s(self) -> float:
         """The heartbeat interval in seconds."""
-        return self._tenure.ttl_s * self.heartbeat_ratio
+        return self._validity.ttl_s * self.heartbeat_ratio
 
     @property
     def ttl_s(self) -> float:
         """The number of seconds for which each renewal keeps the checkout valid."""
-        return self._tenure.ttl_s
+        return self._validity.ttl_s
 
     @property
     def valid_until(self) -> float:
         """The time at which the checkout expires unless it is renewed."""
-        return self._tenure.valid_until
+        return self._validity.valid_until
 
     def is_valid_and_active(self, now: float) -> bool:
         """Return whether the checkout is valid, is being renewed normally and is not idle.
 
         This is a fast check for the common case, in which the application needs no notification.
         """
-        tenure = self._tenure
-        held = tenure.state is SeatState.HELD and not self.suspension_reported
+        validity = self._validity
+        held = validity.state is SeatState.HELD and not self.suspension_reported
         held = held and self.idle_since is None
-        return held and now < tenure.sent_at + tenure.ttl_s
+        return held and now < validity.sent_at + validity.ttl_s
 
     def current_validity(self) -> SeatValidity:
         """Return the checkout's current `SeatValidity`, which says whether it may be used.
@@ -158,14 +158,14 @@ class HeldCheckout:
         if os.getpid() != self._pid:
             return self._validity_after_fork()
         while True:
-            tenure, over = self._tenure, self._observed_expiry
-            if over is not None and over[0] is tenure:
+            validity, over = self._validity, self._observed_expiry
+            if over is not None and over[0] is validity:
                 return over[1]
-            now = tenure.as_of(self._clock())
-            if now is tenure:
-                return tenure
-            self._observed_expiry = tenure, now
-            if self._tenure is tenure:  # otherwise it was renewed concurrently
+            now = validity.as_of(self._clock())
+            if now is validity:
+                return validity
+            self._observed_expiry = validity, now
+            if self._validity is validity:  # otherwise it was renewed concurrently
                 return now
 
     def mark_renewed(self, sent_at: float, ttl_s: float | None) -> SeatValidity:
@@ -176,19 +176,21 @@ class HeldCheckout:
 
     def mark_suspended(self) -> SeatValidity:
         """Record that a renewal attempt has just failed."""
-        return self._apply_validity_transition(lambda tenure, now: tenure.after_failed_renewal(now))
+        return self._apply_validity_transition(
+            lambda validity, now: validity.after_failed_renewal(now)
+        )
 
     def mark_lost(self, reason: str, detail: str = "") -> SeatValidity:
         """Record that the checkout has ended and must not be reacquired."""
         detail = detail or _LOSS_MESSAGES.get(reason, reason)
         return self._apply_validity_transition(
-            lambda tenure, now: tenure.after_loss(now, reason, detail)
+            lambda validity, now: validity.after_loss(now, reason, detail)
         )
 
     def finalize_loss(self, detail: str) -> SeatValidity:
         """Record that the expired checkout will not be reacquired. `detail` explains the loss."""
         return self._apply_validity_transition(
-            lambda tenure, now: tenure.after_failed_reacquire(now, detail)
+            lambda validity, now: validity.after_failed_reacquire(now, detail)
         )
 
     def replace_with(self, new: HeldCheckout) -> bool:
@@ -200,7 +202,7 @@ class HeldCheckout:
             if not self.current_validity().may_be_reacquired:
                 return False
             self.update_owning_server(new.url, new.id, new.token, new.server)
-            self.heartbeat_ratio, self._tenure = new.heartbeat_ratio, new.current_validity()
+            self.heartbeat_ratio, self._validity = new.heartbeat_ratio, new.current_validity()
             self.expires, self.expires_in_days = new.expires, new.expires_in_days
             self.version, self.options, self.until = new.version, new.options, new.until
             self.idle_after, self.ends_at = new.idle_after, new.ends_at
@@ -220,7 +222,7 @@ class HeldCheckout:
     def mark_checked_in(self) -> bool:
         """Record that the holder checked in, and return whether the checkout was still valid."""
         before = self.current_validity()
-        after = self._apply_validity_transition(lambda tenure, now: tenure.after_checkin(now))
+        after = self._apply_validity_transition(lambda validity, now: validity.after_checkin(now))
         self.finalize_loss("it had already expired when it was checked in")
         return not before.has_ended and after.state is SeatState.RETURNED
 
@@ -233,8 +235,8 @@ class HeldCheckout:
 
     def remaining_s(self) -> float:
         """Return the seconds until the checkout expires unless renewed, or 0 if it has ended."""
-        tenure = self.current_validity()
-        return 0.0 if tenure.has_ended else max(0.0, tenure.valid_until - self._clock())
+        validity = self.current_validity()
+        return 0.0 if validity.has_ended else max(0.0, validity.valid_until - self._clock())
 
     def set_time_limit(self, ends_in: float | None, cause: str = "time_limit") -> None:
         """Record in how many seconds the pool will end this checkout, and why."""
@@ -270,20 +272,20 @@ class HeldCheckout:
         if os.getpid() != self._pid:
             return self._validity_after_fork()
         with self._lock:
-            before = self._tenure
+            before = self._validity
             # Read the clock under the lock, so that transitions are applied in time order.
-            after = self._tenure = step(self.current_validity(), self._clock())
+            after = self._validity = step(self.current_validity(), self._clock())
             over = self._observed_expiry
             if over is not None and over[0] is before and not after.has_ended:
-                after = self._tenure = over[1]  # Another thread has already seen it expire.
+                after = self._validity = over[1]  # Another thread has already seen it expire.
             return after
 
     def _validity_after_fork(self) -> SeatValidity:
         """Return the validity state as seen in a forked child process, where the seat is lost."""
-        tenure = self._tenure
-        if tenure.has_ended and not tenure.may_be_reacquired:
-            return tenure
-        return replace(tenure, state=SeatState.LOST, reason=FORKED, detail=_LOSS_MESSAGES[FORKED])
+        validity = self._validity
+        if validity.has_ended and not validity.may_be_reacquired:
+            return validity
+        return replace(validity, state=SeatState.LOST, reason=FORKED, detail=_LOSS_MESSAGES[FORKED])
 
     def register_seat_view(self, view: SeatView) -> None:
         """Keep a weak reference to a `Seat` or `AsyncSeat` that represents this checkout."""
@@ -326,29 +328,29 @@ class SeatView:
     None of its methods or properties sends a request.
     """
 
-    def __init__(self, hold: HeldCheckout, place: CallSite | None = None) -> None:
-        self._hold = hold
-        hold.call_site = place
+    def __init__(self, checkout: HeldCheckout, call_site: CallSite | None = None) -> None:
+        self._checkout = checkout
+        checkout.call_site = call_site
         self._checked_in = False
         self._context = copy_context()
         self._strong_refs: set[SeatView] = set()
         self._callbacks: SeatCallbacks = {}
-        hold.register_seat_view(self)
+        checkout.register_seat_view(self)
 
     def _register_callbacks(
-        self, kept: set[SeatView], call: CallbackScheduler, functions: SeatCallbacks
+        self, strong_refs: set[SeatView], call: CallbackScheduler, callbacks: SeatCallbacks
     ) -> None:
         """Register the application's callbacks for this seat, to be scheduled through `call`.
 
-        A seat with callbacks must not be garbage-collected, so it is added to `kept`, a set that
-        the client owns. The renewal tasks refer to seats only weakly, so they do not keep a client
-        alive after the application has dropped it.
+        A seat with callbacks must not be garbage-collected, so it is added to `strong_refs`, a set
+        that the client owns. The renewal tasks refer to seats only weakly, so they do not keep a
+        client alive after the application has dropped it.
         """
-        self._strong_refs = kept
+        self._strong_refs = strong_refs
         self._schedule_callback = call
-        self._callbacks = {name: each for name, each in functions.items() if each is not None}
+        self._callbacks = {name: each for name, each in callbacks.items() if each is not None}
         if self._callbacks:
-            kept.add(self)
+            strong_refs.add(self)
 
     def _fire_callback(self, event: str, *args: object) -> None:
         if event == "on_lost":
@@ -362,15 +364,15 @@ class SeatView:
         Several seat objects can share one checkout. One that was checked in is no longer valid,
         although the checkout stays valid for the others.
         """
-        tenure = self._hold.current_validity()
-        if self._checked_in and not tenure.has_ended:
-            return replace(tenure, state=SeatState.RETURNED)
-        return tenure
+        validity = self._checkout.current_validity()
+        if self._checked_in and not validity.has_ended:
+            return replace(validity, state=SeatState.RETURNED)
+        return validity
 
     @property
     def id(self) -> str:
         """The ID of the checkout, as shown to administrators."""
-        return self._hold.id
+        return self._checkout.id
 
     @property
     def token(self) -> str:
@@ -378,17 +380,17 @@ class SeatView:
 
         Do not log it.
         """
-        return self._hold.token
+        return self._checkout.token
 
     @property
     def feature(self) -> str:
         """The licensed feature. If the request named alternatives, the one that was granted."""
-        return self._hold.feature
+        return self._checkout.feature
 
     @property
     def count(self) -> int:
         """The number of seats in this checkout."""
-        return self._hold.count
+        return self._checkout.count
 
     @property
     def paid(self) -> FeatureCount | None:
@@ -397,7 +399,7 @@ class SeatView:
         For a leveled checkout, these are the units that it added to its group when it was granted.
         For an offline seat, they are the units of the whole offline checkout.
         """
-        return self._hold.paid
+        return self._checkout.paid
 
     @property
     def server(self) -> str:
@@ -405,7 +407,7 @@ class SeatView:
 
         It is empty for an offline seat or a local license.
         """
-        return self._hold.server
+        return self._checkout.server
 
     @property
     def state(self) -> SeatState:
@@ -415,8 +417,8 @@ class SeatView:
         (`valid` is True), or the seat has expired and the client is trying to reacquire it (`valid`
         is False).
         """
-        tenure = self._current_validity()
-        return SeatState.SUSPENDED if tenure.may_be_reacquired else tenure.state
+        validity = self._current_validity()
+        return SeatState.SUSPENDED if validity.may_be_reacquired else validity.state
 
     @property
     def valid(self) -> bool:
@@ -426,7 +428,7 @@ class SeatView:
     @property
     def remaining(self) -> float:
         """The seconds for which the seat stays valid without a renewal, or 0 if it is not valid."""
-        return 0.0 if self._checked_in else self._hold.remaining_s()
+        return 0.0 if self._checked_in else self._checkout.remaining_s()
 
     @property
     def ends_in(self) -> float | None:
@@ -434,7 +436,7 @@ class SeatView:
 
         The cause is a time limit in the pool's policy, an expired license or a site's lease.
         """
-        return self._hold.seconds_until_time_limit()
+        return self._checkout.seconds_until_time_limit()
 
     @property
     def ending_cause(self) -> str | None:
@@ -442,7 +444,7 @@ class SeatView:
 
         The causes are `time_limit`, `license_expiry`, `site_lease` and `site_excess`.
         """
-        return None if self._hold.ends_at is None else self._hold.ending_cause
+        return None if self._checkout.ends_at is None else self._checkout.ending_cause
 
     @property
     def lost(self) -> bool:
@@ -479,7 +481,7 @@ class SeatView:
     @property
     def last_gap(self) -> str | None:
         """A message that explains why the seat last expired and had to be reacquired, or None."""
-        return self._hold.last_gap or None
+        return self._checkout.last_gap or None
 
     @property
     def offline(self) -> bool:
@@ -489,7 +491,7 @@ class SeatView:
     @property
     def license_model(self) -> str:
         """Where the seat comes from: `trial`, `node-locked`, `offline` or `pool`."""
-        return self._hold.local_model or ("pool" if self._hold.until is None else "offline")
+        return self._checkout.local_model or ("pool" if self._checkout.until is None else "offline")
 
     @property
     def until(self) -> str | None:
@@ -498,7 +500,7 @@ class SeatView:
         `on_suspended` is called one hour before that time. For an offline period shorter than three
         hours, it is called when a third of the period is left.
         """
-        return self._hold.until
+        return self._checkout.until
 
     @property
     def expires(self) -> str | None:
@@ -511,12 +513,12 @@ class SeatView:
         The day looks like `2026-12-31`. It includes installed renewals and trial extensions that
         follow without a gap, except for an offline seat.
         """
-        return self._hold.expires
+        return self._checkout.expires
 
     @property
     def version(self) -> str | None:
         """The highest licensed version of the feature, or None if all versions are licensed."""
-        return self._hold.version
+        return self._checkout.version
 
     @property
     def options(self) -> dict[str, str]:
@@ -525,12 +527,12 @@ class SeatView:
         With a `vendor_key`, `options`, `version` and `expires` are verified against the vendor's
         signature, and change when the seat moves to a renewal code.
         """
-        return dict(self._hold.options)
+        return dict(self._checkout.options)
 
     @property
     def expires_in_days(self) -> int | None:
         """The days from the checkout or license renewal to `expires` (0 on that day), or None."""
-        return self._hold.expires_in_days
+        return self._checkout.expires_in_days
 
     def idle(self) -> float | None:
         """Mark the seat as idle until `used` is called.
@@ -540,22 +542,26 @@ class SeatView:
 
         `on_suspended` is called one minute before the seat is reclaimed.
         """
-        hold = self._hold
-        if hold.idle_since is None:
-            hold.idle_since = hold._clock()
-        return None if hold.idle_after is None else max(0.0, hold.idle_after - hold.idle_s())
+        checkout = self._checkout
+        if checkout.idle_since is None:
+            checkout.idle_since = checkout._clock()
+        return (
+            None
+            if checkout.idle_after is None
+            else max(0.0, checkout.idle_after - checkout.idle_s())
+        )
 
     def used(self) -> None:
         """Mark the seat as in use again after a call to `idle`."""
-        self._hold.idle_since = None
+        self._checkout.idle_since = None
 
     def ensure(self) -> None:
         """Raise SeatLost unless the seat may be used now."""
-        tenure = self._current_validity()
-        if tenure.state is SeatState.LOST:
-            why = tenure.detail or "it has expired, and the client is trying to reacquire it"
-            raise SeatLost(f"the seat of {self.feature} was lost: {why}", tenure.reason)
-        if tenure.has_ended:
+        validity = self._current_validity()
+        if validity.state is SeatState.LOST:
+            reason = validity.detail or "it has expired, and the client is trying to reacquire it"
+            raise SeatLost(f"the seat of {self.feature} was lost: {reason}", validity.reason)
+        if validity.has_ended:
             raise SeatLost(f"the seat of {self.feature} was checked in", "returned")
 
     def __reduce__(self) -> NoReturn:

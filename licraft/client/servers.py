@@ -44,8 +44,8 @@ def normalize_server_url(text: str) -> str:
     """
     try:
         return str(parse_pool_url(text))
-    except ValueError as fault:
-        raise InvalidRequest(f"server {text[:80]!r}: expected {fault}") from None
+    except ValueError as error:
+        raise InvalidRequest(f"server {text[:80]!r}: expected {error}") from None
 
 
 def server_urls(text: str) -> tuple[str, ...]:
@@ -143,8 +143,8 @@ class ServerSelector:
     If all servers have failed, the oldest failure comes first, so that each server gets tried.
     """
 
-    def __init__(self, given: Sequence[str]) -> None:
-        self.configured_urls = normalize_server_urls(given) if given else ()
+    def __init__(self, urls: Sequence[str]) -> None:
+        self.configured_urls = normalize_server_urls(urls) if urls else ()
         self._newest_list = KnownServerList()
         self._list_by_url: dict[str, KnownServerList] = {}  # by the URL of each server
         self._preferred: str | None = None
@@ -170,9 +170,9 @@ class ServerSelector:
         """
         return self._newest_list if url is None else self._list_by_url.get(url, self._newest_list)
 
-    def is_same_pool(self, url: str, home: str) -> bool:
-        """Return whether the servers at `url` and `home` are known to belong to the same pool."""
-        return url in (home, *self.server_list_for(home).urls)
+    def is_same_pool(self, url: str, owner_url: str) -> bool:
+        """Return whether `url` and `owner_url` are known to belong to the same pool."""
+        return url in (owner_url, *self.server_list_for(owner_url).urls)
 
     def may_list_other_pool(self, url: str) -> bool:
         """Return whether a configured server may be in another pool than the one at `url`."""
@@ -278,24 +278,24 @@ class ServerSelector:
     def failover_order(
         self,
         now: float,
-        home: str | None = None,
+        owner_url: str | None = None,
         *,
         trust_home: bool = False,
         suspect_s: float = SUSPECT_S,
     ) -> tuple[str, ...]:
         """Return all known servers in the order in which to try them at time `now`.
 
-        `home`, the server that owns the checkout, comes first unless it failed recently. With
+        `owner_url`, the server that owns the checkout, comes first unless it failed recently. With
         `trust_home`, it comes first regardless, so that a checkout does not move to another server
         just because an unrelated request failed.
         """
-        first = home or self._preferred
-        own = self.server_list_for(home).urls
+        first = owner_url or self._preferred
+        own = self.server_list_for(owner_url).urls
         known = dict.fromkeys(
             [*([first] if first else []), *own, *self.listed_urls, *self.configured_urls]
         )
-        urls = self._order_by_pool(known, home) if self._site_urls else known
-        trusted = home if trust_home else None
+        urls = self._order_by_pool(known, owner_url) if self._site_urls else known
+        trusted = owner_url if trust_home else None
 
         def rank(url: str) -> tuple[bool, bool, float]:
             at = self._failed_at.get(url)
@@ -304,22 +304,22 @@ class ServerSelector:
 
         return tuple(sorted(urls, key=rank))
 
-    def _order_by_pool(self, urls: Iterable[str], home: str | None) -> list[str]:
+    def _order_by_pool(self, urls: Iterable[str], owner_url: str | None) -> list[str]:
         """Put a site before its parent. For a checkout, leave out the other pool."""
         sites, lists = self._site_urls, self._list_by_url
-        if home is None:
+        if owner_url is None:
             listed = (
                 url for each in self.configured_urls for url in self.server_list_for(each).urls
             )
             return sorted(dict.fromkeys([*urls, *listed]), key=lambda url: url not in sites)
-        if home in sites:
+        if owner_url in sites:
             return [url for url in urls if url in sites or url not in lists]
-        return [url for url in urls if url not in sites or home not in lists]
+        return [url for url in urls if url not in sites or owner_url not in lists]
 
     def iter_servers(
         self,
         clock: Clock,
-        home: str | None = None,
+        owner_url: str | None = None,
         *,
         trust_home: bool = False,
         suspect_s: float = SUSPECT_S,
@@ -332,7 +332,9 @@ class ServerSelector:
         """
         tried = set(exclude)
         while len(tried) < 2 * MAX_SERVERS:
-            order = self.failover_order(clock(), home, trust_home=trust_home, suspect_s=suspect_s)
+            order = self.failover_order(
+                clock(), owner_url, trust_home=trust_home, suspect_s=suspect_s
+            )
             url = next((url for url in order if url not in tried), None)
             if url is None:
                 return

@@ -54,8 +54,10 @@ T = TypeVar("T")
 class Seat(SeatView):
     """A seat checked out through a `Client`. A `with` block checks it in on exit."""
 
-    def __init__(self, client: Client, hold: HeldCheckout, place: CallSite | None = None) -> None:
-        super().__init__(hold, place)
+    def __init__(
+        self, client: Client, checkout: HeldCheckout, call_site: CallSite | None = None
+    ) -> None:
+        super().__init__(checkout, call_site)
         self._client = client
 
     def checkin(self) -> bool:
@@ -67,7 +69,7 @@ class Seat(SeatView):
         return self._client._check_in_seats(self)
 
     def __enter__(self) -> Self:
-        self._hold.in_with_block = True
+        self._checkout.in_with_block = True
         return self
 
     def __exit__(
@@ -282,15 +284,15 @@ class Client(OfflineMethods, SeatReleaseMethods):
     ) -> Work[Seat]:
         """Return the coroutine function that performs a checkout in the loop thread."""
         check_sync_callbacks(on_waiting=on_waiting, **callbacks)
-        place = find_call_site()
+        call_site = find_call_site()
 
         async def take(client: AsyncClient) -> Seat:
             tell = on_waiting and partial(
                 client._dispatch_callback, on_waiting, context=copy_context()
             )
             with report_queue_position(client, [arguments[0]], tell, arguments[-1]):
-                hold = await client.acquire(*arguments)
-            seat = Seat(self, hold, place)
+                checkout = await client.acquire(*arguments)
+            seat = Seat(self, checkout, call_site)
             seat._register_callbacks(
                 self._seats_with_callbacks, client._dispatch_callback, callbacks
             )
@@ -324,13 +326,13 @@ class Client(OfflineMethods, SeatReleaseMethods):
         """
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         check_sync_callbacks(on_waiting=on_waiting, **callbacks)
-        place = find_call_site()
+        call_site = find_call_site()
 
         async def take(client: AsyncClient) -> Seats:
             holds = await client._check_out_multiple_features(
                 features, wait, version, id, grace, on_waiting, options
             )
-            seats = Seats(self, [Seat(self, hold, place) for hold in holds])
+            seats = Seats(self, [Seat(self, checkout, call_site) for checkout in holds])
             for seat in seats.values():
                 seat._register_callbacks(
                     self._seats_with_callbacks, client._dispatch_callback, callbacks

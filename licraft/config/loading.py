@@ -73,9 +73,9 @@ def load_settings(path: Path, environ: Mapping[str, str]) -> Settings:
     """
     try:
         text = read_text(path, MAX_CONFIG_BYTES)
-    except TextError as fault:
-        hint = "; `licraft init` writes a new pool" if fault.missing else ""
-        raise SettingsError(str(path), [f"{fault.detail}{hint}"]) from fault.__cause__
+    except TextError as error:
+        hint = "; `licraft init` writes a new pool" if error.missing else ""
+        raise SettingsError(str(path), [f"{error.detail}{hint}"]) from error.__cause__
     return parse_settings(text, source=str(path), directory=path.parent.absolute(), environ=environ)
 
 
@@ -89,8 +89,8 @@ def parse_settings(
     """
     try:
         document = read_yaml(text)
-    except YamlError as fault:
-        raise SettingsError(source, [f"not readable YAML: {fault}"]) from None
+    except YamlError as error:
+        raise SettingsError(source, [f"not readable YAML: {error}"]) from None
     if not isinstance(document, dict):
         raise SettingsError(source, ["found no keys; expected keys such as `pool:`"])
     origin = _apply_env_overrides(document, environ)

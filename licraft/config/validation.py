@@ -156,9 +156,9 @@ def _describe_missing_key(path: tuple[int | str, ...]) -> str:
 def _describe_length_limits(path: Sequence[int | str]) -> str:
     """Describe how many entries a list may have; return "" if the model has no upper bound."""
     bounds = _get_fields_at_path(path[:-1]).get(str(path[-1]), FieldInfo()).metadata
-    least = max((getattr(bound, "min_length", 0) for bound in bounds), default=0)
-    most = max((getattr(bound, "max_length", 0) for bound in bounds), default=0)
-    return f"{least} to {most}" if most else ""
+    minimum = max((getattr(bound, "min_length", 0) for bound in bounds), default=0)
+    maximum = max((getattr(bound, "max_length", 0) for bound in bounds), default=0)
+    return f"{minimum} to {maximum}" if maximum else ""
 
 
 def _get_fields_at_path(path: Sequence[int | str]) -> dict[str, FieldInfo]:

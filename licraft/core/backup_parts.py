@@ -40,9 +40,9 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
     """
     empty = PoolState(version=saved.version)
 
-    def with_kept(kept: dict[str, PoolHeldSeats]) -> PoolState:
-        rights = {id: saved.rights.held[id] for id in kept if id in saved.rights.held}
-        return replace(empty, kept=kept, rights=QuotaState(held=rights))
+    def with_pool_held(pool_held: dict[str, PoolHeldSeats]) -> PoolState:
+        quotas = {id: saved.quotas.claims[id] for id in pool_held if id in saved.quotas.claims}
+        return replace(empty, pool_held=pool_held, quotas=QuotaState(claims=quotas))
 
     def with_named_users(feature: str, users: dict[str, NamedUser]) -> PoolState:
         return replace(empty, named_users={feature: NamedUserList(users=users)})
@@ -61,7 +61,7 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
                 yield from cut(some, make, (len(some) + 1) // 2)
 
     head = replace(
-        saved, table=AllocationTable(), contacts={}, kept={}, rights=QuotaState(), bookings={}
+        saved, table=AllocationTable(), contacts={}, pool_held={}, quotas=QuotaState(), bookings={}
     )
     head.ldap, head.named_users, head.sites = replace(saved.ldap, groups={}), {}, {}
     return [
@@ -74,7 +74,7 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
             for feature, names in saved.named_users.items()
             for part in cut(names.users, partial(with_named_users, feature))
         ),
-        *cut(saved.kept, with_kept),
+        *cut(saved.pool_held, with_pool_held),
         *cut(saved.sites, lambda some: replace(empty, sites=some)),
         *cut(saved.bookings, lambda some: replace(empty, bookings=some)),
     ]
@@ -92,16 +92,16 @@ def decode_backup(text: str) -> PoolState:
     """Decode the output of `encode_backup`. Raise CodecError if it is invalid."""
     try:
         saved, *parts = [decode_state(line.encode()) for line in text.rstrip("\n").split("\n")]
-    except UnicodeError as fault:
-        raise CodecError(f"not valid Unicode: {fault}") from fault
+    except UnicodeError as error:
+        raise CodecError(f"not valid Unicode: {error}") from error
     for part in parts:
         saved.table.features |= part.table.features
         saved.contacts |= part.contacts
         saved.ldap.groups |= part.ldap.groups
         add_named_users(saved.named_users, part.named_users)
-        saved.kept |= part.kept
+        saved.pool_held |= part.pool_held
         saved.sites |= part.sites
         saved.bookings |= part.bookings
-        for id, right in part.rights.held.items():
-            saved.rights.add_claim(id, right)
+        for id, claim in part.quotas.claims.items():
+            saved.quotas.add_claim(id, claim)
     return saved

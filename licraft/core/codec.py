@@ -109,8 +109,8 @@ def _command_to_json_value(command: Command, version: int) -> list[Any]:
     return [type(command).__name__, _to_json_value(type(command), command, version)]
 
 
-def _read_command(plain: Any, version: int) -> Command:
-    kind, body = _require_list(plain)
+def _read_command(json_value: Any, version: int) -> Command:
+    kind, body = _require_list(json_value)
     command: Command = _make_json_decoder(cast(Any, _COMMAND_TYPES[kind]), version)(body)
     return command
 
@@ -132,8 +132,8 @@ def _decode_version_prefixed_json(kind: type[T], data: bytes) -> T:
         return _from_json_value(kind, json.loads(data[1:]), version)
     except CodecError:
         raise
-    except _DECODE_ERRORS as fault:
-        raise CodecError(f"not of this version: {fault!r}") from fault
+    except _DECODE_ERRORS as error:
+        raise CodecError(f"not of this version: {error!r}") from error
 
 
 @cache
@@ -221,9 +221,9 @@ def _to_json_value(kind: Any, value: Any, version: int) -> Any:
     return value if write is None else write(value)
 
 
-def _from_json_value(kind: type[T], plain: Any, version: int) -> T:
+def _from_json_value(kind: type[T], json_value: Any, version: int) -> T:
     """Build a value of type `kind` from parsed JSON. Raise if the JSON has the wrong shape."""
-    return cast(T, _make_json_decoder(cast(Any, kind), version)(plain))
+    return cast(T, _make_json_decoder(cast(Any, kind), version)(json_value))
 
 
 @cache
@@ -236,7 +236,7 @@ def _make_json_decoder(kind: Any, version: int) -> Callable[[Any], Any]:
     if kind is types.NoneType:
         return _make_exact_type_decoder(types.NoneType)
     if kind is Command:
-        return lambda plain: _read_command(plain, version)
+        return lambda json_value: _read_command(json_value, version)
     if origin in (types.UnionType, typing.Union):
         return _make_optional_decoder(
             [_make_json_decoder(a, version) for a in arguments if a is not types.NoneType]
@@ -245,7 +245,7 @@ def _make_json_decoder(kind: Any, version: int) -> Callable[[Any], Any]:
         return _make_tuple_decoder(arguments, version)
     if kind in (ClientIdentity, Product, ProductUse):
         read = _make_tuple_decoder(tuple(typing.get_type_hints(kind).values()), version)
-        return lambda plain: kind(*read(plain))
+        return lambda json_value: kind(*read(json_value))
     if origin is dict:
         return _make_dict_decoder(
             _make_json_decoder(arguments[0], version), _make_json_decoder(arguments[1], version)
@@ -266,54 +266,56 @@ def _make_json_decoder(kind: Any, version: int) -> Callable[[Any], Any]:
 
 
 def _make_exact_type_decoder(kind: type[Any]) -> Callable[[Any], Any]:
-    def read(plain: Any) -> Any:
-        if type(plain) is not kind:
-            raise CodecError(f"{plain!r} is not {kind.__name__}")
-        return plain
+    def read(json_value: Any) -> Any:
+        if type(json_value) is not kind:
+            raise CodecError(f"{json_value!r} is not {kind.__name__}")
+        return json_value
 
     return read
 
 
-def _read_int(plain: Any) -> int:
-    if type(plain) is not int or not -_MAX_INTEGER < plain < _MAX_INTEGER:
-        raise CodecError(f"{plain!r:.40} is no whole number that licraft writes")
-    return plain
+def _read_int(json_value: Any) -> int:
+    if type(json_value) is not int or not -_MAX_INTEGER < json_value < _MAX_INTEGER:
+        raise CodecError(f"{json_value!r:.40} is no whole number that licraft writes")
+    return json_value
 
 
-def _read_float(plain: Any) -> float:
-    if type(plain) not in (int, float):
-        raise CodecError(f"{plain!r} is not a number")
-    number = float(plain)
+def _read_float(json_value: Any) -> float:
+    if type(json_value) not in (int, float):
+        raise CodecError(f"{json_value!r} is not a number")
+    number = float(json_value)
     if not math.isfinite(number):
-        raise CodecError(f"{plain!r} is not a finite number")
+        raise CodecError(f"{json_value!r} is not a finite number")
     return number
 
 
-def _read_str(plain: Any) -> str:
-    if type(plain) is not str:
-        raise CodecError(f"{plain!r} is not text")
-    if not plain.isascii():
-        plain.encode()  # Reject lone surrogates, which could not be encoded again.
-    return plain
+def _read_str(json_value: Any) -> str:
+    if type(json_value) is not str:
+        raise CodecError(f"{json_value!r} is not text")
+    if not json_value.isascii():
+        json_value.encode()  # Reject lone surrogates, which could not be encoded again.
+    return json_value
 
 
 def _make_optional_decoder(readers: list[Callable[[Any], Any]]) -> Callable[[Any], Any]:
     if len(readers) != 1:
         raise TypeError("the codec reads optional values, not other unions")
     read = readers[0]
-    return lambda plain: None if plain is None else read(plain)
+    return lambda json_value: None if json_value is None else read(json_value)
 
 
 def _make_tuple_decoder(arguments: tuple[Any, ...], version: int) -> Callable[[Any], Any]:
     if Ellipsis in arguments:
         each = _make_json_decoder(arguments[0], version)
-        return lambda plain: () if plain == [] else tuple(map(each, _require_list(plain)))
+        return lambda json_value: (
+            () if json_value == [] else tuple(map(each, _require_list(json_value)))
+        )
     readers = [_make_json_decoder(argument, version) for argument in arguments]
 
-    def read(plain: Any) -> tuple[Any, ...]:
-        if type(plain) is not list or len(plain) != len(readers):
-            raise CodecError(f"{plain!r} is not a list of {len(readers)} values")
-        return tuple(map(call, readers, plain))
+    def read(json_value: Any) -> tuple[Any, ...]:
+        if type(json_value) is not list or len(json_value) != len(readers):
+            raise CodecError(f"{json_value!r} is not a list of {len(readers)} values")
+        return tuple(map(call, readers, json_value))
 
     return read
 
@@ -321,8 +323,8 @@ def _make_tuple_decoder(arguments: tuple[Any, ...], version: int) -> Callable[[A
 def _make_dict_decoder(
     key: Callable[[Any], Any], value: Callable[[Any], Any]
 ) -> Callable[[Any], Any]:
-    return lambda plain: {
-        key(k): value(v) for k, v in (_require_list(pair) for pair in _require_list(plain))
+    return lambda json_value: {
+        key(k): value(v) for k, v in (_require_list(pair) for pair in _require_list(json_value))
     }
 
 
@@ -330,11 +332,11 @@ def _make_dataclass_decoder(kind: type[Any], version: int) -> Callable[[Any], An
     hints, names = typing.get_type_hints(kind), _field_names(cast(Any, kind), version)
     read = _make_tuple_decoder(tuple(hints[name] for name in names), version)
     if names == kind.__match_args__[: len(names)]:  # Positional arguments are much faster.
-        return lambda plain: kind(*read(plain))
-    return lambda plain: kind(**dict(zip(names, read(plain), strict=True)))
+        return lambda json_value: kind(*read(json_value))
+    return lambda json_value: kind(**dict(zip(names, read(json_value), strict=True)))
 
 
-def _require_list(plain: Any) -> list[Any]:
-    if type(plain) is not list:
-        raise CodecError(f"{plain!r} is not a list")
-    return plain
+def _require_list(json_value: Any) -> list[Any]:
+    if type(json_value) is not list:
+        raise CodecError(f"{json_value!r} is not a list")
+    return json_value

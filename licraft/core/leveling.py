@@ -56,7 +56,7 @@ def price_members(members: Iterable[ProductClaim]) -> list[int]:
         steps, kind = member.add_up, (member.feature, member.add_up)
         if steps is not None and kind not in known:
             seats, units = totals[member.feature]
-            fitting = (price for most, price in steps if seats <= most)
+            fitting = (price for maximum, price in steps if seats <= maximum)
             known[kind] = next(fitting, steps[-1][1]) if steps else units
         found.append(known.get(kind, member.units))
     return found

@@ -38,21 +38,21 @@ class Price:
         """Return the price of `count` seats, or None if that is beyond the table's last step."""
         if not self.steps:
             return self.per_seat * count
-        for most, units in self.steps:
-            if count <= most:
+        for maximum, units in self.steps:
+            if count <= maximum:
                 return units
         return None
 
     def count_affordable(self, units: int) -> int:
         """Return the most seats that `units` could pay for, in any number of checkouts."""
         steps = self.steps or ((1, self.per_seat),)
-        most = max(seats * (units // cost) if cost else _UNLIMITED for seats, cost in steps)
-        return min(most, self.cap or most)
+        maximum = max(seats * (units // cost) if cost else _UNLIMITED for seats, cost in steps)
+        return min(maximum, self.cap or maximum)
 
     @property
     def text(self) -> str:
         """The price as a vendor writes it: `25` or `1:5,4:8,9:12`."""
-        return ",".join(f"{most}:{units}" for most, units in self.steps) or str(self.per_seat)
+        return ",".join(f"{maximum}:{units}" for maximum, units in self.steps) or str(self.per_seat)
 
 
 class Product(NamedTuple):
@@ -92,7 +92,7 @@ def requested_feature(feature: str, product: Product | None) -> str:
 class ProductClaim:
     """The part of a quota claim that counts seats of a product, rather than their units.
 
-    `keys` are the policy's counters for the product. `group` to `is_share` are for leveling.
+    `keys` are the policy's counters for the product. `group` to `is_cached` are for leveling.
     """
 
     feature: str
@@ -104,7 +104,7 @@ class ProductClaim:
     """What the checkout would cost if it were alone in its group."""
     add_up: PriceSteps | None = None
     """If its seats are added to others: the price table, which is empty for a price per seat."""
-    is_share: bool = False
+    is_cached: bool = False
     """Whether it belongs to a server, and covers that server's checkouts of the same kind."""
     signer_cap: int = field(default=0, metadata=added_in_version(5))
     """If other signers sell the same price: the lower cap under which the claim was admitted."""

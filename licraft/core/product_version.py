@@ -53,17 +53,17 @@ def version_sort_key(version: str) -> tuple[VersionPart, ...]:
     return (begin, *map(_parse_version_part, rest, [*rest[1:], ""]), _END)
 
 
-def covers_version(licensed: str | None, asked: str | None) -> bool | None:
-    """Return whether a license for product version `licensed` permits version `asked`.
+def covers_version(licensed: str | None, required_version: str | None) -> bool | None:
+    """Return whether a license for product version `licensed` permits `required_version`.
 
     For example, 2026 covers 2025.4 and 2026 SP1. Return None if the versions cannot be compared.
     """
-    if licensed is None or asked is None:
+    if licensed is None or required_version is None:
         return True
-    bound, parts = version_sort_key(licensed)[:-1], version_sort_key(asked)
-    for part, most in zip(parts, bound):
-        if part != most:
-            return part < most if _are_comparable(part, most) else None
+    bound, parts = version_sort_key(licensed)[:-1], version_sort_key(required_version)
+    for part, maximum in zip(parts, bound):
+        if part != maximum:
+            return part < maximum if _are_comparable(part, maximum) else None
     return True
 
 
@@ -77,20 +77,26 @@ def version_coverage_sort_key(licensed: str) -> tuple[VersionPart, ...]:
 
 
 @lru_cache(maxsize=4096)
-def count_too_old_versions(versions: SeatsByVersion, asked: str) -> int:
-    """Return how many of the licensed versions, oldest first, are too old for version `asked`.
+def count_too_old_versions(versions: SeatsByVersion, required_version: str) -> int:
+    """Return how many of the licensed versions, oldest first, are too old for `required_version`.
 
     An empty version is treated as newer than any named version.
     """
     places = enumerate(versions, start=1)
     return max(
-        (place for place, (licensed, _) in places if not _can_serve_version(licensed, asked)),
+        (
+            place
+            for place, (licensed, _) in places
+            if not _can_serve_version(licensed, required_version)
+        ),
         default=0,
     )
 
 
-def _can_serve_version(licensed: str, asked: str) -> bool:
-    return not licensed or (asked != "" and covers_version(licensed, asked) is True)
+def _can_serve_version(licensed: str, required_version: str) -> bool:
+    return not licensed or (
+        required_version != "" and covers_version(licensed, required_version) is True
+    )
 
 
 def _parse_version_part(text: str, following: str) -> VersionPart:
@@ -114,7 +120,7 @@ def _version_part_for_unknown_word(text: str) -> VersionPart:
     return 1, f"word {text}", 0
 
 
-def _are_comparable(one: VersionPart, other: VersionPart) -> bool:
-    if "word" in one[1] or "word" in other[1]:
+def _are_comparable(first: VersionPart, other: VersionPart) -> bool:
+    if "word" in first[1] or "word" in other[1]:
         return False
-    return one[0] < 1 or other[0] < 1 or one[1] == other[1]
+    return first[0] < 1 or other[0] < 1 or first[1] == other[1]

@@ -50,8 +50,8 @@ def split_seats_evenly(seats: int, servers: Sequence[str]) -> dict[str, int]:
     """Split seats evenly among servers. The first servers each get one seat of the remainder."""
     if not servers:
         return {}
-    share, rest = divmod(seats, len(servers))
-    return {server: share + (place < rest) for place, server in enumerate(servers)}
+    per_server, rest = divmod(seats, len(servers))
+    return {server: per_server + (place < rest) for place, server in enumerate(servers)}
 
 
 def distribute_new_seats(
@@ -69,8 +69,8 @@ def distribute_new_seats(
         return split_seats_evenly(seats, servers), 0
     given: dict[str, int] = {}
     for server in servers:
-        lacking = max(0, target.get(server, 0) - allocations.get(server, 0))
-        given[server] = min(seats, lacking)
+        missing = max(0, target.get(server, 0) - allocations.get(server, 0))
+        given[server] = min(seats, missing)
         seats -= given[server]
     return given, seats
 

@@ -53,14 +53,14 @@ def find_likely_mistakes(settings: Settings) -> Iterator[Concern]:
 
 async def warn_if_unreachable_over_ipv6(settings: Settings) -> None:
     """Log a warning for each listener that is IPv4-only although its host has no IPv4 address."""
-    own, names = settings.own_server_entry, DnsCache()
+    own, dns_cache = settings.own_server_entry, DnsCache()
     for key, listen, host in (
         ("api.listen", settings.api.listen, parse_server_url(own.api).host),
         ("peer_listen", settings.peer_address, parse_address(own.peer).host),
     ):
-        if listen.host != "0.0.0.0" or await names.resolve(host):
+        if listen.host != "0.0.0.0" or await dns_cache.resolve(host):
             continue
-        if all(":" in address for address in names.addresses(host)):
+        if all(":" in address for address in dns_cache.addresses(host)):
             log.warning(
                 '%s has only IPv6 addresses, but `%s` accepts only IPv4: set it to "%s"',
                 host,

@@ -67,28 +67,28 @@ _READY_TIMEOUT_S = 60.0
 # --- Names and settings of the machine's servers ---
 
 
-def list_extra_servers(machine: Settings) -> list[str]:
+def list_extra_servers(machine_settings: Settings) -> list[str]:
     """Return the names of this machine's additional server processes, in numerical order.
 
     For the server `alpha`, these are `alpha.2`, `alpha.3` and so on.
     """
     with contextlib.suppress(OSError):
-        names = [path.name for path in _processes_dir(machine).iterdir()]
+        names = [path.name for path in _processes_dir(machine_settings).iterdir()]
         return sorted(
-            (n for n in names if parse_machine_name(n) == machine.server != n),
+            (n for n in names if parse_machine_name(n) == machine_settings.server != n),
             key=parse_process_number,
         )
     return []
 
 
-def derive_server_settings(machine: Settings, server: str) -> Settings:
+def derive_server_settings(machine_settings: Settings, server: str) -> Settings:
     """Derive the settings of one server process from the machine's settings.
 
     The process number is added to every port. For example, the ports of `alpha.2` are those of
     `alpha` plus 2.
     """
-    if server == machine.server:
-        return machine
+    if server == machine_settings.server:
+        return machine_settings
     number = parse_process_number(server)
 
     def offset_port(first: int | None) -> int:
@@ -100,32 +100,35 @@ def derive_server_settings(machine: Settings, server: str) -> Settings:
     def offset_address(address: HostPort) -> HostPort:
         return address._replace(port=offset_port(address.port))
 
-    advertised = parse_server_url(machine.own_server_entry.api)
-    if machine.servers_share_api_url:  # That URL is the load balancer's, not this machine's.
-        host = parse_address(machine.own_server_entry.peer).host
+    advertised = parse_server_url(machine_settings.own_server_entry.api)
+    # That URL is the load balancer's, not this machine's.
+    if machine_settings.servers_share_api_url:
+        host = parse_address(machine_settings.own_server_entry.peer).host
         advertised = ServerUrl(
-            "https" if machine.api.tls else "http", host, machine.api.listen.port
+            "https" if machine_settings.api.tls else "http", host, machine_settings.api.listen.port
         )
     entry = ServerEntry(
         name=server,
         api=str(advertised._replace(port=offset_port(advertised.port))),
-        peer=str(offset_address(parse_address(machine.own_server_entry.peer))),
+        peer=str(offset_address(parse_address(machine_settings.own_server_entry.peer))),
     )
     changed = {
         "server": server,
         "join": True,
         "generation": None,
-        "public_url": machine.effective_public_url or None,
-        "data_dir": _processes_dir(machine) / server,
-        "api": machine.api.model_copy(update={"listen": offset_address(machine.api.listen)}),
-        "peer_listen": offset_address(machine.peer_address),
-        "servers": [*machine.servers, entry],
+        "public_url": machine_settings.effective_public_url or None,
+        "data_dir": _processes_dir(machine_settings) / server,
+        "api": machine_settings.api.model_copy(
+            update={"listen": offset_address(machine_settings.api.listen)}
+        ),
+        "peer_listen": offset_address(machine_settings.peer_address),
+        "servers": [*machine_settings.servers, entry],
     }
-    return machine.model_copy(update=changed)
+    return machine_settings.model_copy(update=changed)
 
 
-def _processes_dir(machine: Settings) -> Path:
-    return machine.data_dir / "processes"
+def _processes_dir(machine_settings: Settings) -> Path:
+    return machine_settings.data_dir / "processes"
 
 
 # --- In each server process ---
@@ -239,7 +242,9 @@ class WorkerProcess:
         """
         own = derive_server_settings(self.machine, name).own_server_entry
         while True:
-            response = await server.admin.changes.add_server(ServerRequest(name, own.api, own.peer))
+            response = await server.admin.change_handlers.add_server(
+                ServerRequest(name, own.api, own.peer)
+            )
             if not isinstance(response, Problem):
                 return True
             if response.status < 500:
@@ -293,12 +298,14 @@ class _SupervisedServer:
 class _ServerSupervisor:
     """The parent process that starts, monitors and restarts all servers on this machine."""
 
-    def __init__(self, machine: Settings, count: int, notify: Callable[[str], None]) -> None:
-        self._machine = machine
+    def __init__(
+        self, machine_settings: Settings, count: int, notify: Callable[[str], None]
+    ) -> None:
+        self._machine_settings = machine_settings
         self._count = count
         self._notify = notify
-        self._first = _SupervisedServer(machine)
-        self._servers = {machine.server: self._first}
+        self._first = _SupervisedServer(machine_settings)
+        self._servers = {machine_settings.server: self._first}
         self._running: dict[int, _SupervisedServer] = {}
         """The running processes, keyed by their status pipe.
 
@@ -343,9 +350,9 @@ class _ServerSupervisor:
 
     def _discover_new_servers(self) -> None:
         """Start tracking servers that have been added to the pool since the last check."""
-        for name in list_extra_servers(self._machine):
+        for name in list_extra_servers(self._machine_settings):
             if name not in self._servers:
-                settings = derive_server_settings(self._machine, name)
+                settings = derive_server_settings(self._machine_settings, name)
                 # A new server must first be added to the pool, which the first server does.
                 if self._first.ready or os.path.exists(settings.data_dir / JOURNAL_NAME):
                     self._servers[name] = _SupervisedServer(settings)
@@ -394,7 +401,7 @@ class _ServerSupervisor:
             sys.exit(1)
         for pipe in (read_fd, *self._running):
             os.close(pipe)
-        return WorkerProcess(self._machine, self._count, process.settings, write_fd)
+        return WorkerProcess(self._machine_settings, self._count, process.settings, write_fd)
 
     def _handle_status_message(self, pipe: int, message: bytes) -> None:
         process = self._running[pipe]
@@ -432,7 +439,7 @@ class _ServerSupervisor:
 
 
 def supervise_server_processes(
-    machine: Settings, count: int, notify: Callable[[str], None]
+    machine_settings: Settings, count: int, notify: Callable[[str], None]
 ) -> WorkerProcess:
     """Run `count` server processes on this machine until a signal stops them.
 
@@ -443,5 +450,7 @@ def supervise_server_processes(
     process it never returns; the process exits instead. Raise SettingsError if the port numbers are
     too high for that many servers.
     """
-    derive_server_settings(machine, server_name_for_process(machine.server, max(2, count)))
-    return _ServerSupervisor(machine, count, notify).run()
+    derive_server_settings(
+        machine_settings, server_name_for_process(machine_settings.server, max(2, count))
+    )
+    return _ServerSupervisor(machine_settings, count, notify).run()

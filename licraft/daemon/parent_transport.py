@@ -27,8 +27,8 @@ class HttpParentTransport:
                 context = create_outgoing_context(connection.ca, system_cas=False)
             proxy = connection.proxy or None
             self._transport = Transport(None, context, _CONNECT_TIMEOUT_S, boottime, proxy)
-        except (ssl.SSLError, ValueError, TypeError, ClientError) as fault:
-            raise ParentError(f"the site file's CA or proxy is not valid: {fault}") from None
+        except (ssl.SSLError, ValueError, TypeError, ClientError) as error:
+            raise ParentError(f"the site file's CA or proxy is not valid: {error}") from None
 
     async def post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, bytes]:
         """Send a request, and return the status and body of the response. Raises ParentError."""
@@ -37,8 +37,8 @@ class HttpParentTransport:
             response = await self._transport.request(
                 "POST", url, path, body, connect_timeout_s=connect_s, read_timeout_s=timeout_s
             )
-        except (ClientError, ValueError) as fault:
-            raise _make_error(str(fault)) from None
+        except (ClientError, ValueError) as error:
+            raise _make_error(str(error)) from None
         if isinstance(response, NoResponse):
             self._failed_urls.add(url)
             raise _make_error(response.detail)

@@ -138,7 +138,7 @@ class FileReloader:
         self._grace_ends_s: dict[str, float] = {}
         """When to stop waiting for each setting whose change has not been applied."""
         self._unaudited: asyncio.Queue[str] = asyncio.Queue()
-        self._expiries = CertificateExpiryMonitor()
+        self._expiry_monitor = CertificateExpiryMonitor()
         self._reloading = asyncio.Lock()
         self._failure_alerts: dict[str, Concern] = {}
         """Alerts by failed step, and for any restart that was refused since the last reload."""
@@ -252,7 +252,7 @@ class FileReloader:
         for step in self._select_failures(steps):
             if step.name != "license_file":  # The license manager raises its own alerts.
                 self._failure_alerts[step.name] = _make_reload_failure_alert(step)
-        self._expiries.log_due_warnings(time.time())
+        self._expiry_monitor.log_due_warnings(time.time())
 
     async def _reload_tokens(self, trigger: _Trigger) -> list[ReloadStep]:
         if self._access.valid_tokens is None:
@@ -356,21 +356,21 @@ class FileReloader:
         return result
 
     async def _check_license_file(self, trigger: _Trigger) -> _StepResult:
-        keeper, path = self._running.server.license_manager, self._settings.license_file
-        installed = keeper.state.license
+        license_manager, path = self._running.server.license_manager, self._settings.license_file
+        installed = license_manager.state.license
         if path is None:
             return _NOT_CONFIGURED
         text = await run_in_daemon_thread(read_license_text, path)
         if isinstance(text, TextError):
             return (SKIPPED, f"{path} does not exist") if text.missing else (FAILED, str(text))
         try:
-            file = await asyncio.to_thread(parse_license_file, text, keeper.vendor_keys)
+            file = await asyncio.to_thread(parse_license_file, text, license_manager.vendor_keys)
             how = await asyncio.to_thread(
-                compare_with_installed, file, installed, keeper.vendor_keys
+                compare_with_installed, file, installed, license_manager.vendor_keys
             )
-            if how is FileComparison.NEWER and keeper.state.license is installed:
+            if how is FileComparison.NEWER and license_manager.state.license is installed:
                 # A file that is cut off between two license codes is valid, but has fewer seats.
-                preview = await keeper.preview(text)
+                preview = await license_manager.preview(text)
                 if preview.fewer and trigger is _Trigger.CHANGE:
                     return FAILED, f"{path} has fewer seats, so it is installed in {GRACE_S:g} s"
         except LicenseError as error:
@@ -391,7 +391,7 @@ class FileReloader:
 
     async def _log_expiring_certificates(self) -> None:
         while True:
-            self._expiries.log_due_warnings(time.time())
+            self._expiry_monitor.log_due_warnings(time.time())
             await asyncio.sleep(_EXPIRY_CHECK_INTERVAL_S)
 
     async def _audit_automatic_reloads(self) -> None:
@@ -440,22 +440,24 @@ class FileReloader:
 
     def _pass_tokens_to_health_monitor(self) -> None:
         tokens = self._access.valid_tokens
-        self._running.server.admin.health.set_access_tokens(
+        self._running.server.admin.health_checks.set_access_tokens(
             tokens.admin | tokens.client if tokens else ()
         )
 
     def _track_api_certificate(self) -> None:
         if tls := self._settings.api.tls:
             ends_s = self._api.certificate_expiry_s
-            self._running.server.admin.health.set_certificate_expiry("api.tls", ends_s)
-            self._expiries.track_certificate(f"the certificate in `api.tls` ({tls.cert})", ends_s)
+            self._running.server.admin.health_checks.set_certificate_expiry("api.tls", ends_s)
+            self._expiry_monitor.track_certificate(
+                f"the certificate in `api.tls` ({tls.cert})", ends_s
+            )
 
     def _track_peer_certificates(self, loaded: LoadedPeerCredentials) -> None:
         files = loaded.files
-        self._expiries.track_certificate(
+        self._expiry_monitor.track_certificate(
             f"this server's peer certificate ({files.cert})", loaded.certificate_expires_s
         )
-        self._expiries.track_certificate(
+        self._expiry_monitor.track_certificate(
             f"the CA certificate in `peer_tls.ca` ({files.ca})", loaded.ca_expires_s
         )
         self._api.credentials.certificates["peer_tls.cert"] = fingerprint(loaded.cert_pem)
@@ -480,7 +482,7 @@ class FileReloader:
             if each not in self._warnings:
                 log.warning("%s", each.text)
         self._warnings = found
-        server.admin.health.set_file_alerts([*self._failure_alerts.values(), *found])
+        server.admin.health_checks.set_file_alerts([*self._failure_alerts.values(), *found])
 
 
 def _require_current_certificate(path: Path) -> None:

@@ -307,8 +307,8 @@ def make_code(
         body = msgspec.json.encode(payload, order="sorted")
     except UnicodeEncodeError:
         raise LicenseError("the license code would hold text that is not UTF-8") from None
-    except (TypeError, OverflowError) as fault:
-        raise LicenseError(f"the license code cannot hold this: {one_line(str(fault))}") from None
+    except (TypeError, OverflowError) as error:
+        raise LicenseError(f"the license code cannot hold this: {one_line(str(error))}") from None
     _parse_payload(body)
     signed = f"{PREFIX}.{_encode_base64url(body)}"
     code = f"{signed}.{_encode_base64url(key.sign(signed.encode('ascii')))}"
@@ -354,13 +354,13 @@ def read_order(payload: str | bytes, *, with_customer: bool = False) -> dict[str
     body = payload.encode("utf-8", "surrogatepass") if isinstance(payload, str) else payload
     try:
         order = msgspec.json.decode(body, type=form)
-    except msgspec.ValidationError as fault:
+    except msgspec.ValidationError as error:
         raise LicenseError(
-            f"the payload is wrong: {_explain_order_error(str(fault), form)}"
+            f"the payload is wrong: {_explain_order_error(str(error), form)}"
         ) from None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as fault:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise LicenseError(
-            f"the payload is not JSON: {_explain_json_error(body, str(fault))}"
+            f"the payload is not JSON: {_explain_json_error(body, str(error))}"
         ) from None
     _reject_duplicate_keys(body)
     return msgspec.structs.asdict(order)
@@ -385,14 +385,14 @@ def sign_order(key: VendorPrivateKey, order: Mapping[str, Any], today: date) -> 
                 fields[name] = (
                     parse_date(value) if name == "starts" else parse_end_date(value, begins, today)
                 )
-            except ValueError as fault:
-                raise LicenseError(f"`{name}` is {shown(value)}; expected {fault}") from None
+            except ValueError as error:
+                raise LicenseError(f"`{name}` is {shown(value)}; expected {error}") from None
     for name, parse in _DURATION_PARSERS.items():
         if (value := fields.get(name)) is not None:
             try:
                 fields[name] = int(parse(value))
-            except ValueError as fault:
-                raise LicenseError(f"`{name}` is {shown(value)}; expected {fault}") from None
+            except ValueError as error:
+                raise LicenseError(f"`{name}` is {shown(value)}; expected {error}") from None
     return make_renewal(key, old, **fields) if old else make_code(key, **fields)
 
 
@@ -540,7 +540,7 @@ def read_code(text: str, keys: Iterable[VendorPublicKey]) -> LicenseCode:
     first, *others = readings(text)
     try:
         return _parse_and_verify(first, trusted_keys)[0]
-    except LicenseError as fault:
+    except LicenseError as error:
         for other in others:
             try:
                 return _parse_and_verify(other, trusted_keys)[0]
@@ -551,7 +551,7 @@ def read_code(text: str, keys: Iterable[VendorPublicKey]) -> LicenseCode:
                 f"{long_dash(text)}. It stands for one hyphen or two, but neither gives a valid "
                 "code: copy the code again from the vendor's message"
             ) from None
-        raise fault
+        raise error
 
 
 def read_codes_in(text: str) -> Iterator[LicenseCode]:
@@ -728,11 +728,11 @@ def _parse_payload(body: bytes) -> _CodePayload:
     """Decode and validate the signed fields of a license code. Raises LicenseError."""
     try:
         payload = msgspec.json.decode(body, type=_CodePayload)
-    except msgspec.ValidationError as fault:
-        said = one_line(str(fault))
+    except msgspec.ValidationError as error:
+        said = one_line(str(error))
         raise LicenseError(f"the license code's payload is wrong: {said}") from None
-    except (msgspec.DecodeError, UnicodeDecodeError) as fault:
-        said = f"{one_line(str(fault))}{_describe_error_position(str(fault))}"
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        said = f"{one_line(str(error))}{_describe_error_position(str(error))}"
         raise LicenseError(f"the license code's payload is not JSON: {said}") from None
     except RecursionError:
         raise LicenseError("the license code's payload is nested too deeply") from None

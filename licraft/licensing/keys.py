@@ -102,11 +102,11 @@ def write_keys(directory: Path, passphrase: str | None = None) -> VendorPrivateK
         for path, (text, mode) in texts.items():
             _create_key_file(path, text, mode)
             made.append(path)
-    except OSError as fault:
+    except OSError as error:
         # Remove the partial key pair, or the next attempt would refuse to overwrite it.
         for path in made:
             path.unlink(missing_ok=True)
-        raise LicenseError(f"cannot write keys into {directory}: {fault.strerror}") from fault
+        raise LicenseError(f"cannot write keys into {directory}: {error.strerror}") from error
     return key
 
 
@@ -257,8 +257,8 @@ def _read_key_file(path: Path) -> str:
     """Read a key file as PEM text. Raise LicenseError if it is unreadable."""
     try:
         return read_pem(path, MAX_KEY_FILE_BYTES)
-    except TextError as fault:
-        raise LicenseError(str(fault)) from fault.__cause__
+    except TextError as error:
+        raise LicenseError(str(error)) from error.__cause__
 
 
 def _create_key_file(path: Path, text: str, mode: int) -> None:

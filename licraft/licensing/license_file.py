@@ -68,8 +68,8 @@ def decode_license_file(data: bytes, errors: str = "strict") -> str:
     """Decode the bytes of a license file. Raise LicenseError naming the first undecodable line."""
     try:
         return decode_text(data, "the license file", MAX_LICENSE_BYTES, errors)
-    except TextError as fault:
-        raise LicenseError(str(fault)) from None
+    except TextError as error:
+        raise LicenseError(str(error)) from None
 
 
 def parse_license_file(text: str, keys: Iterable[VendorPublicKey]) -> LicenseFile:
@@ -219,15 +219,15 @@ def _parse_with_line_numbers(
         pool = _validate_pool_name(value.get("pool"))
         sequence = _validate_sequence_number(value.get("sequence"))
         entries = _validate_license_code_list(value.get("codes"))
-    except _FieldError as fault:
-        reason = f"line {document.line_number(fault.key)}: {fault}"
+    except _FieldError as error:
+        reason = f"line {document.line_number(error.key)}: {error}"
         raise LicenseError(explain_local_license(text) or reason) from None
     codes, faults = [], []
     for index, entry in enumerate(entries):
         try:
             codes.append(_parse_license_code_entry(entry, trusted_keys))
-        except _FieldError as fault:
-            faults.append(_format_entry_error(document, index, fault.key, str(fault)))
+        except _FieldError as error:
+            faults.append(_format_entry_error(document, index, error.key, str(error)))
     _raise_if_errors(faults)
     _raise_if_errors(_find_duplicate_license_codes(document, codes))
     if document.text != text or any("threshold" in entry for entry in entries):
@@ -249,9 +249,9 @@ def _load_yaml(text: str) -> tuple[YamlDocument, Mapping[object, object]]:
         raise LicenseError(_TOO_LARGE)
     try:
         document = read_document(text)
-    except YamlError as fault:
+    except YamlError as error:
         raise LicenseError(
-            f"the license file is not readable YAML: {one_line(str(fault))}. Was it truncated or "
+            f"the license file is not readable YAML: {one_line(str(error))}. Was it truncated or "
             "damaged in transit?"
         ) from None
     value = document.value
@@ -314,8 +314,8 @@ def _parse_license_code_entry(entry: object, keys: tuple[VendorPublicKey, ...]) 
         raise _FieldError("code", f"its `code` is {shown(text)}; expected LIC1....")
     try:
         code = read_code(text, keys)
-    except LicenseError as fault:
-        raise _FieldError("code", str(fault)) from None
+    except LicenseError as error:
+        raise _FieldError("code", str(error)) from None
     if code.is_local:
         raise _FieldError("code", explain_local_code(code))
     for key in _CODE_KEYS[1:] if code.price or code.is_uncounted else ():
@@ -337,8 +337,8 @@ def _validate_seat_distribution(value: object, count: int) -> tuple[tuple[str, i
         )
     try:
         distribution = parse_distribution(value)
-    except ValueError as fault:
-        raise _FieldError("distribution", f"its `distribution`: {one_line(str(fault))}") from None
+    except ValueError as error:
+        raise _FieldError("distribution", f"its `distribution`: {one_line(str(error))}") from None
     for server, _ in distribution:
         if not NAME_PATTERN.fullmatch(server):
             raise _FieldError(
@@ -383,12 +383,15 @@ def _find_duplicate_license_codes(
             yield _format_entry_error(document, index, "code", detail)
 
 
-def _reject_unknown_keys(mapping: Mapping[Any, Any], known: tuple[str, ...], what: str) -> None:
-    unknown = [key for key in mapping if key not in known]
+def _reject_unknown_keys(
+    mapping: Mapping[Any, Any], known_names: tuple[str, ...], description: str
+) -> None:
+    unknown = [key for key in mapping if key not in known_names]
     if unknown:
         raise _FieldError(
             unknown[0],
-            f"{what} has the unknown key {shown(unknown[0])}; expected {', '.join(known)}",
+            f"{description} has the unknown key {shown(unknown[0])}; expected "
+            f"{', '.join(known_names)}",
         )
 
 

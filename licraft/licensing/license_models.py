@@ -32,8 +32,8 @@ def normalize_machine(machine: object) -> str:
     """Convert a typed or pasted machine ID to its signed form. Raises LicenseError."""
     try:
         return parse_machine_id(str(machine))
-    except TextError as fault:
-        raise LicenseError(f"`machine` is {shown(machine)}: {fault}") from None
+    except TextError as error:
+        raise LicenseError(f"`machine` is {shown(machine)}: {error}") from None
 
 
 def parse_trial_days(value: object) -> int:
@@ -92,10 +92,10 @@ def check_model_fields(payload: Mapping[str, Any]) -> None:
         raise LicenseError(f"`machine` is not in its standard form, {standard}")
 
 
-def is_same_trial(one: LicenseCode, other: LicenseCode) -> bool:
+def is_same_trial(first: LicenseCode, other: LicenseCode) -> bool:
     """Return whether two codes are one trial for two features, for which they share an ID."""
-    are_trials = one.trial_days is not None and other.trial_days is not None
-    return are_trials and one.id == other.id and one.feature != other.feature
+    are_trials = first.trial_days is not None and other.trial_days is not None
+    return are_trials and first.id == other.id and first.feature != other.feature
 
 
 def model_terms(code: LicenseCode) -> dict[str, Any]:

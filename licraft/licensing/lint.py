@@ -96,20 +96,20 @@ def check_option_value(name: str, value: str) -> str:
     elif name in _DURATION_OPTIONS:
         try:
             parse_duration(value)
-        except ValueError as fault:
-            expected = str(fault)
+        except ValueError as error:
+            expected = str(error)
     return expected and f"the option `{name}` is {shown(value)}: expected {expected}"
 
 
 def lint_pool_license_codes(
-    codes: Sequence[LicenseCode], today: date, known: frozenset[str] = frozenset()
+    codes: Sequence[LicenseCode], today: date, known_names: frozenset[str] = frozenset()
 ) -> Iterator[str]:
     """Yield a warning for each likely mistake in a pool's set of license codes.
 
     One mistake is seats that add up unintentionally, as when an order was sent twice. Another is an
     invalid option value, which earlier licraft releases did not reject when signing.
 
-    `known` holds the text of codes that were checked before, so that their warnings are not
+    `known_names` holds the text of codes that were checked before, so that their warnings are not
     repeated.
     """
     ids = {(code.feature, code.id) for code in codes}
@@ -121,11 +121,11 @@ def lint_pool_license_codes(
     for feature, rows in counting.items():
         alike: dict[tuple[object, ...], LicenseCode] = {}
         for code in rows:
-            if code.code not in known:
+            if code.code not in known_names:
                 faults = (check_option_value(name, value) for name, value in code.options)
                 yield from (f"{feature}: code {code.id}: {fault}" for fault in faults if fault)
             missing = [id for id in code.replaces or () if (feature, id) not in ids]
-            if missing and len(rows) > 1 and code.code not in known:
+            if missing and len(rows) > 1 and code.code not in known_names:
                 hint = suggest_spelling(
                     missing[0], [other.id for other in rows if other is not code]
                 )
@@ -145,15 +145,15 @@ def lint_pool_license_codes(
             what, count = ("caps", code.price.cap) if code.price else ("seats", code.count)
             if code.is_uncounted:
                 what, count = "named users", code.named_users
-            if count and twin is not code and not {code.code, twin.code} <= known:
+            if count and twin is not code and not {code.code, twin.code} <= known_names:
                 yield (
                     f"{feature}: the codes {twin.id} and {code.id} differ only in their id, and "
                     f"their {what} add up ({count} + {count}): was the same order sent twice?"
                 )
 
 
-def suggest_spelling(word: str, known: Collection[str]) -> str:
-    """Return a message suffix that suggests the closest `known` word, or "" if none is close."""
-    near = get_close_matches(word.lower().replace("-", "_"), known, 1, 0.75)
-    near = near or get_close_matches(word, known, 1, 0.75)
+def suggest_spelling(word: str, known_names: Collection[str]) -> str:
+    """Return a suffix that suggests the closest of `known_names`, or "" if none is close."""
+    near = get_close_matches(word.lower().replace("-", "_"), known_names, 1, 0.75)
+    near = near or get_close_matches(word, known_names, 1, 0.75)
     return f" (did you mean {near[0]}?)" if near else ""

@@ -126,8 +126,8 @@ def _parse_row(
         try:
             # Some exports write ="007" to keep a spreadsheet from dropping the zeros.
             order[field] = _parse_cell(field, re.sub(r'^="(.+)"$', r"\1", cell), date_order)
-        except ValueError as fault:
-            raise LicenseError(f"`{field}` is {shown(cell)}; expected {fault}") from None
+        except ValueError as error:
+            raise LicenseError(f"`{field}` is {shown(cell)}; expected {error}") from None
     if "renews" not in order:
         if "paid_with" not in order and (names := sorted(order.keys() & {"order", "price"})):
             raise LicenseError(

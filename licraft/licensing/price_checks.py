@@ -38,14 +38,14 @@ def find_price_faults(
     chains = _explain_chains(schedules)
     yield from chains.values()
     features = {code.feature for code in license.codes if code.price is None}
-    lacking = {
+    missing = {
         code.code: (code, price)
         for schedule in schedules.values()
         for _, codes in schedule
         for code, price in codes
         if price.paid_with not in features and code.code not in chains
     }
-    for number, (code, price) in enumerate(lacking.values()):
+    for number, (code, price) in enumerate(missing.values()):
         hint = suggest_spelling(price.paid_with, features) if number < _MAX_SPELLING_HINTS else ""
         yield (
             f"{code.feature} (code {code.id}) is paid with {price.paid_with}, but the license has "
@@ -91,10 +91,10 @@ def find_price_warnings(
                 # A counted feature may start later, so look at its best day from now on.
                 plan = seats.get(price.paid_with, ())
                 units = max([seats_on_date(plan, day), *(n for since, n in plan if since > day)])
-                if code.code not in seen and (least := price.units_for(1) or 0) > units:
+                if code.code not in seen and (minimum := price.units_for(1) or 0) > units:
                     licensed = f"only {units}" if units else "none that are valid"
                     yield (
-                        f"{product}: one seat costs {least} {price.paid_with} (code {code.id}), "
+                        f"{product}: one seat costs {minimum} {price.paid_with} (code {code.id}), "
                         f"but the license has {licensed}{f' from {day} on' if day > today else ''}"
                     )
             yield from _find_competing_prices(codes, seen)
@@ -133,7 +133,7 @@ def check_for_any_pool(check: PriceCheck, codes: Sequence[LicenseCode], today: d
     return list(dict.fromkeys(found))
 
 
-def raise_if_faults(faults: Iterable[str]) -> None:
+def raise_if_faults(problems: Iterable[str]) -> None:
     """Raise a single LicenseError that lists the faults, if there are any."""
-    if found := list(faults):
+    if found := list(problems):
         raise LicenseError("; ".join(first_of(found)))

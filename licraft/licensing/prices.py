@@ -73,16 +73,16 @@ def signed_count(code: LicenseCode) -> int | None:
     return code.count if code.price is None else code.price.cap
 
 
-def is_ever_cheaper(one: Price, other: Price) -> bool:
-    """Return whether some number of seats costs less at `one`, or is beyond `other`'s table."""
-    edges = {seats + beyond for seats, _ in (*one.steps, *other.steps) for beyond in (0, 1)}
-    costs = ((one.units_for(count), other.units_for(count)) for count in {1, *edges})
+def is_ever_cheaper(first: Price, other: Price) -> bool:
+    """Return whether some number of seats costs less at `first`, or is beyond `other`'s table."""
+    edges = {seats + beyond for seats, _ in (*first.steps, *other.steps) for beyond in (0, 1)}
+    costs = ((first.units_for(count), other.units_for(count)) for count in {1, *edges})
     return any(own is not None and (its is None or own < its) for own, its in costs)
 
 
-def levels_more(one: Price, other: Price) -> bool:
-    """Return whether the price `one` levels some programs that `other` charges separately."""
-    return bool(one.level) and not (other.level and set(other.level) <= set(one.level))
+def levels_more(first: Price, other: Price) -> bool:
+    """Return whether the price `first` levels some programs that `other` charges separately."""
+    return bool(first.level) and not (other.level and set(other.level) <= set(first.level))
 
 
 def price_fields(code: LicenseCode) -> dict[str, Any]:

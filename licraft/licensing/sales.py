@@ -350,8 +350,8 @@ class SalesHistory:
         for sale in due:
             name = f"{self.key_of(sale.code)} for {sale.customer}"
             if sale.code.trial_days or self.find_replacement_sales(sale):
-                why = "is a trial" if sale.code.trial_days else "was replaced by a shorter code"
-                warn(f"{name} is skipped: it {why}")
+                reason = "is a trial" if sale.code.trial_days else "was replaced by a shorter code"
+                warn(f"{name} is skipped: it {reason}")
                 continue
             try:
                 made.append(self.sell(key, {**terms, "renews": sale.code.id}))
@@ -805,12 +805,12 @@ def _validate_email(text: str) -> str:
     return ", ".join(addresses)
 
 
-def _resolve_customer(code: LicenseCode, given: str | None, old: Iterable[Sale]) -> str:
+def _resolve_customer(code: LicenseCode, given_name: str | None, old: Iterable[Sale]) -> str:
     """Return the name of the customer to whom a new license code belongs.
 
     Raises LicenseError if the new code replaces another customer's code.
     """
-    customer = given
+    customer = given_name
     for sale in old:
         customer = customer or sale.customer
         fault = ""
@@ -818,14 +818,14 @@ def _resolve_customer(code: LicenseCode, given: str | None, old: Iterable[Sale])
             fault = f"is for {sale.code.feature}, not for {code.feature}"
         elif make_customer_key(sale.customer) != make_customer_key(customer):
             fault = f"was sold to {sale.customer}, not to {customer}"
-        elif sale.code.is_local != code.is_local and not given:
+        elif sale.code.is_local != code.is_local and not given_name:
             fault = "keeps working beside a code of this kind: name the customer to confirm it"
-        elif sale.code.pool_key and not code.pool_key and not given:
+        elif sale.code.pool_key and not code.pool_key and not given_name:
             fault = (
                 "is bound to a pool, and the new code would be valid in every pool: pass "
                 "--pool-key, or name the customer to confirm it"
             )
-        elif sale.code.pool_key not in (None, code.pool_key) and not given:
+        elif sale.code.pool_key not in (None, code.pool_key) and not given_name:
             fault = f"is bound to another pool of {sale.customer}: name the customer to confirm it"
         if fault:
             raise LicenseError(f"{sale.code.id} {fault}")
@@ -836,12 +836,12 @@ def _resolve_customer(code: LicenseCode, given: str | None, old: Iterable[Sale])
     return customer
 
 
-def _reject_id_conflict(known: Sale, sale: Sale) -> None:
+def _reject_id_conflict(existing: Sale, sale: Sale) -> None:
     """Raise LicenseError if `sale` reuses the ID of a different, known sale.
 
     The error message lists the differences between the two sales.
     """
-    ours, theirs = _extract_comparable_terms(known.code), _extract_comparable_terms(sale.code)
+    ours, theirs = _extract_comparable_terms(existing.code), _extract_comparable_terms(sale.code)
     pairs = {f.name: (getattr(ours, f.name), getattr(theirs, f.name)) for f in fields(ours)}
     pairs["price"] = format_price(ours) or None, format_price(theirs) or None
     del pairs["is_uncounted"]
@@ -854,10 +854,10 @@ def _reject_id_conflict(known: Sale, sale: Sale) -> None:
         for name, (one, other) in pairs.items()
         if one != other
     ]
-    if make_customer_key(known.customer) != make_customer_key(sale.customer):
+    if make_customer_key(existing.customer) != make_customer_key(sale.customer):
         differing.insert(0, f"a customer other than {sale.customer}")
-    if differing or known.code.code != sale.code.code:
+    if differing or existing.code.code != sale.code.code:
         raise LicenseError(
-            f"the id {known.code.id} is already used by a code for {known.customer} with "
+            f"the id {existing.code.id} is already used by a code for {existing.customer} with "
             f"{'; '.join(differing) or 'another signature'}: each code needs a unique id"
         )

@@ -202,10 +202,10 @@ def _prefix_errors_with_path(path: Path) -> Iterator[None]:
     """Re-raise license and OS errors as a LicenseError that starts with the register's path."""
     try:
         yield
-    except LicenseError as fault:
-        raise LicenseError(f"{path}: {fault}") from None
-    except OSError as fault:
-        raise LicenseError(f"{path}: the register cannot be used: {fault.strerror}") from fault
+    except LicenseError as error:
+        raise LicenseError(f"{path}: {error}") from None
+    except OSError as error:
+        raise LicenseError(f"{path}: the register cannot be used: {error.strerror}") from error
 
 
 # -- rows ---------------------------------------------------------------------------------
@@ -251,8 +251,8 @@ def _parse_register(
             # Trust the vendor's own register here. Renewals and upgrades verify the signature.
             sale = Sale(row["customer"], replace(read_code(text, ()), trusted=True))
             sales.index_sale(sale, parse_possible_dates(row.get("sold", "")))
-        except LicenseError as fault:
-            raise LicenseError(f"row {number}: {fault}") from None
+        except LicenseError as error:
+            raise LicenseError(f"row {number}: {error}") from None
         if row.get("email"):
             sales.emails[make_customer_key(sale.customer)] = row["email"]
         notes += (f"row {number}: {note}" for note in _find_edited_cells(row, sale.code))
@@ -310,8 +310,8 @@ def _lock_register(path: Path) -> int:
                 import fcntl
 
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as fault:
-            taken = isinstance(fault, BlockingIOError) or sys.platform == "win32"
+        except OSError as error:
+            taken = isinstance(error, BlockingIOError) or sys.platform == "win32"
             if taken and time.monotonic() < until:
                 time.sleep(0.02)
                 continue

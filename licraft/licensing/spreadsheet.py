@@ -75,8 +75,8 @@ class CsvSheet:
                 cells = [_unescape_cell(c.strip()) if "'" in c else c.strip() for c in row]
                 if list(map(normalize_heading, row)) != self.headings:
                     yield number, dict(zip(self.headings, cells, strict=False)), cells
-        except csv.Error as fault:
-            raise LicenseError(f"row {number + 1}: its quotes do not match ({fault})") from None
+        except csv.Error as error:
+            raise LicenseError(f"row {number + 1}: its quotes do not match ({error})") from None
 
     def line_of(self, row: int) -> int:
         """Return the line on which a row from `iter_rows` starts. A cell may have several lines."""
@@ -106,9 +106,9 @@ class CsvSheet:
             )
         try:
             more = text.encode(self._encoding)
-        except UnicodeEncodeError as fault:
+        except UnicodeEncodeError as error:
             raise LicenseError(
-                f'its encoding cannot represent {text[fault.start]!r}: save it as "CSV UTF-8"'
+                f'its encoding cannot represent {text[error.start]!r}: save it as "CSV UTF-8"'
             ) from None
         # Excel recognizes UTF-8 only if the file starts with a byte order mark.
         needs_mark = self._encoding == "utf-8" and not self._bom and not text.isascii()

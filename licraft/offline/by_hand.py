@@ -49,18 +49,18 @@ def accept(files: OfflineSeatStore, text: str) -> SavedSeat:
     The pool's response is either a short text for typing or a full signed ticket. Raises TextError
     if it is invalid or matches no pending request.
     """
-    waiting = [asked for asked in files.asked() if asked.by_text]
+    waiting = [pending_seat for pending_seat in files.asked() if pending_seat.by_text]
     signed = extract_ticket_text(text)
-    for asked in waiting:
+    for pending_seat in waiting:
         ticket = (
-            _ticket_from_long_response(signed, asked)
+            _ticket_from_long_response(signed, pending_seat)
             if signed
-            else _ticket_from_short_response(text, asked)
+            else _ticket_from_short_response(text, pending_seat)
         )
         if ticket is not None:
-            asked.ticket = ticket
-            asked.signed = signed
-            return files.keep(asked)
+            pending_seat.ticket = ticket
+            pending_seat.signed = signed
+            return files.keep(pending_seat)
     if not waiting:
         raise TextError(
             "this machine has no pending request: create one with `licraft offline request`"
@@ -68,11 +68,11 @@ def accept(files: OfflineSeatStore, text: str) -> SavedSeat:
     raise TextError("this answer is for another request, or several of its groups are mistyped")
 
 
-def _ticket_from_short_response(text: str, asked: SavedSeat) -> Ticket | None:
-    answer = decode_response_text(text, asked.ticket.id)
+def _ticket_from_short_response(text: str, pending_seat: SavedSeat) -> Ticket | None:
+    answer = decode_response_text(text, pending_seat.ticket.id)
     if answer is None:
         return None
-    given = asked.ticket
+    given = pending_seat.ticket
     return Ticket(
         given.id,
         given.feature,
@@ -90,9 +90,9 @@ def _ticket_from_short_response(text: str, asked: SavedSeat) -> Ticket | None:
     )
 
 
-def _ticket_from_long_response(text: str, asked: SavedSeat) -> Ticket | None:
+def _ticket_from_long_response(text: str, pending_seat: SavedSeat) -> Ticket | None:
     ticket, _, _ = parse_ticket(text)
-    return ticket if ticket.id == asked.ticket.id else None
+    return ticket if ticket.id == pending_seat.ticket.id else None
 
 
 # Names that earlier releases exported.

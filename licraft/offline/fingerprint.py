@@ -72,22 +72,22 @@ def read_identifiers() -> list[tuple[str, bytes]]:
     return [("name", name), *found]
 
 
-def hash_identifiers(found: Iterable[tuple[str, bytes]]) -> list[str]:
+def hash_identifiers(identifiers: Iterable[tuple[str, bytes]]) -> list[str]:
     """Return a short hash of each identifier, from which the identifier cannot be recovered."""
     made = [
         hash_identifier(kind, value)[: 2 * TRAIT_BYTES]
-        for kind, value in found
+        for kind, value in identifiers
         if value.strip(b" \0\n") and not kind.startswith((SPARE, VIRTIO))
     ]
     return list(dict.fromkeys(made))[:MAX_TRAITS]
 
 
-def is_same_machine(taken_on: Collection[str], here: Collection[str]) -> bool:
-    """Return whether the fingerprints `taken_on` and `here` identify the same machine.
+def is_same_machine(recorded: Collection[str], current: Collection[str]) -> bool:
+    """Return whether the fingerprints `recorded` and `current` identify the same machine.
 
-    They do if more than half of the hashes in `taken_on` are also in `here`.
+    They do if more than half of the hashes in `recorded` are also in `current`.
     """
-    return 2 * len({*taken_on} & {*here}) > len(taken_on)
+    return 2 * len({*recorded} & {*current}) > len(recorded)
 
 
 def read_linux_identifiers(root: Path = Path("/")) -> RawTraits:

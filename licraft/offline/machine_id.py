@@ -190,9 +190,9 @@ def parse_machine_id(text: str) -> str:
     return ids.pop()[0]
 
 
-def matches_machine(licensed: str, here: str) -> bool:
+def matches_machine(licensed: str, current: str) -> bool:
     """Return whether the ID in a license and another ID, in standard form, are one machine."""
-    return _has_majority(_decode(licensed)[0], {*_decode(here)[0], *here.split("-")})
+    return _has_majority(_decode(licensed)[0], {*_decode(current)[0], *current.split("-")})
 
 
 def _has_majority(entries: Collection[str], present: Collection[str]) -> bool:

@@ -113,8 +113,8 @@ class SavedSeat(Struct, omit_defaults=True):
         alike = {kind.strip() for kind in options.get("share", "").lower().split(",")}
         if not alike <= {"user", "host"}:
             return self.ticket.count
-        most = options.get("share_limit", "")
-        programs = int(most) if most.isdecimal() else _MAX_LOCK_SLOTS
+        maximum = options.get("share_limit", "")
+        programs = int(maximum) if maximum.isdecimal() else _MAX_LOCK_SLOTS
         return min(self.ticket.count * programs, _MAX_LOCK_SLOTS)
 
     @property
@@ -249,8 +249,8 @@ class OfflineSeatStore:
             content, _, check = path.read_bytes().partition(b"\n")
             if sha256(content).hexdigest().encode() == check.strip():
                 return msgspec.json.decode(content, type=SavedSeat)
-        except OSError as fault:
-            raise TextError(f"{path} cannot be read: {fault.strerror}") from None
+        except OSError as error:
+            raise TextError(f"{path} cannot be read: {error.strerror}") from None
         except msgspec.DecodeError:
             pass
         raise TextError(f"{path} is damaged")
@@ -261,8 +261,8 @@ class OfflineSeatStore:
             if str(self.folder).startswith("~"):
                 raise FileNotFoundError(0, "this user has no home directory")
             self.folder.mkdir(0o700, parents=True, exist_ok=True)
-        except OSError as fault:
-            raise self._make_directory_error(_CANNOT_SAVE_MESSAGE, fault) from None
+        except OSError as error:
+            raise self._make_directory_error(_CANNOT_SAVE_MESSAGE, error) from None
 
     def save(self, saved: SavedSeat, state: str = SEAT_SUFFIX) -> None:
         """Write a seat file atomically. Raises InvalidRequest if it cannot be written."""
@@ -272,12 +272,12 @@ class OfflineSeatStore:
         try:
             with atomic_write(path, suffix=f".{os.getpid()}.{get_ident()}.new") as file:
                 file.write(content + b"\n" + sha256(content).hexdigest().encode() + b"\n")
-        except OSError as fault:
-            raise self._make_directory_error(_CANNOT_SAVE_MESSAGE, fault) from None
+        except OSError as error:
+            raise self._make_directory_error(_CANNOT_SAVE_MESSAGE, error) from None
 
-    def _make_directory_error(self, what: str, fault: OSError) -> InvalidRequest:
-        why = f"{fault.strerror}; set LICRAFT_OFFLINE to use another directory"
-        return InvalidRequest(f"{what} in {self.folder}: {why}")
+    def _make_directory_error(self, description: str, error: OSError) -> InvalidRequest:
+        reason = f"{error.strerror}; set LICRAFT_OFFLINE to use another directory"
+        return InvalidRequest(f"{description} in {self.folder}: {reason}")
 
     def asked(self) -> list[SavedSeat]:
         """List the saved offline checkout requests that the pool has not responded to yet."""
@@ -397,20 +397,20 @@ class OfflineSeatStore:
         file system does not support locks.
         """
         files: list[IO[bytes]] = []
-        places = SeatLocks(files)
+        seat_locks = SeatLocks(files)
         try:
             for number in range(1, seat.places + 1):
                 if len(files) == count:
-                    return places
+                    return seat_locks
                 file = _try_lock_file(self.folder / f"{seat.ticket.id}.{number}.lock")
                 if file is not None:
                     files.append(file)
-        except OSError as fault:
-            places.free()
-            raise self._make_directory_error("cannot lock offline seats", fault) from None
+        except OSError as error:
+            seat_locks.free()
+            raise self._make_directory_error("cannot lock offline seats", error) from None
         if len(files) == count:
-            return places
-        places.free()
+            return seat_locks
+        seat_locks.free()
         return None
 
     def give_up(self, seat: SavedSeat, state: str = RETURNED) -> None:
@@ -426,8 +426,8 @@ class OfflineSeatStore:
             try:
                 self._rename(id, RETURNING_SUFFIX if is_returning else SEAT_SUFFIX, state)
                 fsync_directory(self.folder)  # Or a power failure could bring the seats back.
-            except OSError as fault:
-                raise self._make_directory_error("cannot return offline seats", fault) from None
+            except OSError as error:
+                raise self._make_directory_error("cannot return offline seats", error) from None
             self.remove(id, HELD_SUFFIX)
 
     def undo_return(self, id: str, *, was_held: bool) -> None:
@@ -474,9 +474,9 @@ def _try_lock_file(path: Path) -> IO[bytes] | None:
             import fcntl
 
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as fault:
+    except OSError as error:
         file.close()
-        if fault.errno not in _LOCK_BUSY_ERRNOS:
+        if error.errno not in _LOCK_BUSY_ERRNOS:
             raise
         return None
     return file

@@ -94,9 +94,9 @@ def decode_id(id: str) -> bytes:
         raise TextError(f"{id}: this ID cannot be encoded in a short text") from None
 
 
-def encode_request_text(asked: RequestPayload) -> str:
+def encode_request_text(request: RequestPayload) -> str:
     """Encode an offline checkout request as text that can be typed."""
-    return _encode_with_checksum(_REQUEST, msgspec.msgpack.encode(asked))
+    return _encode_with_checksum(_REQUEST, msgspec.msgpack.encode(request))
 
 
 def decode_request_text(text: str) -> RequestPayload:
@@ -104,12 +104,12 @@ def decode_request_text(text: str) -> RequestPayload:
     return _decode_payload(_require_payload(_extract_payload(_REQUEST, text)), RequestPayload)
 
 
-def encode_response_text(id: str, answered: ResponsePayload) -> str:
+def encode_response_text(id: str, response: ResponsePayload) -> str:
     """Encode the pool's grant of offline seats as text to type on an air-gapped machine.
 
     The text is valid only for the request with this ID.
     """
-    return _encode_with_checksum(_ANSWER, msgspec.msgpack.encode(answered), id)
+    return _encode_with_checksum(_ANSWER, msgspec.msgpack.encode(response), id)
 
 
 def decode_response_text(text: str, id: str) -> ResponsePayload | None:

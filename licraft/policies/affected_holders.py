@@ -26,27 +26,27 @@ class CurrentHolder:
 
 
 def find_denied_holders(
-    policy: Policy, holders: Iterable[CurrentHolder], at: datetime
+    policy: Policy, holders: Iterable[CurrentHolder], moment: datetime
 ) -> Iterator[tuple[PolicyRule, CurrentHolder]]:
     """Yield (rule, holder) for each holder whom a `deny` rule of the policy would deny."""
     for holder in holders:
-        rule = policy.find_access_rule(holder.feature, holder.person, at)
+        rule = policy.find_access_rule(holder.feature, holder.person, moment)
         if rule is not None and not rule.is_allow_rule and _applies(policy, rule, holder):
             yield rule, holder
 
 
 def find_overdue_holders(
-    policy: Policy, holders: Iterable[CurrentHolder], at: datetime
+    policy: Policy, holders: Iterable[CurrentHolder], moment: datetime
 ) -> Iterator[tuple[PolicyRule, CurrentHolder]]:
     """Yield (rule, holder) for each holder whose checkout already exceeds a `max_time` rule."""
     for holder in holders if "max_time" in policy.rule_types else ():
-        since = datetime.fromisoformat(holder.granted_at) if holder.granted_at else at
+        since = datetime.fromisoformat(holder.granted_at) if holder.granted_at else moment
         if holder.product and policy.find_first_rule(
             "max_time", holder.product, holder.person, since
         ):
             continue  # The product's rule takes precedence.
         rule = policy.find_first_rule("max_time", holder.feature, holder.person, since)
-        if rule is not None and 0 < rule.time_s <= (at - since).total_seconds():
+        if rule is not None and 0 < rule.time_s <= (moment - since).total_seconds():
             yield rule, holder
 
 
@@ -64,13 +64,13 @@ def find_holders_over_limit(
 
 
 def find_affected_holders(
-    policy: Policy, holders: Sequence[CurrentHolder], at: datetime
+    policy: Policy, holders: Sequence[CurrentHolder], moment: datetime
 ) -> Iterator[tuple[PolicyRule, list[CurrentHolder]]]:
     """Yield each rule with the holders whom it would deny or whose seats it would revoke."""
     found: dict[int, list[CurrentHolder]] = defaultdict(list)
     for rule, holder in (
-        *find_denied_holders(policy, holders, at),
-        *find_overdue_holders(policy, holders, at),
+        *find_denied_holders(policy, holders, moment),
+        *find_overdue_holders(policy, holders, moment),
     ):
         found[id(rule)].append(holder)
     limited: dict[int, list[CurrentHolder]] = defaultdict(list)
@@ -78,7 +78,7 @@ def find_affected_holders(
         for rule in policy.rules_for(holder.feature):
             if (
                 rule.verb == "limit"
-                and rule.schedule.is_active(at)
+                and rule.schedule.is_active(moment)
                 and _applies(policy, rule, holder)
             ):
                 limited[id(rule)].append(holder)

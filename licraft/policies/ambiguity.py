@@ -44,7 +44,7 @@ _TEXT_KEYS = ("for", "except", "say", "version")
 
 def find_rule_ambiguities(
     rule: PolicyRule,
-    given: Mapping[str, object],
+    raw_rule: Mapping[str, object],
     groups: Collection[str],
     numbers: Mapping[object, str],
 ) -> Iterator[str]:
@@ -53,7 +53,7 @@ def find_rule_ambiguities(
     `groups` holds the lowercase names of all groups. `numbers` holds the original text of each
     value that YAML parsed as a number with a different spelling.
     """
-    for key, value in given.items():
+    for key, value in raw_rule.items():
         text = str(value).strip()
         if key in numbers and key in (rule.verb, *_TEXT_KEYS):
             yield f"{key}: put quotes around `{numbers[key]}`, or it is read as a number"

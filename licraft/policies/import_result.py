@@ -63,14 +63,16 @@ class ImportResult:
     to_review: set[int] = field(default_factory=set)
     """The numbers of the lines whose restriction could not be converted exactly."""
 
-    def record_inexact(self, number: int, text: str, why: str) -> None:
+    def record_inexact(self, number: int, text: str, reason: str) -> None:
         """Record a restriction that was changed, and that the administrator should review."""
         self.to_review.add(number)
-        self.record_verdict(number, text, ImportVerdict.CHANGED, why)
+        self.record_verdict(number, text, ImportVerdict.CHANGED, reason)
 
-    def record_verdict(self, number: int, text: str, verdict: ImportVerdict, why: str = "") -> None:
+    def record_verdict(
+        self, number: int, text: str, verdict: ImportVerdict, reason: str = ""
+    ) -> None:
         """Record whether an imported line kept its meaning, changed it, or has no effect."""
-        self.lines.append(ImportedLine(number, text, verdict, why))
+        self.lines.append(ImportedLine(number, text, verdict, reason))
 
     def render_policy(self, number: int, source: str) -> str:
         """Return the policy as YAML, with a comment above each rule that gives its source line."""

@@ -31,10 +31,10 @@ class LdapMembership:
         self._texts = members
         return True
 
-    def add_groups(self, person: PolicyClient) -> PolicyClient:
+    def add_groups(self, client: PolicyClient) -> PolicyClient:
         """Return the client with its `ldap_groups` filled in."""
         if not self._members:
-            return person
-        names = tuple(person.name_variants("user"))
+            return client
+        names = tuple(client.name_variants("user"))
         groups = (group for group, users in self._members.items() if not users.isdisjoint(names))
-        return replace(person, ldap_groups=tuple(groups))
+        return replace(client, ldap_groups=tuple(groups))

@@ -208,58 +208,58 @@ def read_options_file(
 
     `packages` maps each package in a FlexNet site's license file to its features.
     """
-    reading = _ParserState(
+    state = _ParserState(
         ImportResult(product), case_sensitive=product == FLEXNET, packages=packages or {}
     )
     lines = list(_parse_lines(text, product))
-    _scan_global_options(reading, lines)
+    _scan_global_options(state, lines)
     for line in lines:
         if line.words[0].upper() in _GROUP_KEYWORDS:
-            _import_group_line(reading, line)
+            _import_group_line(state, line)
     for line in lines:
         if line.words[0].upper() not in _GROUP_KEYWORDS:
-            _import_line(reading, line)
-    found = reading.result
-    found.rules = [*reading.access.build_rules()]
-    found.rules += [
-        *map(partial(_add_exempt_users_to_limit, reading), reading.limits),
-        *reading.reserved,
+            _import_line(state, line)
+    result = state.result
+    result.rules = [*state.access.build_rules()]
+    result.rules += [
+        *map(partial(_add_exempt_users_to_limit, state), state.limits),
+        *state.reserved,
     ]
-    found.rules += [*reading.priorities, *reversed(reading.times), *reading.offline.build_rules()]
-    found.rules += sorted(reading.overdrafts, key=lambda rule: rule.extra_keys)  # Strictest first
-    found.rules += reading.others
-    if product == RLM and not reading.is_rlm_server_file:
+    result.rules += [*state.priorities, *reversed(state.times), *state.offline.build_rules()]
+    result.rules += sorted(state.overdrafts, key=lambda rule: rule.extra_keys)  # Strictest first
+    result.rules += state.others
+    if product == RLM and not state.is_rlm_server_file:
         more = (("seats", MAX_SEATS),)
-        found.rules.append(
+        result.rules.append(
             ImportedRule("overtake", "*", EVERYONE, comment=_EXPRESS_COMMENT, extra_keys=more)
         )
-    named = (f"{rule.people}, {dict(rule.extra_keys).get('except', '')}" for rule in found.rules)
+    named = (f"{rule.people}, {dict(rule.extra_keys).get('except', '')}" for rule in result.rules)
     used = {name for people in named for name in re.findall("group ([^,]+)", people)}
-    found.groups = {name: each for name, each in found.groups.items() if name in used}
-    found.lines.sort(key=lambda line: line.number)
-    return found
+    result.groups = {name: each for name, each in result.groups.items() if name in used}
+    result.lines.sort(key=lambda line: line.number)
+    return result
 
 
-def _scan_global_options(reading: _ParserState, lines: Sequence[_OptionsLine]) -> None:
+def _scan_global_options(state: _ParserState, lines: Sequence[_OptionsLine]) -> None:
     """Scan for lines that affect the whole file, including the lines above them."""
     groups, features = set[str](), set[str]()
     for line in lines:
         keyword, *words = line.words
         keyword = keyword.upper()
-        if keyword == "GROUPCASEINSENSITIVE" and reading.case_sensitive:
-            reading.group_case = " ".join(words).upper() != "ON"
-        elif keyword == "FQDN_MATCHING" and reading.case_sensitive:
-            reading.host_matching = " ".join(words).upper()
+        if keyword == "GROUPCASEINSENSITIVE" and state.case_sensitive:
+            state.group_case = " ".join(words).upper() != "ON"
+        elif keyword == "FQDN_MATCHING" and state.case_sensitive:
+            state.host_matching = " ".join(words).upper()
         elif keyword in _GROUP_KEYWORDS:
             groups.update(name.lower() for name in words[:1])
         elif _FEATURE_WORD_INDEX.get(keyword):
-            feature, license = _parse_feature(reading, line)
+            feature, license = _parse_feature(state, line)
             features.add(feature)
             if license:
-                reading.access.register_license(feature, license)
-    reading.groups = frozenset(groups)
+                state.access.register_license(feature, license)
+    state.groups = frozenset(groups)
     privileges = bool(features) and all(map(_PRIVILEGES.fullmatch, features))
-    reading.is_rlm_server_file = privileges and not reading.case_sensitive
+    state.is_rlm_server_file = privileges and not state.case_sensitive
 
 
 def _parse_lines(text: str, product: str) -> Iterator[_OptionsLine]:
@@ -281,10 +281,10 @@ def _parse_lines(text: str, product: str) -> Iterator[_OptionsLine]:
     yield from _tokenize_line(begun, whole)
 
 
-def _tokenize_line(number: int, whole: str) -> Iterator[_OptionsLine]:
+def _tokenize_line(number: int, raw_line: str) -> Iterator[_OptionsLine]:
     """Yield a line split into words, without its comment. Yield nothing if it has no words."""
-    comment = next((word.start() for word in _WORD.finditer(whole) if word[0][0] == "#"), None)
-    text = whole[:comment]
+    comment = next((word.start() for word in _WORD.finditer(raw_line) if word[0][0] == "#"), None)
+    text = raw_line[:comment]
     if words := [quoted or word for quoted, word in _WORD.findall(text)]:
         yield _OptionsLine(number, " ".join(text.split()), words)
 
@@ -294,52 +294,52 @@ def _parse_license_id(words: list[str]) -> str:
     return words[-1] if words and words[-1].lower().startswith("id=") else ""
 
 
-def _parse_feature(reading: _ParserState, line: _OptionsLine) -> tuple[str, str]:
+def _parse_feature(state: _ParserState, line: _OptionsLine) -> tuple[str, str]:
     """Return a line's feature and the license that the line is restricted to ("" for all)."""
     at = _FEATURE_WORD_INDEX[line.words[0].upper()]
     word = line.words[at] if at < len(line.words) else ""
     match = _QUALIFIER.fullmatch(word)
     name, license = (match["name"], match["what"]) if match else (word, "")
-    return reading.expand_feature(name), _parse_license_id(line.words) or license
+    return state.expand_feature(name), _parse_license_id(line.words) or license
 
 
-def _import_group_line(reading: _ParserState, line: _OptionsLine) -> None:
+def _import_group_line(state: _ParserState, line: _OptionsLine) -> None:
     """Import a line that defines the members of a group."""
-    found, kind = reading.result, _GROUP_KEYWORDS[line.words[0].upper()]
+    result, kind = state.result, _GROUP_KEYWORDS[line.words[0].upper()]
     if len(line.words) < 3:
-        found.record_verdict(
+        result.record_verdict(
             line.number, line.text, ImportVerdict.NO_EFFECT, "the group has no members"
         )
         return
     name, members = line.words[1], line.words[2:]
-    verdict, why = ImportVerdict.KEPT, ""
-    if not reading.case_sensitive and len(line.text) > _MAX_RLM_LINE:
+    verdict, reason = ImportVerdict.KEPT, ""
+    if not state.case_sensitive and len(line.text) > _MAX_RLM_LINE:
         whole = line.text[:_MAX_RLM_LINE].split()[2:]
         if not line.text[_MAX_RLM_LINE].isspace():
             whole.pop()  # Drop the name that was cut in half.
         lost = members[len(whole) :]
         members = whole
         verdict = ImportVerdict.CHANGED
-        why = (
+        reason = (
             f"RLM reads only {_MAX_RLM_LINE} characters of a line: {len(lost)} members, starting "
             f"with `{lost[0]}`, never had any effect and are left out"
         )
-    exact = reading.case_sensitive and reading.group_case
+    exact = state.case_sensitive and state.group_case
     usual = "host" if kind == "host_group" else "address" if kind == "internet_group" else "user"
-    key = reading.group_key(kind, name)
+    key = state.group_key(kind, name)
     for member in _split_at_commas(members):
-        if subject := reading.format_subject(usual, member, exact=exact):
-            reading.members.setdefault(key, []).append(subject)
-            found.groups[_make_policy_group_name(key)] = reading.members[key]
+        if subject := state.format_subject(usual, member, exact=exact):
+            state.members.setdefault(key, []).append(subject)
+            result.groups[_make_policy_group_name(key)] = state.members[key]
         else:
-            reading.incomplete_groups.add(key)
-            found.to_review.add(line.number)
-            verdict, why = ImportVerdict.CHANGED, f"`{member[:40]}` is not a valid {usual}"
-    found.record_verdict(
+            state.incomplete_groups.add(key)
+            result.to_review.add(line.number)
+            verdict, reason = ImportVerdict.CHANGED, f"`{member[:40]}` is not a valid {usual}"
+    result.record_verdict(
         line.number,
         line.text,
         verdict,
-        "; ".join(filter(None, [why, _format_windows_domain_warning(members)])),
+        "; ".join(filter(None, [reason, _format_windows_domain_warning(members)])),
     )
 
 
@@ -362,97 +362,97 @@ def _make_policy_group_name(key: tuple[str, str]) -> str:
     return name if kind == "group" else f"{name} {kind.partition('_')[0]}s"
 
 
-def _import_line(reading: _ParserState, line: _OptionsLine) -> None:
+def _import_line(state: _ParserState, line: _OptionsLine) -> None:
     """Import any line other than a group definition, dispatching on its keyword."""
-    found, keyword, words = reading.result, line.words[0].upper(), line.words[1:]
+    result, keyword, words = state.result, line.words[0].upper(), line.words[1:]
     has_number = bool(words and _NUMBER.fullmatch(words[0]))
     seats = min(max(int(words[0]), 0), MAX_SEATS) if has_number else 0
     if keyword in ("INCLUDE", "EXCLUDE") and "".join(words[:1]).lower() == _ROAM_LICENSE:
-        _import_subject_line(reading, line, f"{keyword[:2]}-OFFLINE", ["*"], words[1:])
+        _import_subject_line(state, line, f"{keyword[:2]}-OFFLINE", ["*"], words[1:])
     elif keyword in ("INCLUDE", "EXCLUDE"):
-        _import_subject_line(reading, line, keyword, words[:1], words[1:])
+        _import_subject_line(state, line, keyword, words[:1], words[1:])
     elif keyword in ("INCLUDEALL", "EXCLUDEALL", "INCLUDE_ALL", "EXCLUDE_ALL"):
-        _import_subject_line(reading, line, keyword[:7], ["*"], words)
+        _import_subject_line(state, line, keyword[:7], ["*"], words)
     elif keyword in ("MAX", "RESERVE") and has_number:
-        _import_subject_line(reading, line, keyword, words[1:2], words[2:], seats)
-    elif keyword in ("EXEMPT_MAX", "EXEMPTALL_MAX") and not reading.case_sensitive:
+        _import_subject_line(state, line, keyword, words[1:2], words[2:], seats)
+    elif keyword in ("EXEMPT_MAX", "EXEMPTALL_MAX") and not state.case_sensitive:
         features = words[:1] if keyword == "EXEMPT_MAX" else ["*"]
         _import_subject_line(
-            reading, line, "EXEMPT", features, words[len(words) and keyword == "EXEMPT_MAX" :]
+            state, line, "EXEMPT", features, words[len(words) and keyword == "EXEMPT_MAX" :]
         )
-    elif keyword == "PRIORITY" and has_number and not reading.case_sensitive:
-        _import_subject_line(reading, line, keyword, words[1:2], words[2:], seats)
+    elif keyword == "PRIORITY" and has_number and not state.case_sensitive:
+        _import_subject_line(state, line, keyword, words[1:2], words[2:], seats)
     elif match := _OFFLINE.fullmatch(keyword):
         features = ["*"] if match[2] else words[:1]
         _import_subject_line(
-            reading, line, f"{match[1]}-OFFLINE", features, words[0 if match[2] else 1 :]
+            state, line, f"{match[1]}-OFFLINE", features, words[0 if match[2] else 1 :]
         )
     elif keyword in _DURATION_KEYWORDS or keyword in _NUMERIC_LIMIT_KEYWORDS:
-        _import_numeric_line(reading, line, keyword)
-    elif keyword == "EXPRESS" and not reading.case_sensitive:
-        _import_express_line(reading, line)
-    elif keyword in ("GROUPCASEINSENSITIVE", "FQDN_MATCHING") and reading.case_sensitive:
-        found.record_verdict(line.number, line.text, ImportVerdict.KEPT)
+        _import_numeric_line(state, line, keyword)
+    elif keyword == "EXPRESS" and not state.case_sensitive:
+        _import_express_line(state, line)
+    elif keyword in ("GROUPCASEINSENSITIVE", "FQDN_MATCHING") and state.case_sensitive:
+        result.record_verdict(line.number, line.text, ImportVerdict.KEPT)
     elif _SERVER_OPERATION_KEYWORDS.fullmatch(keyword):
-        why = "it configures the license server's operation, not who may use a feature"
-        found.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, why)
+        reason = "it configures the license server's operation, not who may use a feature"
+        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
     elif re.search("ACTIVATION|ENTITLEMENT", keyword):
-        found.to_review.add(line.number)
-        why = "licraft has no activation: use offline seats to tie seats to one machine"
-        found.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, why)
+        result.to_review.add(line.number)
+        reason = "licraft has no activation: use offline seats to tie seats to one machine"
+        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
     elif keyword == "TIMEZONE":
         feature = words[1] if len(words) > 1 and not _parse_license_id(words[:2]) else "*"
-        _deny_everyone(reading, line, "EXCLUDE", feature, "licraft has no rules by time zone")
+        _deny_everyone(state, line, "EXCLUDE", feature, "licraft has no rules by time zone")
     elif keyword == "MINREMOVE":
-        why = "licraft has no times before a seat can be revoked"
-        found.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, why)
+        reason = "licraft has no times before a seat can be revoked"
+        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
     elif keyword in ("MAX", "RESERVE"):
-        found.to_review.add(line.number)
-        why = f"expected {keyword} NUMBER FEATURE TYPE NAME"
-        found.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, why)
+        result.to_review.add(line.number)
+        reason = f"expected {keyword} NUMBER FEATURE TYPE NAME"
+        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
     else:
-        found.to_review.add(line.number)
-        why = f"{found.product} has no keyword `{line.words[0][:40]}`"
-        if reading.case_sensitive:
-            why += "; if it belongs to the line above, end that with `\\`"
-        found.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, why)
+        result.to_review.add(line.number)
+        reason = f"{result.product} has no keyword `{line.words[0][:40]}`"
+        if state.case_sensitive:
+            reason += "; if it belongs to the line above, end that with `\\`"
+        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
 
 
 def _deny_everyone(
-    reading: _ParserState, line: _OptionsLine, keyword: str, feature: str, why: str
+    state: _ParserState, line: _OptionsLine, keyword: str, feature: str, reason: str
 ) -> None:
     """Import an INCLUDE or EXCLUDE line whose subject is unknown, so that nobody gains access."""
     qualified, included = _QUALIFIER.fullmatch(feature), keyword.startswith("IN")
-    feature = reading.expand_feature(qualified["name"] if qualified else feature)
+    feature = state.expand_feature(qualified["name"] if qualified else feature)
     what = "every feature" if feature == "*" else feature
     comment = f"line {line.number} could not be converted: replace this rule"
     rule = ImportedRule("deny", feature, EVERYONE, line.number, comment)
     rule = replace(rule, verb="allow", people="") if included else rule
     if keyword.endswith("-OFFLINE"):
         what = f"offline use of {what}"
-        reading.offline.add_access_line(rule, included=included)
+        state.offline.add_access_line(rule, included=included)
     else:
         license = qualified["what"] if qualified else _parse_license_id(line.words)
-        reading.access.add_line(rule, license)
+        state.access.add_line(rule, license)
     whom = "whom no other line includes" if included else "until you edit the policy"
-    reading.result.record_inexact(
-        line.number, line.text, f"{why}; {what} is denied to everyone {whom}"
+    state.result.record_inexact(
+        line.number, line.text, f"{reason}; {what} is denied to everyone {whom}"
     )
 
 
 def _import_unreadable_line(
-    reading: _ParserState, line: _OptionsLine, keyword: str, features: list[str], why: str
+    state: _ParserState, line: _OptionsLine, keyword: str, features: list[str], reason: str
 ) -> None:
     """Import a line whose subject is unknown. It has no effect, unless it is about access."""
     if features and keyword.startswith(("IN", "EXCLUDE", "EX-")):
-        _deny_everyone(reading, line, keyword, features[0], why)
+        _deny_everyone(state, line, keyword, features[0], reason)
     else:
-        reading.result.to_review.add(line.number)
-        reading.result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, why)
+        state.result.to_review.add(line.number)
+        state.result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
 
 
 def _read_subjects(
-    reading: _ParserState, line: _OptionsLine, keyword: str, features: list[str], words: list[str]
+    state: _ParserState, line: _OptionsLine, keyword: str, features: list[str], words: list[str]
 ) -> str | None:
     """Return whom TYPE NAME in `words` means, or else import the line without it and return None.
 
@@ -460,8 +460,8 @@ def _read_subjects(
     """
     kind, names = "".join(words[:1]).lower(), _split_at_commas(words[1:])
     if not features or not (kind == "noproject" or (names and _is_subject_type(kind))):
-        why = "expected a feature, a type such as USER, HOST or GROUP, and a name"
-        _import_unreadable_line(reading, line, keyword, features, why)
+        reason = "expected a feature, a type such as USER, HOST or GROUP, and a name"
+        _import_unreadable_line(state, line, keyword, features, reason)
         return None
     if kind == "noproject":
         return "without project"
@@ -469,23 +469,25 @@ def _read_subjects(
     names = names if is_ban else names[:1]
     if kind == "user" and len(names) > 1 and names == words[1:] and len(line.text) < MAX_NAME:
         names.append(" ".join(names))
-    subjects = [_to_subject_expression(reading, kind, name) for name in names]
+    subjects = [_to_subject_expression(state, kind, name) for name in names]
     if kind in _GROUPS:
-        is_lost = any(reading.group_key(kind, name) in reading.incomplete_groups for name in names)
+        is_lost = any(state.group_key(kind, name) in state.incomplete_groups for name in names)
     else:
         is_lost = not all(subjects)
     if any(subjects) and not (is_ban and is_lost):
         return join_subjects(filter(None, subjects))
-    why = f"there is no {kind.upper()} `{names[0]}`"
+    reason = f"there is no {kind.upper()} `{names[0]}`"
     if is_lost:
-        why = f"a policy cannot express {kind.upper()} `{' '.join(words[1:])[:40]}`"
+        reason = f"a policy cannot express {kind.upper()} `{' '.join(words[1:])[:40]}`"
     # A group without members bans nobody.
-    _import_unreadable_line(reading, line, keyword, [] if is_ban and not is_lost else features, why)
+    _import_unreadable_line(
+        state, line, keyword, [] if is_ban and not is_lost else features, reason
+    )
     return None
 
 
 def _import_subject_line(
-    reading: _ParserState,
+    state: _ParserState,
     line: _OptionsLine,
     keyword: str,
     features: list[str],
@@ -493,10 +495,12 @@ def _import_subject_line(
     seats: int = 0,
 ) -> None:
     """Import a line for certain users or hosts, such as INCLUDE, MAX or RESERVE."""
-    found, remarks = reading.result, []
-    if reading.is_rlm_server_file and "CLUDE" in keyword:
-        why = "it says who may control RLM's server; licraft authenticates administrators by token"
-        found.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, why)
+    result, remarks = state.result, []
+    if state.is_rlm_server_file and "CLUDE" in keyword:
+        reason = (
+            "it says who may control RLM's server; licraft authenticates administrators by token"
+        )
+        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
         return
     license = _parse_license_id(words)
     words = words[:-1] if license else words
@@ -504,18 +508,18 @@ def _import_subject_line(
     people: str | None = _ALL_GROUPS
     if not (keyword == "MAX" and kind in _GROUPS and words[1:2] == [_ALL_GROUPS]):
         meaning = "EXCLUDE" if keyword == "MAX" and not seats else keyword
-        people = _read_subjects(reading, line, meaning, features, words)
+        people = _read_subjects(state, line, meaning, features, words)
     if people is None:
         return
-    feature, version = features[0], EACH_VERSION if reading.case_sensitive else ""
+    feature, version = features[0], EACH_VERSION if state.case_sensitive else ""
     if match := _QUALIFIER.fullmatch(feature):
         feature, license, version = match["name"], match["what"], ""
         if keyword == "RESERVE" and license.upper().startswith("VERSION="):
             license, version = "", license.partition("=")[2]
-    feature = reading.expand_feature(feature)
-    divided = keyword in ("INCLUDE", "EXCLUDE") and reading.access.has_multiple_licenses(feature)
+    feature = state.expand_feature(feature)
+    divided = keyword in ("INCLUDE", "EXCLUDE") and state.access.has_multiple_licenses(feature)
     if license and keyword != "RESERVE":
-        found.to_review.add(line.number)
+        result.to_review.add(line.number)
     if license and divided:
         remarks.append(
             "anyone who may use one license of the feature gets seats from all its licenses"
@@ -528,24 +532,24 @@ def _import_subject_line(
         remarks.append(f"expected one name without spaces: {used}")
     rule = ImportedRule(_VERBS.get(keyword, ""), feature, people, line.number)
     verdict = ImportVerdict.CHANGED if license or len(names) > 1 else ImportVerdict.KEPT
-    is_overridden = reading.case_sensitive and (kind, feature) in reading.limited_for_all
+    is_overridden = state.case_sensitive and (kind, feature) in state.limited_for_all
     if keyword == "MAX" and is_overridden and seats and not license:
         verdict = ImportVerdict.NO_EFFECT
         remarks += ["it is ignored", f"an earlier line applies to all {kind}s"]
     elif keyword == "MAX":
-        remarks += _import_max_line(reading, rule, kind, seats)
+        remarks += _import_max_line(state, rule, kind, seats)
     elif keyword == "RESERVE":
         which = (("version", version),) if version else ()
-        reading.reserved.append(replace(rule, extra_keys=(("seats", seats), *which)))
+        state.reserved.append(replace(rule, extra_keys=(("seats", seats), *which)))
     elif keyword == "EXEMPT":
-        reading.exemptions[feature].append((line.number, people))
+        state.exemptions[feature].append((line.number, people))
     elif keyword == "PRIORITY":
         place = ("place", min(max(seats, 1), _MAX_IMPORTED_PRIORITY))
-        reading.priorities.append(replace(rule, verb="priority", extra_keys=(place,)))
+        state.priorities.append(replace(rule, verb="priority", extra_keys=(place,)))
     elif keyword.endswith("-OFFLINE"):
-        reading.offline.add_access_line(rule, included=keyword.startswith("IN"))
+        state.offline.add_access_line(rule, included=keyword.startswith("IN"))
     else:
-        reading.access.add_line(rule, license)
+        state.access.add_line(rule, license)
         if keyword == "INCLUDE" and not divided:
             whom = "every feature" if feature == "*" else feature
             remarks.append(f"it denies {whom} to everyone who is not on the list")
@@ -553,7 +557,7 @@ def _import_subject_line(
         remarks.append("the name is case-sensitive: remove the `=` to ignore case")
     if kind == "user" and (domain := _format_windows_domain_warning(words[1:2])):
         remarks.append(domain)
-    found.record_verdict(line.number, line.text, verdict, "; ".join(remarks))
+    result.record_verdict(line.number, line.text, verdict, "; ".join(remarks))
 
 
 _EXPRESS_COMMENT = (
@@ -563,7 +567,7 @@ _BANS = ("EXCLUDE", "EX-OFFLINE")
 _VERBS = {"INCLUDE": "allow", "EXCLUDE": "deny", "MAX": "limit", "RESERVE": "reserve"}
 
 
-def _import_max_line(reading: _ParserState, rule: ImportedRule, kind: str, seats: int) -> list[str]:
+def _import_max_line(state: _ParserState, rule: ImportedRule, kind: str, seats: int) -> list[str]:
     """Import a MAX line, which limits seats, and return remarks for the import report.
 
     A MAX line for all users gives each user a separate limit. To give one user a different limit,
@@ -571,28 +575,28 @@ def _import_max_line(reading: _ParserState, rule: ImportedRule, kind: str, seats
     lines for groups work in the same way.
     """
     if rule.people == _ALL_GROUPS:
-        reading.limited_for_all.add((kind, rule.features))
+        state.limited_for_all.add((kind, rule.features))
         groups = [
-            f"group {_make_policy_group_name(key)}" for key in reading.members if key[0] == "group"
+            f"group {_make_policy_group_name(key)}" for key in state.members if key[0] == "group"
         ]
         more = (("together", seats),)
-        reading.limits += [
+        state.limits += [
             replace(rule, people=group, extra_keys=more)
             for group in groups
-            if group not in reading.limited[rule.features]
+            if group not in state.limited[rule.features]
         ]
         return ["for each group together"]
     each = rule.people == EVERYONE
     if each:
-        named = [people for people in reading.limited[rule.features] if " " not in people]
-        reading.exemptions[rule.features] += [(rule.line, people) for people in named]
-        reading.limited_for_all.add((kind, rule.features))
-    reading.limited[rule.features].append(rule.people)
-    reading.limits.append(replace(rule, extra_keys=(("each" if each else "together", seats),)))
+        named = [people for people in state.limited[rule.features] if " " not in people]
+        state.exemptions[rule.features] += [(rule.line, people) for people in named]
+        state.limited_for_all.add((kind, rule.features))
+    state.limited[rule.features].append(rule.people)
+    state.limits.append(replace(rule, extra_keys=(("each" if each else "together", seats),)))
     return ["for the whole group together"] if kind in _GROUPS else []
 
 
-def _import_numeric_line(reading: _ParserState, line: _OptionsLine, keyword: str) -> None:
+def _import_numeric_line(state: _ParserState, line: _OptionsLine, keyword: str) -> None:
     """Import an options file line that has a feature and a number, such as TIMEOUT.
 
     FlexNet puts the feature first, while RLM puts the number first.
@@ -601,13 +605,13 @@ def _import_numeric_line(reading: _ParserState, line: _OptionsLine, keyword: str
     words = line.words[1 : -1 if license else None][:2]
     if keyword == "TIMEOUTALL" or (kind and len(words) == 1 and _NUMBER.fullmatch(words[0])):
         words = [*words[:1], "*"]
-    elif reading.case_sensitive:
+    elif state.case_sensitive:
         words.reverse()
     words.sort(key=lambda word: not _NUMBER.fullmatch(word))  # Accept the other product's order.
     if len(words) < 2 or not _NUMBER.fullmatch(words[0]) or (not kind and int(words[0]) < 0):
-        why = f"expected {keyword} with a feature and a number"
+        reason = f"expected {keyword} with a feature and a number"
         meaning = keyword if kind in (None, "overdraft") else "EX-OFFLINE"
-        _import_unreadable_line(reading, line, meaning, words[-1:], why)
+        _import_unreadable_line(state, line, meaning, words[-1:], reason)
         return
     number, feature, remarks = int(words[0]), words[1], []
     if number < 0:
@@ -617,29 +621,29 @@ def _import_numeric_line(reading: _ParserState, line: _OptionsLine, keyword: str
         feature, license = qualified["name"], qualified["what"]
     if license:
         remarks.append(f"for all licenses of the feature, not only `{license}`")
-    feature = "*" if feature.lower() == _ROAM_LICENSE else reading.expand_feature(feature)
+    feature = "*" if feature.lower() == _ROAM_LICENSE else state.expand_feature(feature)
     rule = ImportedRule(
         _DURATION_KEYWORDS.get(keyword, "overdraft"), feature, EVERYONE, line.number
     )
     match kind:
         case "days":
-            reading.offline.add_limit_line(rule, "hours", 24 * number, license)
+            state.offline.add_limit_line(rule, "hours", 24 * number, license)
         case "hours" | "keep" | "together":
-            reading.offline.add_limit_line(rule, kind, number, license)
+            state.offline.add_limit_line(rule, kind, number, license)
         case "overdraft":
-            reading.overdrafts.append(replace(rule, extra_keys=(("seats", number),)))
+            state.overdrafts.append(replace(rule, extra_keys=(("seats", number),)))
         case _:
             if rule.verb == "idle":
                 remarks.append("only for applications that report when they are idle")
-                if not reading.case_sensitive and number < _RLM_MIN_IDLE_S:
+                if not state.case_sensitive and number < _RLM_MIN_IDLE_S:
                     number = _RLM_MIN_IDLE_S
                     remarks.append("RLM's minimum is one hour")
-            reading.times.append(replace(rule, extra_keys=(("time", format_duration(number)),)))
+            state.times.append(replace(rule, extra_keys=(("time", format_duration(number)),)))
     verdict = ImportVerdict.CHANGED if license else ImportVerdict.KEPT
-    reading.result.record_verdict(line.number, line.text, verdict, "; ".join(remarks))
+    state.result.record_verdict(line.number, line.text, verdict, "; ".join(remarks))
 
 
-def _import_express_line(reading: _ParserState, line: _OptionsLine) -> None:
+def _import_express_line(state: _ParserState, line: _OptionsLine) -> None:
     """Import an EXPRESS line of an options file.
 
     The line says whether small requests may overtake larger ones that are waiting for seats.
@@ -649,16 +653,16 @@ def _import_express_line(reading: _ParserState, line: _OptionsLine) -> None:
         rule = ImportedRule(
             "overtake", features[0], EVERYONE, line.number, extra_keys=(("seats", 0),)
         )
-        reading.others.append(rule)
-    reading.result.record_verdict(line.number, line.text, ImportVerdict.KEPT)
+        state.others.append(rule)
+    state.result.record_verdict(line.number, line.text, ImportVerdict.KEPT)
 
 
-def _add_exempt_users_to_limit(reading: _ParserState, rule: ImportedRule) -> ImportedRule:
+def _add_exempt_users_to_limit(state: _ParserState, rule: ImportedRule) -> ImportedRule:
     """Add the users whom the options file exempts to the `except` key of a `limit` rule.
 
     Only a rule that applies to everyone is changed.
     """
-    found = [each for name in {"*", rule.features} for each in reading.exemptions.get(name, ())]
+    found = [each for name in {"*", rule.features} for each in state.exemptions.get(name, ())]
     if rule.people != EVERYONE or not found:
         return rule
     spared = join_subjects(people for _, people in sorted(found, key=itemgetter(0)))
@@ -669,14 +673,14 @@ def _is_subject_type(kind: str) -> bool:
     return kind in _KINDS or kind in _GROUPS
 
 
-def _to_subject_expression(reading: _ParserState, kind: str, name: str) -> str | None:
+def _to_subject_expression(state: _ParserState, kind: str, name: str) -> str | None:
     """Convert a user, host or group in an options file to the syntax of a policy rule.
 
     Return None for a group that the file does not define, or a name that a policy cannot express.
     """
     if kind in _GROUPS:
-        key = reading.group_key(kind, name)
-        return f"group {_make_policy_group_name(key)}" if key in reading.members else None
+        key = state.group_key(kind, name)
+        return f"group {_make_policy_group_name(key)}" if key in state.members else None
     if kind == "user" and name in ("*", "ALL_USERS"):
         return EVERYONE
-    return reading.format_subject(_KINDS[kind], name, exact=reading.case_sensitive)
+    return state.format_subject(_KINDS[kind], name, exact=state.case_sensitive)

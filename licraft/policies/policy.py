@@ -173,25 +173,27 @@ class _RuleMatcher:
                 continue
             todo = [rule.subjects]
             while todo:
-                who = todo.pop()
-                if id(who) in seen:
+                subjects = todo.pop()
+                if id(subjects) in seen:
                     continue  # An earlier rule names the same group and takes precedence.
-                seen.add(id(who))
-                todo += who.groups
-                for key in who.keys:
+                seen.add(id(subjects))
+                todo += subjects.groups
+                for key in subjects.keys:
                     self._position_by_key.setdefault(key, place)
-                if who.everyone or who.patterns or who.networks:
+                if subjects.everyone or subjects.patterns or subjects.networks:
                     self._unindexed.append(place)
 
-    def find_first_match(self, person: PolicyClient, at: datetime) -> tuple[int, PolicyRule] | None:
-        """Return the position and rule of the first rule that matches `person` at time `at`."""
+    def find_first_match(
+        self, client: PolicyClient, moment: datetime
+    ) -> tuple[int, PolicyRule] | None:
+        """Return the position and rule of the first rule that matches `client` at time `moment`."""
         places = self._position_by_key
-        first = min((places[key] for key in person.keys if key in places), default=None)
+        first = min((places[key] for key in client.keys if key in places), default=None)
         for place in self._unindexed:
             if first is not None and place >= first:
                 break
             rule = self._rules[place]
-            if rule.schedule.is_active(at) and rule.matches(person):
+            if rule.schedule.is_active(moment) and rule.matches(client):
                 first = place
                 break
         return None if first is None else (first, self._rules[first])
@@ -247,18 +249,18 @@ class Policy:
             self.index_by_feature(*verbs).preload_features(features)
 
     def find_access_rule(
-        self, feature: str, person: PolicyClient, at: datetime
+        self, feature: str, client: PolicyClient, moment: datetime
     ) -> PolicyRule | None:
         """Return the `allow` or `deny` rule that decides a checkout.
 
         Returns None if no rule matches, in which case the checkout is allowed.
         """
-        return self._find_first_match(_ACCESS_VERBS, feature, person, at)
+        return self._find_first_match(_ACCESS_VERBS, feature, client, moment)
 
     def next_allowed_time(
-        self, feature: str, person: PolicyClient, at: datetime
+        self, feature: str, client: PolicyClient, moment: datetime
     ) -> datetime | None:
-        """Return the first time after `at` when a denied client may use a feature.
+        """Return the first time after `moment` when a denied client may use a feature.
 
         Returns None if the client will never be allowed.
         """
@@ -266,40 +268,40 @@ class Policy:
             return None
         rules = self.index_by_feature(*_ACCESS_VERBS).rules_for(feature)
         times = {
-            rule.schedule for rule in rules if rule.schedule is not ALWAYS and rule.matches(person)
+            rule.schedule for rule in rules if rule.schedule is not ALWAYS and rule.matches(client)
         }
-        transitions = sorted({turn for each in times for turn in each.list_transitions(at)})
+        transitions = sorted({turn for each in times for turn in each.list_transitions(moment)})
         for turn in transitions[:_MAX_TRANSITIONS]:
-            rule = self.find_access_rule(feature, person, turn)
+            rule = self.find_access_rule(feature, client, turn)
             if rule is None or rule.is_allow_rule:
                 return turn
         return None
 
     def find_first_rule(
-        self, verb: str, feature: str, person: PolicyClient, at: datetime
+        self, verb: str, feature: str, client: PolicyClient, moment: datetime
     ) -> PolicyRule | None:
         """Return the first rule of type `verb`, such as `idle`, for a feature and client."""
-        return self._find_first_match((verb,), feature, person, at)
+        return self._find_first_match((verb,), feature, client, moment)
 
-    def queue_priority(self, feature: str, person: PolicyClient, at: datetime) -> int:
+    def queue_priority(self, feature: str, client: PolicyClient, moment: datetime) -> int:
         """Return a waiting client's queue priority. Lower numbers are served first."""
-        rule = self.find_first_rule("priority", feature, person, at)
+        rule = self.find_first_rule("priority", feature, client, moment)
         place = rule.place if rule is not None else DEFAULT_PRIORITY
         lends = any(
-            rule.lends and rule.schedule.is_active(at) and rule.matches(person)
+            rule.lends and rule.schedule.is_active(moment) and rule.matches(client)
             for rule in self.index_by_feature("reserve").rules_for(feature)
         )
         return min(place, 1) if lends else place
 
     def _find_first_match(
-        self, verbs: tuple[str, ...], feature: str, person: PolicyClient, at: datetime
+        self, verbs: tuple[str, ...], feature: str, client: PolicyClient, moment: datetime
     ) -> PolicyRule | None:
         found = []
         for group in self.index_by_feature(*verbs).groups_for(feature):
             known = self._matchers.get(group)
             if known is None:
                 known = self._matchers[group] = _RuleMatcher(group.rules)
-            if (first := known.find_first_match(person, at)) is not None:
+            if (first := known.find_first_match(client, moment)) is not None:
                 found.append(first)
         return min(found)[1] if found else None
 
@@ -330,8 +332,8 @@ class Policy:
     def quota_demand(
         self,
         feature: str,
-        person: PolicyClient,
-        at: datetime,
+        client: PolicyClient,
+        moment: datetime,
         versions: int = 1,
         product: str = "",
         sold: SoldProducts = (),
@@ -345,15 +347,15 @@ class Policy:
         keys: dict[str, None] = {}
         limits = []
         for rule in self._list_limits(feature, product):
-            if rule.matches(person):
-                whose = limit_counter_name(rule, person)
+            if rule.matches(client):
+                whose = limit_counter_name(rule, client)
                 keys[f"{feature}/{whose}"] = None
-                if rule.schedule.is_active(at):
+                if rule.schedule.is_active(moment):
                     limits.append((f"{feature}/{whose}", rule.seats))
-        reserved = self.list_reservations(feature, at, versions, sold)
+        reserved = self.list_reservations(feature, moment, versions, sold)
         if reserved:
             usable = (r for r in self._list_reserving(feature, sold) if r.product in ("", product))
-            own = (r.key for r in usable if r.rule.matches(person))
+            own = (r.key for r in usable if r.rule.matches(client))
             keeping = {key for key, seats in reserved if seats}  # Active now, and not lent.
             keys[max(own, key=keeping.__contains__, default=reserved[-1][0])] = None
         return QuotaDemand(tuple(keys), tuple(limits), reserved) if keys else None
@@ -385,7 +387,7 @@ class Policy:
                         _Reservation(f"{feature}/{name}/{rule.counter_name}", rule, units, name)
                     )
         if sold:
-            found.sort(key=lambda each: (each.rule.line, each.rule.place_in_line))
+            found.sort(key=lambda each: (each.rule.line, each.rule.index_in_line))
         return found
 
     def can_recount_limits(self, feature: str) -> bool:
@@ -399,7 +401,7 @@ class Policy:
     def update_quota_keys(
         self,
         feature: str,
-        person: PolicyClient,
+        client: PolicyClient,
         keys: tuple[str, ...],
         product: str = "",
         sold: SoldProducts = (),
@@ -413,18 +415,18 @@ class Policy:
         def applies(rule: PolicyRule, key: str) -> bool:
             kinds = rule.subjects.kinds | rule.exempt.kinds
             if kinds.isdisjoint(_UNRECORDED_KINDS):
-                return rule.matches(person)
+                return rule.matches(client)
             may_join = (
                 "ldap" in kinds
                 and rule.exempt.kinds.isdisjoint(_UNRECORDED_KINDS)
                 and kinds.isdisjoint(_WITHOUT_UNRECORDED)
             )
-            return key in keys or (may_join and rule.matches(person))
+            return key in keys or (may_join and rule.matches(client))
 
         found = [
             key
             for rule in self._list_limits(feature, product)
-            if applies(rule, key := f"{feature}/{limit_counter_name(rule, person)}")
+            if applies(rule, key := f"{feature}/{limit_counter_name(rule, client)}")
         ]
         if reserving := self._list_reserving(feature, sold):
             own = (
@@ -434,7 +436,7 @@ class Policy:
         return tuple(dict.fromkeys(found))
 
     def list_reservations(
-        self, feature: str, at: datetime, versions: int = 1, sold: SoldProducts = ()
+        self, feature: str, moment: datetime, versions: int = 1, sold: SoldProducts = ()
     ) -> tuple[tuple[str, int], ...]:
         """Return a feature's reservations in order, as (quota counter key, seats) pairs.
 
@@ -445,14 +447,16 @@ class Policy:
             (
                 each.key,
                 each.seats * (versions if each.rule.version == EACH_VERSION else 1)
-                if each.rule.schedule.is_active(at) and not each.rule.lends
+                if each.rule.schedule.is_active(moment) and not each.rule.lends
                 else 0,
             )
             for each in self._list_reserving(feature, sold)
         ]
         return (*found, (unreserved_counter(feature), 0)) if found else ()
 
-    def list_version_reservations(self, feature: str, at: datetime) -> list[tuple[str, str, int]]:
+    def list_version_reservations(
+        self, feature: str, moment: datetime
+    ) -> list[tuple[str, str, int]]:
         """Return a feature's active reservations that are for a specific product version.
 
         Each is a tuple of the version, the name of its quota counter, and the number of seats.
@@ -461,7 +465,7 @@ class Policy:
             (rule.version, f"{feature}/{rule.counter_name}", rule.seats)
             for rule in self.index_by_feature("reserve").rules_for(feature)
             if rule.version not in ("", EACH_VERSION)
-            and rule.schedule.is_active(at)
+            and rule.schedule.is_active(moment)
             and not rule.lends
         ]
 
@@ -477,18 +481,18 @@ class Policy:
 
     def with_counters_by_line(self) -> Policy:
         """Return the policy with one counter per line, user and host, as before state version 5."""
-        if not any(rule.place_in_line or rule.has_own_counters for rule in self.rules):
+        if not any(rule.index_in_line or rule.has_own_counters for rule in self.rules):
             return self
-        rules = [replace(rule, place_in_line=0, has_own_counters=False) for rule in self.rules]
+        rules = [replace(rule, index_in_line=0, has_own_counters=False) for rule in self.rules]
         return replace(self, rules=rules, _indices={}, _matchers={})
 
 
-def limit_counter_name(rule: PolicyRule, person: PolicyClient) -> str:
+def limit_counter_name(rule: PolicyRule, client: PolicyClient) -> str:
     """Return the name of the quota counter to which a `limit` rule charges a client's seats."""
     own = f" in {rule.counter_name}" if rule.has_own_counters else ""
     if rule.each_host:
-        return f"host {user_host_key('', person.host)[1]}{own}"
-    return f"each {canonical_user_name(person)}{own}" if rule.each else rule.counter_name
+        return f"host {user_host_key('', client.host)[1]}{own}"
+    return f"each {canonical_user_name(client)}{own}" if rule.each else rule.counter_name
 
 
 def _matches_some_seats(rule: PolicyRule) -> bool:
@@ -499,9 +503,9 @@ def _matches_some_seats(rule: PolicyRule) -> bool:
     return not (rule.subjects.kinds | rule.exempt.kinds) <= constant
 
 
-def canonical_user_name(person: PolicyClient) -> str:
+def canonical_user_name(client: PolicyClient) -> str:
     """Return a client's normalized user name, or its host name if it reports no user."""
-    return (["", *person.name_variants("host"), *person.name_variants("user")])[-1]
+    return (["", *client.name_variants("host"), *client.name_variants("user")])[-1]
 
 
 def read_policy(text: str, name: str = "", *, allow_ldap: bool = True) -> Policy:
@@ -512,8 +516,8 @@ def read_policy(text: str, name: str = "", *, allow_ldap: bool = True) -> Policy
     """
     try:
         document = read_document(text)
-    except YamlError as fault:
-        raise TextError(str(fault), name) from None
+    except YamlError as error:
+        raise TextError(str(error), name) from None
     value = document.value
     if not isinstance(value, dict) or not {"rules", "groups", "number"} & value.keys():
         raise TextError("this is not a policy: expected `number`, `groups` and `rules`", name)
@@ -526,40 +530,40 @@ def read_policy(text: str, name: str = "", *, allow_ldap: bool = True) -> Policy
         raise TextError(
             "number: expected a whole number, 1 or more", name, document.line_number("number")
         )
-    faults: list[PolicyIssue] = []
+    issues: list[PolicyIssue] = []
     zone: tzinfo = UTC
     try:
         zone = parse_time_zone(value.get("zone"))
-    except ValueError as fault:
-        faults.append(PolicyIssue(document.line_number("zone"), f"zone: {fault}"))
+    except ValueError as error:
+        issues.append(PolicyIssue(document.line_number("zone"), f"zone: {error}"))
     ldap: dict[str, int] = {}
     given = value.get("groups") or {}
-    groups = dict(_parse_groups(document, given, faults, ldap, allow_ldap=allow_ldap))
+    groups = dict(_parse_groups(document, given, issues, ldap, allow_ldap=allow_ldap))
     if len(ldap) > _MAX_LDAP_GROUPS:
         detail = f"a policy can have at most {_MAX_LDAP_GROUPS} LDAP groups"
         raise TextError(detail, name, list(ldap.values())[_MAX_LDAP_GROUPS])
-    rules = dict(_parse_rules(document, value.get("rules") or [], groups, zone, faults))
-    faults.sort(key=lambda fault: fault.line)
+    rules = dict(_parse_rules(document, value.get("rules") or [], groups, zone, issues))
+    issues.sort(key=lambda error: error.line)
     unclear = list(_find_ambiguities(document, groups, rules))
-    return Policy(number, [*rules.values()], faults, unclear, zone, ldap)
+    return Policy(number, [*rules.values()], issues, unclear, zone, ldap)
 
 
 def _parse_groups(
     document: YamlDocument,
-    given: object,
-    faults: list[PolicyIssue],
+    section: object,
+    issues: list[PolicyIssue],
     ldap: dict[str, int],
     *,
     allow_ldap: bool,
 ) -> Iterator[tuple[str, SubjectSet]]:
     """Yield each valid group, and add the LDAP groups that it names to `ldap`."""
-    if not isinstance(given, dict):
-        faults.append(
+    if not isinstance(section, dict):
+        issues.append(
             PolicyIssue(document.line_number("groups"), "groups: expected `name: members`")
         )
         return
     known: dict[str, SubjectSet] = {}
-    for name, members in given.items():
+    for name, members in section.items():
         line = document.line_number("groups", name)
         try:
             others, names = _split_ldap_groups(members)
@@ -568,15 +572,17 @@ def _parse_groups(
                     "an earlier release installed this policy and ignored `ldap`: install it "
                     "again with a higher `number`"
                 )
-            who = parse_subjects(join_names(others), known) if others or not names else SubjectSet()
-            who.keys.update(map(ldap_group_key, names))
-            known[str(name)] = who
+            subjects = (
+                parse_subjects(join_names(others), known) if others or not names else SubjectSet()
+            )
+            subjects.keys.update(map(ldap_group_key, names))
+            known[str(name)] = subjects
             for each in names:
                 ldap.setdefault(each, line)
-        except ValueError as fault:
-            faults.append(
+        except ValueError as error:
+            issues.append(
                 PolicyIssue(
-                    line, f"group `{name}`: {_format_error_with_hint(fault, known, faults)}"
+                    line, f"group `{name}`: {_format_error_with_hint(error, known, issues)}"
                 )
             )
         else:
@@ -605,21 +611,21 @@ def _split_ldap_groups(members: object) -> tuple[list[object], list[str]]:
 
 def _parse_rules(
     document: YamlDocument,
-    given: object,
+    section: object,
     groups: Mapping[str, SubjectSet],
     zone: tzinfo,
-    faults: list[PolicyIssue],
+    issues: list[PolicyIssue],
 ) -> Iterator[tuple[int, PolicyRule]]:
-    """Yield (position, rule) for each valid rule; add an issue to `faults` for the others."""
-    if not isinstance(given, list):
-        faults.append(
+    """Yield (position, rule) for each valid rule; add an issue to `issues` for the others."""
+    if not isinstance(section, list):
+        issues.append(
             PolicyIssue(
                 document.line_number("rules"), "rules: expected a list, with a `-` before each rule"
             )
         )
         return
     patterns, rules_by_line = 0, Counter[int]()
-    for place, one in enumerate(given):
+    for place, one in enumerate(section):
         line = document.line_number("rules", place)
         earlier = rules_by_line[line]  # Invalid rules count too: a later release may accept them.
         rules_by_line[line] += 1
@@ -631,9 +637,9 @@ def _parse_rules(
                     raise ValueError("overdraft: too many features with `*`, write their names")
             if _matches_some_seats(rule):
                 rule = replace(rule, has_own_counters=True)
-            yield place, replace(rule, place_in_line=earlier) if earlier else rule
-        except ValueError as fault:
-            faults.append(PolicyIssue(line, _format_error_with_hint(fault, groups, faults)))
+            yield place, replace(rule, index_in_line=earlier) if earlier else rule
+        except ValueError as error:
+            issues.append(PolicyIssue(line, _format_error_with_hint(error, groups, issues)))
 
 
 def _find_ambiguities(
@@ -663,9 +669,9 @@ def _find_ambiguities(
 
 
 def _format_error_with_hint(
-    fault: ValueError, groups: Mapping[str, SubjectSet], faults: list[PolicyIssue]
+    error: ValueError, groups: Mapping[str, SubjectSet], issues: list[PolicyIssue]
 ) -> str:
     """Return an error's text, suggesting a known group for the first few unknown group names."""
-    if isinstance(fault, UnknownGroupError) and len(faults) < MAX_SPELLING_HINTS:
-        return f"{fault}{suggest_similar_name(fault.name, groups)}"
-    return str(fault)
+    if isinstance(error, UnknownGroupError) and len(issues) < MAX_SPELLING_HINTS:
+        return f"{error}{suggest_similar_name(error.name, groups)}"
+    return str(error)

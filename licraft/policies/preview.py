@@ -24,8 +24,8 @@ from licraft.util.user_host_matching import canonical_host_names, canonical_user
 def preview_policy(
     policy: Policy,
     features: Sequence[FeatureView],
-    listed: CheckoutPager,
-    at: datetime,
+    pager: CheckoutPager,
+    moment: datetime,
     ldap_members: Mapping[str, str] | None = None,
     seats: Mapping[str, int] | None = None,
     products: Mapping[str, Sequence[str]] | None = None,
@@ -37,16 +37,16 @@ def preview_policy(
     ldap = LdapMembership()
     ldap.update(ldap_members or {})
     holders = []
-    for each in listed.checkouts:
+    for each in pager.checkouts:
         client, product = each.client, each.product or None
-        person = ldap.add_groups(PolicyClient(client.user, client.host, app=client.app))
+        policy_client = ldap.add_groups(PolicyClient(client.user, client.host, app=client.app))
         since = each.granted_at if _may_have_time_limit(each.id) else ""
         sold = product.feature if product else ""
-        holders.append(CurrentHolder(each.feature, person, each.count, since, sold))
+        holders.append(CurrentHolder(each.feature, policy_client, each.count, since, sold))
         if product:  # Rules apply under both names.
-            holders.append(CurrentHolder(product.feature, person, product.count, since))
-    missing = [f"those at {name}" for name, time in sorted(listed.as_of.items()) if time is None]
-    missing += dict.fromkeys(f"some of {query.feature}" for query in listed.truncated)
+            holders.append(CurrentHolder(product.feature, policy_client, product.count, since))
+    missing = [f"those at {name}" for name, time in sorted(pager.as_of.items()) if time is None]
+    missing += dict.fromkeys(f"some of {query.feature}" for query in pager.truncated)
     if seats is None:
         seats = _count_licensed_seats(features)
         products = {view.feature: [each.name for each in view.products or ()] for view in features}
@@ -56,7 +56,7 @@ def preview_policy(
         missing,
         [
             RuleEffect(rule.line, str(rule), _list_holder_names(refused))
-            for rule, refused in find_affected_holders(policy, holders, at)
+            for rule, refused in find_affected_holders(policy, holders, moment)
         ],
     )
 

@@ -38,12 +38,12 @@ class PolicyRule:
     """One rule of a policy, such as a limit or a reservation.
 
     * `line` is the rule's line number, and `verb` is its type, such as `limit`.
-    * `place_in_line` is the number of earlier rules on the same line, as in a JSON policy.
+    * `index_in_line` is the number of earlier rules on the same line, as in a JSON policy.
     * `people` is the text of the `for` key, and `subjects` is its parsed form. `exempt` is the
       parsed `except` key.
     * `seats` is the size of a limit, reservation or overdraft. In an `offline` rule, it is the
-      most seats that may be offline, and `kept` seats must stay in the pool. In an `overtake`
-      rule, it is the largest request that may overtake waiting ones.
+      most seats that may be offline, and `min_in_pool` seats must stay in the pool. In an
+      `overtake` rule, it is the largest request that may overtake waiting ones.
     * A limit applies per user (`each`), per host (`each_host`), or to all its subjects together.
       Rules share a user's or host's counter, except one that `has_own_counters` because it matches
       only some of that user's or host's seats.
@@ -67,26 +67,26 @@ class PolicyRule:
     schedule: RuleSchedule = ALWAYS
     time_s: float = 0.0
     place: int = DEFAULT_PRIORITY
-    kept: int = 0
+    min_in_pool: int = 0
     lends: bool = False
     version: str = ""
     warn_s: float = 0.0
-    place_in_line: int = 0
+    index_in_line: int = 0
     has_own_counters: bool = False
 
     @property
     def counter_name(self) -> str:
         """The rule's part of the keys of its quota counters, which the replicated state stores."""
-        return f"line {self.line}" + (f".{self.place_in_line}" if self.place_in_line else "")
+        return f"line {self.line}" + (f".{self.index_in_line}" if self.index_in_line else "")
 
     @property
     def is_allow_rule(self) -> bool:
         """Whether this is an `allow` rule."""
         return self.verb == "allow"
 
-    def matches(self, person: PolicyClient) -> bool:
+    def matches(self, client: PolicyClient) -> bool:
         """Return whether the rule's `for` key covers a client, and its `except` key does not."""
-        return self.subjects.matches(person) and not self.exempt.matches(person)
+        return self.subjects.matches(client) and not self.exempt.matches(client)
 
     def __str__(self) -> str:
         text = f"{self.verb} {self.features} for {self.people}"
@@ -108,7 +108,11 @@ class PolicyRule:
                 text += f": {format_duration(self.time_s)}"
                 if self.verb == "offline" and self.seats < MAX_SEATS and self.time_s:
                     text += f", {self.seats} together"
-                text += f", {format_count(self.kept, 'stays', 'stay')}" if self.kept else ""
+                text += (
+                    f", {format_count(self.min_in_pool, 'stays', 'stay')}"
+                    if self.min_in_pool
+                    else ""
+                )
         return f"{text} {self.schedule}".rstrip()
 
 
@@ -116,38 +120,38 @@ _Values = dict[str, Any]
 _KeyParser = Callable[[Mapping[str, object], str], _Values]
 
 
-def _parse_seats(given: Mapping[str, object], key: str) -> _Values:
-    return {"seats": _parse_int_in_range(given, key, 0, MAX_SEATS)}
+def _parse_seats(raw_rule: Mapping[str, object], key: str) -> _Values:
+    return {"seats": _parse_int_in_range(raw_rule, key, 0, MAX_SEATS)}
 
 
-def _parse_rule_duration(given: Mapping[str, object], key: str) -> _Values:
+def _parse_rule_duration(raw_rule: Mapping[str, object], key: str) -> _Values:
     try:
-        return {"time_s": parse_duration(given[key], 0.0, _MAX_TIME_S)}
-    except ValueError as fault:
-        raise ValueError(f"{key}: expected {fault}") from None
+        return {"time_s": parse_duration(raw_rule[key], 0.0, _MAX_TIME_S)}
+    except ValueError as error:
+        raise ValueError(f"{key}: expected {error}") from None
 
 
-def _parse_max_time(given: Mapping[str, object], key: str) -> _Values:
-    time_s = _parse_rule_duration(given, key)["time_s"]
-    if "warn" not in given:
+def _parse_max_time(raw_rule: Mapping[str, object], key: str) -> _Values:
+    time_s = _parse_rule_duration(raw_rule, key)["time_s"]
+    if "warn" not in raw_rule:
         return {
             "time_s": time_s,
             "warn_s": min(_DEFAULT_WARNING_S, float(ceil(time_s / 4)), time_s),
         }
-    warn_s = _parse_rule_duration(given, "warn")["time_s"]
+    warn_s = _parse_rule_duration(raw_rule, "warn")["time_s"]
     if not 0 < warn_s < time_s:
         raise ValueError("warn: expected more than 0, and less than `time`")
     return {"time_s": time_s, "warn_s": warn_s}
 
 
-def _parse_priority(given: Mapping[str, object], key: str) -> _Values:
-    return {"place": _parse_int_in_range(given, key, 1, MAX_PRIORITY)}
+def _parse_priority(raw_rule: Mapping[str, object], key: str) -> _Values:
+    return {"place": _parse_int_in_range(raw_rule, key, 1, MAX_PRIORITY)}
 
 
-def _parse_reservation_lend_flag(given: Mapping[str, object], key: str) -> _Values:
-    if not isinstance(given[key], bool):
+def _parse_reservation_lend_flag(raw_rule: Mapping[str, object], key: str) -> _Values:
+    if not isinstance(raw_rule[key], bool):
         raise ValueError(f"{key}: expected `true` or `false`")
-    return {"lends": given[key]}
+    return {"lends": raw_rule[key]}
 
 
 @dataclass(frozen=True)
@@ -188,47 +192,53 @@ _VERBS = {
         {"time": _parse_rule_duration},
         {
             "together": _parse_seats,
-            "keep": lambda given, key: {"kept": _parse_int_in_range(given, key, 0, MAX_SEATS)},
+            "keep": lambda given, key: {
+                "min_in_pool": _parse_int_in_range(given, key, 0, MAX_SEATS)
+            },
         },
     ),
 }
 
 
 def read_rule(
-    given: object, line: int, groups: Mapping[str, SubjectSet], zone: tzinfo
+    raw_rule: object, line: int, groups: Mapping[str, SubjectSet], zone: tzinfo
 ) -> PolicyRule:
     """Parse one rule from its YAML mapping. Raise ValueError with the reason if it is invalid."""
-    verbs = [name for name in _VERBS if name in given] if isinstance(given, dict) else []
-    if not isinstance(given, dict) or len(verbs) != 1:
-        *most, last = (f"`{name}:`" for name in _VERBS)
-        raise ValueError(f"expected one of {', '.join(most)} and {last} with a feature")
+    verbs = [name for name in _VERBS if name in raw_rule] if isinstance(raw_rule, dict) else []
+    if not isinstance(raw_rule, dict) or len(verbs) != 1:
+        *other_verbs, last = (f"`{name}:`" for name in _VERBS)
+        raise ValueError(f"expected one of {', '.join(other_verbs)} and {last} with a feature")
     name, verb = verbs[0], _VERBS[verbs[0]]
     known = (name, "for", "except", *verb.required, *verb.optional, *SCHEDULE_KEYS)
-    unknown = next((key for key in given if key not in known), None)
+    unknown = next((key for key in raw_rule if key not in known), None)
     if unknown is not None:
         raise ValueError(f"unknown key `{unknown}`; known here: {', '.join(known)}")
-    features = join_names(given[name])
+    features = join_names(raw_rule[name])
     if not any(split_names(features)):
         raise ValueError(f"{name}: expected a feature, or `*` for all")
-    if "for" not in given:
+    if "for" not in raw_rule:
         raise ValueError("`for:` is missing: list users, or write `everyone`")
-    people = join_names(given["for"])
-    needed = [key for key in verb.required if key in given]
+    people = join_names(raw_rule["for"])
+    needed = [key for key in verb.required if key in raw_rule]
     if len(needed) != bool(verb.required):
         raise ValueError(f"{name}: expected {' or '.join(f'`{key}:`' for key in verb.required)}")
     values: _Values = {"seats": MAX_SEATS} if name == "offline" else {}
     for key, read in (verb.required | verb.optional).items():
-        if key in given:
-            values |= read(given, key)
+        if key in raw_rule:
+            values |= read(raw_rule, key)
     spared = (
-        parse_subjects(join_names(given["except"]), groups) if "except" in given else SubjectSet()
+        parse_subjects(join_names(raw_rule["except"]), groups)
+        if "except" in raw_rule
+        else SubjectSet()
     )
-    who, times = parse_subjects(people, groups), parse_schedule(given, zone)
+    subjects, times = parse_subjects(people, groups), parse_schedule(raw_rule, zone)
     if name == "overdraft" and people != EVERYONE:
         raise ValueError("overdraft: it can only be `for: everyone`")
     if name == "overdraft" and times is not ALWAYS:
         raise ValueError("overdraft: it cannot be restricted to certain times")
-    return PolicyRule(line, name, features, people, who, exempt=spared, schedule=times, **values)
+    return PolicyRule(
+        line, name, features, people, subjects, exempt=spared, schedule=times, **values
+    )
 
 
 def split_names(text: str) -> list[str]:
@@ -254,8 +264,8 @@ def _parse_custom_message(value: object) -> str:
     return text
 
 
-def _parse_int_in_range(given: Mapping[str, object], key: str, low: int, high: int) -> int:
-    value = given[key]
+def _parse_int_in_range(raw_rule: Mapping[str, object], key: str, low: int, high: int) -> int:
+    value = raw_rule[key]
     if type(value) is not int or not low <= value <= high:
         raise ValueError(f"{key}: expected a whole number from {low} to {high}")
     return value

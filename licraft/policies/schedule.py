@@ -45,11 +45,11 @@ class RuleSchedule:
     hours: tuple[int, int] = (0, _DAY_MINUTES)
     zone: tzinfo = UTC
 
-    def is_active(self, at: datetime) -> bool:
-        """Return whether the schedule is active at time `at`."""
+    def is_active(self, moment: datetime) -> bool:
+        """Return whether the schedule is active at time `moment`."""
         if self is ALWAYS:
             return True
-        local = at.astimezone(self.zone)
+        local = moment.astimezone(self.zone)
         today, minute = local.date(), local.hour * 60 + local.minute
         begin, end = self.hours
         if begin >= end and minute < end:
@@ -96,15 +96,15 @@ def format_weekdays(weekdays: frozenset[int]) -> str:
     return ", ".join(_WEEK[n] for n in sorted(weekdays))
 
 
-def parse_schedule(given: Mapping[str, object], zone: tzinfo) -> RuleSchedule:
+def parse_schedule(raw_rule: Mapping[str, object], zone: tzinfo) -> RuleSchedule:
     """Parse a rule's schedule keys. Raise ValueError with the reason if they are invalid."""
-    if not any(key in given for key in SCHEDULE_KEYS):
+    if not any(key in raw_rule for key in SCHEDULE_KEYS):
         return ALWAYS
-    begins, ends = _parse_date(given, "from", date.min), _parse_date(given, "until", date.max)
+    begins, ends = _parse_date(raw_rule, "from", date.min), _parse_date(raw_rule, "until", date.max)
     if ends < begins:
         raise ValueError("until: it ends before it begins")
-    weekdays = _parse_weekdays(str(given["days"])) if "days" in given else frozenset()
-    hours = _parse_hours(str(given["hours"])) if "hours" in given else ALWAYS.hours
+    weekdays = _parse_weekdays(str(raw_rule["days"])) if "days" in raw_rule else frozenset()
+    hours = _parse_hours(str(raw_rule["hours"])) if "hours" in raw_rule else ALWAYS.hours
     return RuleSchedule(begins, ends, weekdays, hours, zone)
 
 
@@ -116,11 +116,11 @@ def parse_time_zone(name: object) -> tzinfo:
         raise ValueError(f"`{name}` is not a time zone: use a name such as Europe/Berlin") from None
 
 
-def _parse_date(given: Mapping[str, object], key: str, otherwise: date) -> date:
+def _parse_date(raw_rule: Mapping[str, object], key: str, default: date) -> date:
     try:
-        return parse_date(given[key]) if key in given else otherwise
-    except ValueError as fault:
-        raise ValueError(f"{key}: expected {fault}") from None
+        return parse_date(raw_rule[key]) if key in raw_rule else default
+    except ValueError as error:
+        raise ValueError(f"{key}: expected {error}") from None
 
 
 def _parse_weekdays(text: str) -> frozenset[int]:

@@ -45,20 +45,20 @@ def read_lsreserv(text: str) -> ImportResult:
     An invalid line is reported, and the rest of the file is still read. A ban that cannot be
     converted applies to everyone, so that it never becomes a permission.
     """
-    found, feature = ImportResult(SENTINEL), "*"
+    result, feature = ImportResult(SENTINEL), "*"
     for number, line in _iter_lines(text):
         if ":" in line:
             feature = re.split("[:,]", line)[0].strip() or "*"
-        why = "expected feature:group:seats:members"
+        reason = "expected feature:group:seats:members"
         if match := _LINE.fullmatch(line):
-            _import_line(found, number, feature, match)
+            _import_line(result, number, feature, match)
         elif _BAN.search(line):
-            found.rules.append(ImportedRule("deny", feature, EVERYONE, number))
-            found.record_inexact(number, line, f"{why}; {_describe_full_ban(feature)}")
+            result.rules.append(ImportedRule("deny", feature, EVERYONE, number))
+            result.record_inexact(number, line, f"{reason}; {_describe_full_ban(feature)}")
         else:
-            found.to_review.add(number)
-            found.record_verdict(number, line, ImportVerdict.NO_EFFECT, why)
-    return found
+            result.to_review.add(number)
+            result.record_verdict(number, line, ImportVerdict.NO_EFFECT, reason)
+    return result
 
 
 def _iter_lines(text: str) -> Iterator[tuple[int, str]]:
@@ -75,10 +75,10 @@ def _iter_lines(text: str) -> Iterator[tuple[int, str]]:
         is_continued = line.endswith("\\")
 
 
-def _import_line(found: ImportResult, number: int, feature: str, line: re.Match[str]) -> None:
+def _import_line(result: ImportResult, number: int, feature: str, line: re.Match[str]) -> None:
     seats, version = min(int(line[3]), MAX_SEATS), line[1].partition(",")[2].strip()
     remarks = [f"for all versions of {feature}, not only {version}"] if version else []
-    before, allowed = len(found.rules), list[str]()
+    before, allowed = len(result.rules), list[str]()
     members = line[4].partition(" #")[0].replace(",", " ").replace("! ", "!").replace("$!", "!$")
     for is_banned, run in groupby(members.split(), lambda each: "!" in each or seats <= 0):
         subjects = {member: _member_to_subject(member.removeprefix("!")) for member in run}
@@ -90,19 +90,21 @@ def _import_line(found: ImportResult, number: int, feature: str, line: re.Match[
             continue
         if lost:
             people = [EVERYONE]
-            found.to_review.add(number)
+            result.to_review.add(number)
             remarks.append(_describe_full_ban(feature))
         # An `allow` rule for the earlier members would also override the bans on later lines.
         spared = (("except", join_subjects(allowed)),) if allowed else ()
-        found.rules.append(ImportedRule("deny", feature, join_subjects(people), number, "", spared))
+        result.rules.append(
+            ImportedRule("deny", feature, join_subjects(people), number, "", spared)
+        )
     if allowed:
         more = (("seats", seats),)
-        found.rules.append(
+        result.rules.append(
             ImportedRule("reserve", feature, join_subjects(allowed), number, "", more)
         )
     verdict = ImportVerdict.CHANGED if remarks else ImportVerdict.KEPT
-    verdict = verdict if len(found.rules) > before else ImportVerdict.NO_EFFECT
-    found.record_verdict(number, line[0], verdict, "; ".join(remarks))
+    verdict = verdict if len(result.rules) > before else ImportVerdict.NO_EFFECT
+    result.record_verdict(number, line[0], verdict, "; ".join(remarks))
 
 
 def _describe_full_ban(feature: str) -> str:

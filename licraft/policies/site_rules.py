@@ -29,17 +29,17 @@ class _SitePolicy(Policy):
         return frozenset({RESERVED_AT_PARENT, *(rule.verb for rule in self.rules)})
 
     def find_first_rule(
-        self, verb: str, feature: str, person: PolicyClient, at: datetime
+        self, verb: str, feature: str, client: PolicyClient, moment: datetime
     ) -> PolicyRule | None:
         if verb == RESERVED_AT_PARENT:
-            return self.reservations.find_first_rule("reserve", feature, person, at)
-        return super().find_first_rule(verb, feature, person, at)
+            return self.reservations.find_first_rule("reserve", feature, client, moment)
+        return super().find_first_rule(verb, feature, client, moment)
 
 
 def is_company_wide(rule: PolicyRule) -> bool:
     """Return whether a rule limits the seats that several people have together."""
     if rule.verb == "offline":
-        return rule.time_s > 0 and (rule.seats < MAX_SEATS or rule.kept > 0)
+        return rule.time_s > 0 and (rule.seats < MAX_SEATS or rule.min_in_pool > 0)
     return rule.verb == "limit" and not (rule.each or rule.each_host)
 
 
@@ -68,7 +68,9 @@ def adapt_for_site(policy: Policy) -> Policy:
         if is_company_wide(rule) and rule.verb == "limit":
             first.append(replace(rule, verb="deny", say=COMPANY_WIDE))
         elif is_company_wide(rule):
-            others.append(replace(rule, time_s=0.0, seats=MAX_SEATS, kept=0, say=COMPANY_WIDE))
+            others.append(
+                replace(rule, time_s=0.0, seats=MAX_SEATS, min_in_pool=0, say=COMPANY_WIDE)
+            )
         elif rule.verb == "reserve" and rule.lends:
             first.append(replace(rule, verb="priority", place=1))
         elif rule.verb != "reserve":

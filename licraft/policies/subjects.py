@@ -100,23 +100,23 @@ class SubjectSet:
     networks: list[IPv4Network | IPv6Network] = field(default_factory=list)
     groups: list[SubjectSet] = field(default_factory=list)
 
-    def matches(self, person: PolicyClient) -> bool:
+    def matches(self, client: PolicyClient) -> bool:
         """Return whether a client is among these users and hosts, directly or through a group."""
-        return self._matches_directly(person) or any(
-            group._matches_directly(person) for group in self._iter_nested_groups()
+        return self._matches_directly(client) or any(
+            group._matches_directly(client) for group in self._iter_nested_groups()
         )
 
-    def _matches_directly(self, person: PolicyClient) -> bool:
+    def _matches_directly(self, client: PolicyClient) -> bool:
         """Return whether a client is among these users and hosts, without looking into groups."""
         return (
             self.everyone
-            or not self.keys.isdisjoint(person.keys)
+            or not self.keys.isdisjoint(client.keys)
             or any(
                 pattern.fullmatch(name)
                 for kind, pattern in self.patterns
-                for name in person.name_variants(kind)
+                for name in client.name_variants(kind)
             )
-            or (bool(self.networks) and self._is_in_networks(person))
+            or (bool(self.networks) and self._is_in_networks(client))
         )
 
     def _iter_nested_groups(self) -> Iterator[SubjectSet]:
@@ -148,9 +148,9 @@ class SubjectSet:
         """The lookup keys of the names that must match exactly (written `=name`), in lowercase."""
         return frozenset(fold_name(key) for key in self.keys if key.startswith("="))
 
-    def _is_in_networks(self, person: PolicyClient) -> bool:
+    def _is_in_networks(self, client: PolicyClient) -> bool:
         try:
-            address = ip_address(person.address)
+            address = ip_address(client.address)
         except ValueError:
             return False
         return any(address in network for network in self.networks)
@@ -172,38 +172,38 @@ def parse_subjects(text: str, groups: Mapping[str, SubjectSet]) -> SubjectSet:
 
     Raise ValueError with the reason if invalid.
     """
-    who = SubjectSet()
+    subjects = SubjectSet()
     for item in (item.strip() for item in text.split(",")):
         if item:
-            _add_subject(who, item, groups)
-    if who == SubjectSet():
+            _add_subject(subjects, item, groups)
+    if subjects == SubjectSet():
         raise ValueError("nobody is named: write `everyone`, or a name")
-    return who
+    return subjects
 
 
-def _add_subject(who: SubjectSet, item: str, groups: Mapping[str, SubjectSet]) -> None:
+def _add_subject(subjects: SubjectSet, item: str, groups: Mapping[str, SubjectSet]) -> None:
     kind, _, name = item.partition(" ")
     name = name.strip()
     if item.lower() == EVERYONE:
-        who.everyone = True
+        subjects.everyone = True
     elif kind == "group" and name:
         if name not in groups:
             raise UnknownGroupError(name)
-        who.groups.append(groups[name])
+        subjects.groups.append(groups[name])
     elif kind == "without" and name in SUBJECT_TYPES:
-        who.keys.add(item)
+        subjects.keys.add(item)
     else:
         kind, name = (kind, name) if kind in SUBJECT_TYPES and name else ("user", item)
         if len(name) > MAX_NAME:
             raise ValueError(
                 f"`{name[:20]}...` is too long: a name has at most {MAX_NAME} characters"
             )
-        _add_name_to_subject_set(who, kind, name)
+        _add_name_to_subject_set(subjects, kind, name)
 
 
-def _add_name_to_subject_set(who: SubjectSet, kind: str, name: str) -> None:
+def _add_name_to_subject_set(subjects: SubjectSet, kind: str, name: str) -> None:
     if name.startswith("="):
-        who.keys.add(f"={kind} {normalize_nfc(name[1:].strip())}")
+        subjects.keys.add(f"={kind} {normalize_nfc(name[1:].strip())}")
         return
     name = fold_name(name)
     if kind == "address" and "*" not in name:
@@ -213,17 +213,17 @@ def _add_name_to_subject_set(who: SubjectSet, kind: str, name: str) -> None:
             raise ValueError(
                 f"`{name}` is not an address: write 10.1.2.3, 10.1.2.0/24 or 10.1.2.*"
             ) from None
-        who.networks.append(network)
+        subjects.networks.append(network)
     elif "*" in name or "?" in name:
-        who.patterns.append((kind, compile_wildcards([name])))
+        subjects.patterns.append((kind, compile_wildcards([name])))
     else:
-        who.keys.add(f"{kind} {name}")
+        subjects.keys.add(f"{kind} {name}")
         if kind == "host":
-            who.keys.update(f"within {part}" for part in host_prefixes(name))
+            subjects.keys.update(f"within {part}" for part in host_prefixes(name))
 
 
-def suggest_similar_name(name: str, known: Mapping[str, object]) -> str:
-    """Return a "did you mean" suffix with the closest `known` name, or "" if none is close.
+def suggest_similar_name(name: str, known_names: Mapping[str, object]) -> str:
+    """Return a "did you mean" suffix with the closest of `known_names`, or "" if none is close.
 
     With thousands of names this takes a third of a second, so call it for only a few errors.
     """
@@ -231,6 +231,6 @@ def suggest_similar_name(name: str, known: Mapping[str, object]) -> str:
 
     if len(name) > MAX_NAME:
         return ""
-    lower = {each.lower(): each for each in islice(known, _MAX_NAMES_COMPARED)}
+    lower = {each.lower(): each for each in islice(known_names, _MAX_NAMES_COMPARED)}
     found = get_close_matches(name.lower(), lower, 1, 0.6)
     return f": did you mean `{lower[found[0]]}`?" if found else ""

@@ -148,9 +148,9 @@ def _open_archive_members(path: Path) -> Iterator[Iterator[tuple[tarfile.TarInfo
             yield ((entry, file) for entry, file in files if file is not None)
             while stream.read(_CHUNK_BYTES):  # tarfile stops short of gzip's checksum.
                 pass
-    except _READ_ERRORS as fault:
-        reason = fault.strerror if isinstance(fault, OSError) and fault.strerror else str(fault)
-        raise SettingsError(str(path), [f"cannot be read: {reason}"]) from fault
+    except _READ_ERRORS as error:
+        reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+        raise SettingsError(str(path), [f"cannot be read: {reason}"]) from error
 
 
 def _retain_previous_backup(path: Path) -> None:

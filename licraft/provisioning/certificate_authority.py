@@ -39,13 +39,13 @@ def create_ca(pool: str, now: datetime) -> CertificateWithKey:
     return _self_sign_ca(_make_subject_name(f"{POOL_CA_PREFIX}{pool}"), key, now)
 
 
-def renew_ca_certificate(authority: CertificateWithKey, now: datetime) -> str:
+def renew_ca_certificate(ca: CertificateWithKey, now: datetime) -> str:
     """Return a renewed CA certificate as PEM text.
 
     The subject and key stay the same, so both the old and the new CA certificate verify the same
     server certificates.
     """
-    certificate, key = _load_ca(authority)
+    certificate, key = _load_ca(ca)
     return _self_sign_ca(certificate.subject, key, now).cert
 
 
@@ -78,7 +78,7 @@ def _self_sign_ca(
 
 
 def issue_certificate(
-    authority: CertificateWithKey,
+    ca: CertificateWithKey,
     server: str,
     host: str,
     now: datetime,
@@ -91,7 +91,7 @@ def issue_certificate(
     With `https`, the certificate is only for clients and browsers. Other servers do not accept it
     as a peer certificate.
     """
-    issuer, issuer_key = _load_ca(authority)
+    issuer, issuer_key = _load_ca(ca)
     key = ec.generate_private_key(ec.SECP256R1())
     purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     names, until = [x509.DNSName(server), _make_subject_alt_name(host)], now + VALIDITY
@@ -115,10 +115,8 @@ def issue_certificate(
     return _sign_certificate(builder, key, issuer_key)
 
 
-def _load_ca(authority: CertificateWithKey) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    return x509.load_pem_x509_certificate(authority.cert.encode("ascii")), _load_private_key(
-        authority.key
-    )
+def _load_ca(ca: CertificateWithKey) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    return x509.load_pem_x509_certificate(ca.cert.encode("ascii")), _load_private_key(ca.key)
 
 
 def _load_private_key(text: str) -> ec.EllipticCurvePrivateKey:

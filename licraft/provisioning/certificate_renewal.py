@@ -115,8 +115,8 @@ class CertificateRenewer:
                 )
                 raise SettingsError(str(server.config), [problem])
         pool = self._servers[0].settings.pool
-        authority = create_ca(f"{pool} {self._now:%Y-%m-%d}", self._now)
-        new = _parse_certificates(authority.cert)
+        issuing_ca = create_ca(f"{pool} {self._now:%Y-%m-%d}", self._now)
+        new = _parse_certificates(issuing_ca.cert)
         signers = [
             ca
             for _, own in self._load_https_certificates()
@@ -125,7 +125,7 @@ class CertificateRenewer:
         if signers:
             self._write_ca_bundle(COMBINED_CA_FILE, [*new, *dict.fromkeys(signers)])
         self._write_ca_bundle(CA_FILE, [*new, *self._read_ca_bundle(CA_FILE)])
-        replace_file(self._directory / "ca.key", authority.key, PRIVATE_MODE)
+        replace_file(self._directory / "ca.key", issuing_ca.key, PRIVATE_MODE)
         (self._directory / OLD_CA_FILE).unlink(missing_ok=True)
 
     def remove_old_cas(self) -> None:

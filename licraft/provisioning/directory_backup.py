@@ -75,15 +75,15 @@ def back_up_directory(
     Earlier backups in the directory are skipped. Also returns a warning for each referenced file
     that is missing, except for the vendor keys of a site, which needs none. Raises SettingsError.
     """
-    folder, warnings = DirectoryBackup(), {}
+    backup, warnings = DirectoryBackup(), {}
     try:
         for path in sorted(directory.iterdir()):
             if path.is_file() and not _is_backup(path):
-                folder.files[path.name] = _read_regular_file(path)
-    except OSError as fault:
-        raise SettingsError(str(fault.filename), [f"cannot be read: {fault.strerror}"]) from fault
-    for server in folder.load_servers(directory).values():
-        named = folder.named[server.name] = {}
+                backup.files[path.name] = _read_regular_file(path)
+    except OSError as error:
+        raise SettingsError(str(error.filename), [f"cannot be read: {error.strerror}"]) from error
+    for server in backup.load_servers(directory).values():
+        named = backup.named[server.name] = {}
         for key, path in list_configured_files(server.settings).items():
             place = server.locate_in_pool_directory(path) or server.locate_in_pool_directory(
                 Path(os.path.abspath(path))
@@ -94,16 +94,16 @@ def back_up_directory(
                 else EXTERNAL_DIR + os.path.realpath(path)
             )
             try:
-                folder.files[name], named[key] = _read_regular_file(server.locate_file(path)), name
-            except OSError as fault:
+                backup.files[name], named[key] = _read_regular_file(server.locate_file(path)), name
+            except OSError as error:
                 # The license file is optional, because the backup has the installed license.
                 if key != _LICENSE_FILE_KEY and not (is_site and key.startswith("vendor_keys")):
                     named[key] = ""
                     warnings[path] = (
                         f"{path} (`{key}` in {server.config.name}) is not in the backup:"
-                        f" {fault.strerror}"
+                        f" {error.strerror}"
                     )
-    return folder, list(warnings.values())
+    return backup, list(warnings.values())
 
 
 def restore_directory(

@@ -52,11 +52,11 @@ class ConfiguredServer:
 
         Return None if the file is outside the pool directory.
         """
-        folder = self.config.parent
-        for base in (folder.absolute(), INSTALL_DIR):
+        directory = self.config.parent
+        for base in (directory.absolute(), INSTALL_DIR):
             if path is not None and path.is_relative_to(base):
                 inside = path.relative_to(base)
-                return None if ".." in inside.parts else folder / inside
+                return None if ".." in inside.parts else directory / inside
         return None
 
     def locate_file(self, path: Path) -> Path:
@@ -168,6 +168,6 @@ def archive_removed_server_files(directory: Path, name: str) -> list[str]:
         for path in moved:
             (directory / REMOVED_DIR).mkdir(exist_ok=True)
             path.replace(directory / REMOVED_DIR / path.name)
-    except OSError as fault:
-        raise SettingsError(str(directory), [f"cannot be written: {fault.strerror}"]) from fault
+    except OSError as error:
+        raise SettingsError(str(directory), [f"cannot be written: {error.strerror}"]) from error
     return [path.name for path in moved]

@@ -208,14 +208,14 @@ def require_empty_directory(directory: Path) -> Iterator[None]:
                 ],
             )
         yield
-    except OSError as fault:
-        raise SettingsError(str(directory), [f"cannot be written: {fault.strerror}"]) from fault
+    except OSError as error:
+        raise SettingsError(str(directory), [f"cannot be written: {error.strerror}"]) from error
 
 
 def write_joining_server(
     directory: Path,
     pool: str,
-    others: Sequence[ListedServer],
+    other_servers: Sequence[ListedServer],
     new: PlannedServer,
     now: datetime,
     external: Collection[str] = (),
@@ -224,15 +224,17 @@ def write_joining_server(
 
     `directory` must be the pool directory that `licraft init` created, because the pool's CA signs
     the new certificate. The new server is also added to the configuration files of the existing
-    servers, `others`, and those files are part of the result. The result is empty if the new
+    servers, `other_servers`, and those files are part of the result. The result is empty if the new
     server's files already exist. No certificates are issued for the settings in `external`
     (`peer_tls`, `api.tls`): the administrator supplies those.
 
     Raises SettingsError if the CA is missing, or if another server has the same name or address.
     """
     tokens = (directory / "admin.token").exists()
-    config = _render_config(pool, new, [*others, new.server_list_entry], tokens=tokens, join=True)
-    kept = [other for other in others if (directory / f"{other.name}.yaml").exists()]
+    config = _render_config(
+        pool, new, [*other_servers, new.server_list_entry], tokens=tokens, join=True
+    )
+    kept = [other for other in other_servers if (directory / f"{other.name}.yaml").exists()]
     if kept:
         config = _copy_inherited_keys(directory / f"{kept[0].name}.yaml", config)
     if kept and "peer_tls" in external:
@@ -266,11 +268,11 @@ def write_joining_server(
         (directory / _default_data_dir(new)).mkdir(parents=True, mode=0o700, exist_ok=True)
         for file in files:
             create_file(directory / file.name, file.text, file.mode)
-    except OSError as fault:
+    except OSError as error:
         raise SettingsError(
-            str(fault.filename), [f"cannot be written: {fault.strerror}"]
-        ) from fault
-    names = [other.name for other in others]
+            str(error.filename), [f"cannot be written: {error.strerror}"]
+        ) from error
+    names = [other.name for other in other_servers]
     for other in kept:
         path = directory / f"{other.name}.yaml"
         if text := _update_server_list(path, names, [*kept, new.server_list_entry]):
@@ -337,12 +339,12 @@ def load_pool_ca(directory: Path) -> Iterator[CertificateWithKey]:
     """
     try:
         yield find_signing_ca(read_pem(directory / "ca.crt"), read_pem(directory / "ca.key"))
-    except (OSError, TextError, ValueError) as fault:
-        reason = f"{fault.filename}: {fault.strerror}" if isinstance(fault, OSError) else str(fault)
+    except (OSError, TextError, ValueError) as error:
+        reason = f"{error.filename}: {error.strerror}" if isinstance(error, OSError) else str(error)
         raise SettingsError(
             str(directory),
             [f"{reason}; expected what `licraft init` wrote, with ca.crt and ca.key"],
-        ) from fault
+        ) from error
 
 
 def write_https_certificate(directory: Path, server: str, now: datetime) -> list[Path]:
@@ -382,19 +384,19 @@ def replace_file(path: Path, text: str, mode: int = 0o644) -> None:
                 os.fchown(file.fileno(), before.st_uid, before.st_gid)
                 allowed = 0o770 if mode == PRIVATE_MODE else 0o777
                 os.fchmod(file.fileno(), stat.S_IMODE(before.st_mode) & allowed)
-    except OSError as fault:
-        raise SettingsError(str(path), [f"cannot be written: {fault.strerror}"]) from fault
+    except OSError as error:
+        raise SettingsError(str(path), [f"cannot be written: {error.strerror}"]) from error
 
 
 def _generate_pool_files(plan: PlannedPool, now: datetime) -> Iterator[PoolFile]:
     """Yield the files of a new pool, with freshly generated keys and tokens."""
-    authority = create_ca(plan.pool, now)
-    yield PoolFile("ca.crt", authority.cert)
-    yield PoolFile("ca.key", authority.key, 0o600)
+    ca = create_ca(plan.pool, now)
+    yield PoolFile("ca.crt", ca.cert)
+    yield PoolFile("ca.key", ca.key, 0o600)
     for server in plan.servers:
-        yield from _generate_peer_certificate(authority, server, now)
+        yield from _generate_peer_certificate(ca, server, now)
         if server.https:
-            yield from _generate_https_certificate(authority, server.name, server.host, now)
+            yield from _generate_https_certificate(ca, server.name, server.host, now)
     if plan.tokens:
         for role in ("admin", "client"):
             yield PoolFile(f"{role}.token", secrets.token_urlsafe(TOKEN_BYTES) + "\n", 0o600)
@@ -412,19 +414,19 @@ def _generate_pool_files(plan: PlannedPool, now: datetime) -> Iterator[PoolFile]
 
 
 def _generate_peer_certificate(
-    authority: CertificateWithKey, server: PlannedServer, now: datetime
+    ca: CertificateWithKey, server: PlannedServer, now: datetime
 ) -> Iterator[PoolFile]:
     """Yield the certificate and key with which a server authenticates to its peers."""
-    certificate = issue_certificate(authority, server.name, server.host, now)
+    certificate = issue_certificate(ca, server.name, server.host, now)
     yield PoolFile(f"{server.name}.crt", certificate.cert)
     yield PoolFile(f"{server.name}.key", certificate.key, 0o600)
 
 
 def _generate_https_certificate(
-    authority: CertificateWithKey, server: str, host: str, now: datetime
+    ca: CertificateWithKey, server: str, host: str, now: datetime
 ) -> list[PoolFile]:
     """Return the certificate and key that a server uses for HTTPS connections from clients."""
-    certificate = issue_certificate(authority, server, host, now, https=True)
+    certificate = issue_certificate(ca, server, host, now, https=True)
     return [
         PoolFile(f"{server}-https.crt", certificate.cert),
         PoolFile(f"{server}-https.key", certificate.key, 0o600),
@@ -438,7 +440,7 @@ def _generate_unit_file(server: PlannedServer) -> PoolFile:
 def _render_config(
     pool: str,
     server: PlannedServer,
-    listed: Sequence[ListedServer],
+    servers: Sequence[ListedServer],
     *,
     tokens: bool,
     join: bool = False,
@@ -456,33 +458,33 @@ def _render_config(
         api_listen=_quote_yaml(server.listen_address(server.api_port)),
         tls=_TLS.format(name=server.name) if server.https else "",
         public_url=_PUBLIC_URL.format(url=_quote_yaml(public_url)) if public_url else "",
-        servers=_render_server_list(listed),
+        servers=_render_server_list(servers),
         peer_listen=_quote_yaml(server.listen_address(server.peer_port)),
         licenses=_LICENSES.format(name=server.name),
         tokens=_TOKENS if tokens else _NO_TOKENS,
     )
 
 
-def _render_server_list(listed: Sequence[ListedServer]) -> str:
+def _render_server_list(servers: Sequence[ListedServer]) -> str:
     """Format servers as the YAML entries of the `servers` list."""
-    width = max(len(_quote_yaml(entry.name)) for entry in listed) + 1
+    width = max(len(_quote_yaml(entry.name)) for entry in servers) + 1
     return "\n".join(
         f"  - {{name: {_quote_yaml(entry.name) + ',':<{width}} api: {_quote_yaml(entry.api)},"
         f" peer: {_quote_yaml(entry.peer)}}}"
-        for entry in listed
+        for entry in servers
     )
 
 
-def rewrite_config_for_new_pool(text: str, listed: Sequence[ListedServer]) -> str:
+def rewrite_config_for_new_pool(text: str, servers: Sequence[ListedServer]) -> str:
     """Return configuration text for forming a new pool, without `join` and `generation`."""
     for template in (_JOIN, _GENERATION):
         text = text.replace(template.rsplit("\n", 2)[0] + "\n", "")  # The setting's comment.
     text = re.sub(r"^(join|generation):.*\n", "", text, flags=re.MULTILINE)
-    return _replace_server_list(text, listed)
+    return _replace_server_list(text, servers)
 
 
-def _replace_server_list(text: str, listed: Sequence[ListedServer]) -> str:
-    servers = f"servers:\n{_render_server_list(listed)}\n"
+def _replace_server_list(text: str, listed_servers: Sequence[ListedServer]) -> str:
+    servers = f"servers:\n{_render_server_list(listed_servers)}\n"
     return re.sub(r"^servers:.*\n(?:[ \t-].*\n)*", lambda _: servers, text, flags=re.MULTILINE)
 
 

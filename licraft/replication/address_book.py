@@ -79,8 +79,8 @@ class AddressBook:
         try:
             for address in addresses.values():
                 split_address(address)
-        except SettingsError as fault:
-            raise ValueError(str(fault)) from None
+        except SettingsError as error:
+            raise ValueError(str(error)) from None
         return self._server in addresses and self._replace_if_newer(index, addresses)
 
     def record_advertised_address(self, server: str, address: str) -> bool:
@@ -122,8 +122,8 @@ class AddressBook:
             self._saved = confirmed
             try:
                 write_atomically(self._confirmed_file, msgspec.json.encode(confirmed))
-            except OSError as fault:
-                log.warning("cannot write %s: %s", self._confirmed_file, fault)
+            except OSError as error:
+                log.warning("cannot write %s: %s", self._confirmed_file, error)
 
     def next_address(self, server: str) -> str | None:
         """Return the address at which to dial `server` next.
@@ -164,8 +164,8 @@ def _read_confirmed_hosts(path: Path | None) -> dict[str, str]:
         return msgspec.json.decode(path.read_bytes(), type=dict[str, str]) if path else {}
     except FileNotFoundError:
         return {}
-    except (OSError, ValueError, msgspec.DecodeError) as fault:
-        log.warning("cannot read %s, so all hosts in `servers` are trusted: %s", path, fault)
+    except (OSError, ValueError, msgspec.DecodeError) as error:
+        log.warning("cannot read %s, so all hosts in `servers` are trusted: %s", path, error)
         return {}
 
 

@@ -175,10 +175,10 @@ _DISK_ERRNOS = frozenset(
 )
 
 
-def data_error_from_os_error(path: Path, fault: OSError) -> DataError:
+def data_error_from_os_error(path: Path, error: OSError) -> DataError:
     """Convert an OSError to a DataError whose message tells the administrator what to check."""
-    reason = fault.strerror or str(fault)
-    kind = DiskError if fault.errno in _DISK_ERRNOS else DataError
+    reason = error.strerror or str(error)
+    kind = DiskError if error.errno in _DISK_ERRNOS else DataError
     return kind(f"{path}: {reason}: check the disk, its free space and the permissions")
 
 
@@ -195,24 +195,24 @@ class DirectoryLock:
         try:
             make_directory_durably(directory)
             self._file = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
-        except OSError as fault:
-            raise data_error_from_os_error(path, fault) from fault
+        except OSError as error:
+            raise data_error_from_os_error(path, error) from error
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as fault:
+        except OSError as error:
             holder = os.pread(self._file, 32, 0).decode("ascii", "replace").strip() or "unknown"
             os.close(self._file)
-            if fault.errno not in (errno.EWOULDBLOCK, errno.EACCES):
-                raise data_error_from_os_error(path, fault) from fault
+            if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):
+                raise data_error_from_os_error(path, error) from error
             raise DirectoryInUse(
                 f"{directory} is in use by another server (process {holder}): "
                 "stop it, or give this server a data_dir of its own"
             ) from None
         try:
             _check_not_used_by_other_machine(directory)
-        except OSError as fault:
+        except OSError as error:
             self.release()
-            raise data_error_from_os_error(directory, fault) from fault
+            raise data_error_from_os_error(directory, error) from error
         except DataError:
             self.release()
             raise

@@ -89,11 +89,11 @@ class RaftDriver:
                 self._wake()
         return True
 
-    def end_sync(self, fault: OSError | None) -> None:
+    def end_sync(self, error: OSError | None) -> None:
         """Send the Raft messages that were waiting for the journal to be synced to disk.
 
         Raise DataError if the sync failed.
         """
         self.syncing = False
-        self._journal.end_sync(fault)
+        self._journal.end_sync(error)
         self._release()

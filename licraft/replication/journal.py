@@ -87,7 +87,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         self._rewrite = False
         self._durable_end = 0
         self._syncing_end: int | None = None
-        self._broken: DataError | None = None
+        self._write_error: DataError | None = None
         self._file = -1
         self._size = 0
         try:
@@ -99,8 +99,8 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
             # This also syncs the directory. An earlier process may have exited before it synced the
             # rename of a snapshot, which must be durable before the log shrinks (S2).
             self._replace_file_and_reopen(content)
-        except OSError as fault:
-            raise data_error_from_os_error(self.path, fault) from fault
+        except OSError as error:
+            raise data_error_from_os_error(self.path, error) from error
         self._durable_end = self._last_index
 
     # Methods called by the engine.
@@ -125,12 +125,12 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         work = self.begin_sync()
         if work is None:
             return
-        fault: OSError | None = None
+        failure: OSError | None = None
         try:
             work()
         except OSError as error:
-            fault = error
-        self.end_sync(fault)
+            failure = error
+        self.end_sync(failure)
 
     def begin_sync(self) -> Callable[[], None] | None:
         """Return a function that writes all pending changes to disk, or None if there are none.
@@ -138,8 +138,8 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         The function may run in any thread and may raise OSError. Pass that error, or None, to
         `end_sync` before starting another sync or closing the journal.
         """
-        if self._broken is not None:
-            raise self._broken
+        if self._write_error is not None:
+            raise self._write_error
         if self._syncing_end is not None:
             raise InvariantBroken("a sync begins before the last has ended")
         if not self.is_dirty:
@@ -155,12 +155,12 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         self._syncing_end = self._last_index
         return work
 
-    def end_sync(self, fault: OSError | None) -> None:
+    def end_sync(self, error: OSError | None) -> None:
         """Finish the sync started by `begin_sync`. Raise DataError if its disk I/O failed."""
         durable_end, self._syncing_end = self._syncing_end, None
-        if fault is not None:
-            self._broken = data_error_from_os_error(self.path, fault)
-            raise self._broken from fault
+        if error is not None:
+            self._write_error = data_error_from_os_error(self.path, error)
+            raise self._write_error from error
         if durable_end is not None:
             self._durable_end = durable_end
 
@@ -256,7 +256,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         if self._file < 0:
             return
         try:
-            if self._broken is None:
+            if self._write_error is None:
                 self.sync()
         finally:
             self.close_without_sync()
@@ -264,7 +264,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
     def close_without_sync(self) -> None:
         """Close the file without a sync, as a crash would."""
         self._close_file()
-        self._broken = self._broken or DataError(f"{self.path}: the journal is closed")
+        self._write_error = self._write_error or DataError(f"{self.path}: the journal is closed")
 
     # Files.
 
@@ -408,9 +408,9 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
             )
         return end
 
-    def _invalid_frame_error(self, frame: int, fault: str) -> DataError:
+    def _invalid_frame_error(self, frame: int, problem: str) -> DataError:
         """Return the error for a frame that has a valid checksum but invalid content."""
-        return DataError(f"{self.path}: damaged at offset {frame - _FRAME.size}: {fault}")
+        return DataError(f"{self.path}: damaged at offset {frame - _FRAME.size}: {problem}")
 
 
 REPLACE_SERVER_ADVICE = (
@@ -429,8 +429,8 @@ def read_stored_member(directory: Path) -> MemberId | None:
         content = path.read_bytes()
     except FileNotFoundError:
         return None
-    except OSError as fault:
-        raise data_error_from_os_error(path, fault) from fault
+    except OSError as error:
+        raise data_error_from_os_error(path, error) from error
     start, _ = next(_iter_frames(content), (0, 0))
     if not start or content[start : start + 1] != _IDENTITY:
         raise DataError(f"{path}: damaged at offset 0: {REPLACE_SERVER_ADVICE}")

@@ -102,7 +102,7 @@ class ConnectionOwner(Protocol):
 
     def connection_closed(self, connection: PeerConnection, reason: str | None) -> None: ...
 
-    def record_rejection(self, server: str, reason: str, *, for_good: bool = False) -> None: ...
+    def record_rejection(self, server: str, reason: str, *, is_permanent: bool = False) -> None: ...
 
     def deliver_raft_message(self, server: str, message: Message) -> None: ...
 
@@ -318,8 +318,8 @@ class PeerConnection(asyncio.Protocol):
         elif kind == RAFT:
             try:
                 message = decode_message(body)
-            except MessageError as fault:
-                self.close(f"it sent a {fault}")
+            except MessageError as error:
+                self.close(f"it sent a {error}")
                 return
             self._owner.deliver_raft_message(self.server, message)
         elif kind == ASK:
@@ -452,13 +452,13 @@ class PeerConnection(asyncio.Protocol):
         try:
             index, entries = _members_decoder.decode(body)
             self._owner.receive_member_list(server, index, entries)
-        except (ValueError, UnicodeDecodeError) as fault:
-            self.close(f"its list of servers is malformed: {fault}")
+        except (ValueError, UnicodeDecodeError) as error:
+            self.close(f"its list of servers is malformed: {error}")
 
     def _handle_rejection(self, server: str, kind: int, body: bytes) -> None:
         """Record that the peer has rejected this server, and close the connection."""
         reason = body[:MAX_REASON_BYTES].decode("utf-8", "replace")
-        self._owner.record_rejection(server, reason, for_good=kind == DISMISSED)
+        self._owner.record_rejection(server, reason, is_permanent=kind == DISMISSED)
         self.close(f"{server} refuses this server: {reason}")
 
     # Certificates.
@@ -527,9 +527,9 @@ class PeerConnection(asyncio.Protocol):
             answer = await self._owner.on_rpc(self.server, body)
             if len(answer) > MAX_RPC_BYTES:
                 raise ValueError(f"the answer has {len(answer)} bytes")
-        except Exception as fault:  # noqa: BLE001  # The caller gets PeerUnreachable.
+        except Exception as error:  # noqa: BLE001  # The caller gets PeerUnreachable.
             self._log_handler_error()
-            kind, answer = ANSWER_ERROR, type(fault).__name__.encode()
+            kind, answer = ANSWER_ERROR, type(error).__name__.encode()
         self.send(kind, serial + answer)
         self._owner.on_activity()
 

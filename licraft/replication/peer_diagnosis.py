@@ -16,11 +16,11 @@ async def diagnose_unreachable_peer(connecting: Awaitable[tuple[asyncio.Transpor
         transport, _ = await connecting
     except ConnectionRefusedError:
         return "its host is reachable, but nothing is listening on the peer port"
-    except ssl.SSLCertVerificationError as fault:
-        return f"its peer certificate was rejected ({fault.verify_message})"
+    except ssl.SSLCertVerificationError as error:
+        return f"its peer certificate was rejected ({error.verify_message})"
     except ssl.SSLError:
         return "it rejects the TLS handshake with this server"
-    except OSError as fault:
-        return f"it does not answer ({fault.strerror or str(fault) or 'no connection in time'})"
+    except OSError as error:
+        return f"it does not answer ({error.strerror or str(error) or 'no connection in time'})"
     transport.abort()
     return "it accepts connections but is not participating in the pool (see its log)"

@@ -29,15 +29,15 @@ class PeerListener:
 
     def __init__(
         self,
-        make: Callable[[], asyncio.Protocol],
+        protocol_factory: Callable[[], asyncio.Protocol],
         handshake_s: float,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Use `make` as the protocol factory, and allow `handshake_s` seconds for each handshake.
+        """Allow `handshake_s` seconds for each handshake.
 
         The `tls` attribute may be replaced at any time, and applies to later connections.
         """
-        self._protocol_factory = make
+        self._protocol_factory = protocol_factory
         self.tls = tls
         self._handshake_s = handshake_s
         self._listening: list[socket.socket] = []
@@ -68,8 +68,8 @@ class PeerListener:
             sock, address = listening.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             return
-        except OSError as fault:
-            self._pause_accepting(listening, fault)
+        except OSError as error:
+            self._pause_accepting(listening, error)
             return
         self._warned = False
         sock.setblocking(False)
@@ -91,21 +91,21 @@ class PeerListener:
                 ssl_handshake_timeout=self._handshake_s if self.tls else None,
                 ssl_shutdown_timeout=TLS_SHUTDOWN_TIMEOUT_S if self.tls else None,
             )
-        except ssl.SSLCertVerificationError as fault:
-            refusal = f"refused the certificate of {caller}: {fault.verify_message}"
+        except ssl.SSLCertVerificationError as error:
+            refusal = f"refused the certificate of {caller}: {error.verify_message}"
             # A rejected server redials every second, so warn only once.
             log.log(logging.DEBUG if refusal == self._last_refusal else logging.WARNING, refusal)
             self._last_refusal = refusal
         except (OSError, TimeoutError):
             pass
 
-    def _pause_accepting(self, listening: socket.socket, fault: OSError) -> None:
+    def _pause_accepting(self, listening: socket.socket, error: OSError) -> None:
         """Stop accepting briefly after an error, usually a lack of file descriptors.
 
         For background, see PySyncObj defect L5 in `docs/internals/engine.rst`.
         """
         if not self._warned:
-            log.warning("cannot accept connections from other servers: %s", fault)
+            log.warning("cannot accept connections from other servers: %s", error)
             self._warned = True
         loop = asyncio.get_running_loop()
         loop.remove_reader(listening)

@@ -225,12 +225,12 @@ def encode_message(message: Mapping[str, Any]) -> bytes:
     kind: Any = _struct_type_for_message(message)
     try:
         if kind is _InstallSnapshot:
-            piece: SnapshotChunk = message["serialized"]
-            index, index_term = piece.id
-            message = {**message, **piece._asdict(), "index": index, "index_term": index_term}
+            chunk: SnapshotChunk = message["serialized"]
+            index, index_term = chunk.id
+            message = {**message, **chunk._asdict(), "index": index, "index_term": index_term}
         return _encoder.encode(kind(*map(message.__getitem__, kind.__struct_fields__)))
-    except (KeyError, TypeError) as fault:
-        raise MessageError(f"{message['type']} message is incomplete: {fault!r}") from fault
+    except (KeyError, TypeError) as error:
+        raise MessageError(f"{message['type']} message is incomplete: {error!r}") from error
 
 
 def _struct_type_for_message(message: Mapping[str, Any]) -> type[_RaftMessage]:
@@ -253,8 +253,8 @@ def decode_message(body: bytes) -> Message:
     """Decode a PySyncObj message. Raise MessageError, and no other exception, if it is invalid."""
     try:
         decoded = _decoder.decode(body)
-    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as fault:
-        raise MessageError(f"malformed message of {len(body)} bytes: {fault}") from fault
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+        raise MessageError(f"malformed message of {len(body)} bytes: {error}") from error
     message: Message = asdict(decoded)
     message["type"] = _NAMES[type(decoded)]
     if isinstance(decoded, _AppendEntries):

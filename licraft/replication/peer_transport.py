@@ -98,8 +98,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self._joining = joining
         # Hosts identify servers only in certificates.
         confirmed_file = data_dir / CONFIRMED_HOSTS_NAME if data_dir and tls else None
-        self._addresses = AddressBook(self.server, members, confirmed_file)
-        self._names = DnsCache()
+        self._address_book = AddressBook(self.server, members, confirmed_file)
+        self._dns_cache = DnsCache()
         self._rng = rng
         self._credentials = tls
         self._dialing: ssl.SSLContext | None = None
@@ -138,7 +138,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         May raise SettingsError.
         """
         host, port = split_address(listen)
-        others = self._addresses.peer_names
+        others = self._address_book.peer_names
         reachable_by_all = not self.uses_tls and not _is_loopback(host)
         if others and reachable_by_all:
             raise SettingsError(
@@ -168,7 +168,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         if self._started and (withdrawn or certificate != self._certificate):
             loaded.verify_certificate()
             problem = loaded.find_name_problem(self.server, self.peer_hosts(self.server))
-            if problem and self._addresses.peer_names:
+            if problem and self._address_book.peer_names:
                 raise SettingsError("peer_tls", [problem])
             for connection in self._connections.values():
                 self._outdated[connection] = withdrawn or self._outdated.get(connection, False)
@@ -201,7 +201,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
 
         It is "" once the pool exists. Servers with different digests must not connect.
         """
-        return "" if self._joining or self._addresses.index else self._founders
+        return "" if self._joining or self._address_book.index else self._founders
 
     @property
     def rejection_reason(self) -> str:
@@ -219,17 +219,17 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         yet reports the refusal even then, so that it does not form a second pool with the connected
         peers.
         """
-        if self._connections and self._addresses.index:
+        if self._connections and self._address_book.index:
             return ""
         return next(iter(self._dismissals.values()), "")
 
     def is_known_peer(self, server: str) -> bool:
         """Return whether `server` is a peer according to the newest member list."""
-        return server in self._addresses.peer_names
+        return server in self._address_book.peer_names
 
     def peer_hosts(self, server: str) -> set[str]:
         """Return the hosts whose certificates are accepted as that of `server`."""
-        return self._addresses.trusted_hosts(server)
+        return self._address_book.trusted_hosts(server)
 
     def should_accept_from(self, server: str, *, check: bool) -> bool:
         """Return whether to accept a connection from `server`.
@@ -246,7 +246,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         may be the only one that can send it the log. The refusal is therefore never permanent.
         """
         members, peer = self._applied_members, MemberId.parse(member_id)
-        if self.live_leader() in (None, member_id) or members.index < self._addresses.index:
+        if self.live_leader() in (None, member_id) or members.index < self._address_book.index:
             return ""
         for known in map(MemberId.parse, [*members.voters, *members.learners]):
             if known.name == peer.name and known.generation != peer.generation:
@@ -261,28 +261,28 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
     def set_members(self, members: MemberList) -> None:
         """Connect to the members in the log, disconnect from others, and send the list to peers."""
         self._applied_members = members
-        if self._addresses.update_from_log(members):
+        if self._address_book.update_from_log(members):
             self._reconcile_connections()
         else:  # A peer sent this list first, but only the log says who is excluded.
             self._dismiss_excluded_peers()
 
     def receive_member_list(self, server: str, index: int, entries: list[tuple[str, str]]) -> None:
         """Use a peer's member list if it is newer. Raise ValueError if it is malformed."""
-        if self._addresses.update_from_peer(index, entries):
+        if self._address_book.update_from_peer(index, entries):
             log.debug("%s sent a newer list of servers, from log index %d", server, index)
             self._reconcile_connections()
 
     def receive_advertised_address(self, server: str, address: str) -> None:
         """Record the address that a peer advertises, in case the peer has moved."""
-        if self._addresses.record_advertised_address(server, address):
+        if self._address_book.record_advertised_address(server, address):
             log.info("%s advertises the address %s", server, address)
 
     def _reconcile_connections(self) -> None:
         """Dial servers that were added to the member list, and reject servers that were removed."""
         if not self._started or self._stopping:
             return
-        self._addresses.retire_confirmed_hosts()
-        others = self._addresses.peer_names
+        self._address_book.retire_confirmed_hosts()
+        others = self._address_book.peer_names
         for name in sorted(self._nodes.keys() - others):
             dial = self._dials.pop(name, None)
             if dial is not None:
@@ -309,8 +309,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
 
     def _send_member_list(self, connection: PeerConnection) -> None:
         """Send a peer the list of members, once the pool has been formed."""
-        if self._addresses.index:
-            connection.send_member_list(self._addresses.index, self._addresses.entries)
+        if self._address_book.index:
+            connection.send_member_list(self._address_book.index, self._address_book.entries)
             self.on_activity()
 
     # Methods called by PySyncObj (pysyncobj.transport.Transport).
@@ -457,9 +457,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self.connected = frozenset(self._connections)
         self.member_ids = {name: peer.member_id for name, peer in self._connections.items()}
 
-    def record_rejection(self, server: str, reason: str, *, for_good: bool = False) -> None:
+    def record_rejection(self, server: str, reason: str, *, is_permanent: bool = False) -> None:
         """Record that a peer rejects this server, and log each new reason once."""
-        if for_good:
+        if is_permanent:
             self._dismissals[server] = reason
         if self._refusals.get(server) != reason:
             log.error("%s refuses this server: %s", server, reason)
@@ -472,8 +472,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         """
         try:
             self._onMessageReceived(self._nodes[server], message)
-        except Exception as fault:  # noqa: BLE001  # Any exception stops the engine.
-            self.on_fault(fault)
+        except Exception as error:  # noqa: BLE001  # Any exception stops the engine.
+            self.on_fault(error)
 
     # Tasks.
 
@@ -487,17 +487,17 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
 
         For background, see PySyncObj defect L7 in `docs/internals/engine.rst`.
         """
-        address = self._addresses.next_address(server)
+        address = self._address_book.next_address(server)
         if address is None:
             raise ConnectionRefusedError(f"{server} is not a member of the pool")
         host, port = split_address(address)
-        if unknown := await self._names.resolve(host):
+        if unknown := await self._dns_cache.resolve(host):
             raise ConnectionError(unknown)
-        found = self._names.addresses(host)
+        found = self._dns_cache.addresses(host)
         async with asyncio.timeout(CONNECT_S):
             return await asyncio.get_running_loop().create_connection(
                 protocol,
-                found[self._addresses.count_failed_dial_rounds(server) % len(found)],
+                found[self._address_book.count_failed_dial_rounds(server) % len(found)],
                 port,
                 ssl=self._dialing,
                 server_hostname="" if self.uses_tls else None,
@@ -513,14 +513,14 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
                 await connection.lost
                 if connection.server and self.clock() - connection.made_at > CONNECT_S:
                     continue  # It was healthy and may have closed for new certificates.
-            except (OSError, TimeoutError) as fault:
-                address = self._addresses.next_address(server) or ""
+            except (OSError, TimeoutError) as error:
+                address = self._address_book.next_address(server) or ""
                 if not warned:
-                    reason = str(fault) or f"no answer within {CONNECT_S:g} s"
+                    reason = str(error) or f"no answer within {CONNECT_S:g} s"
                     log.warning("cannot connect to %s at %s: %s", server, address, reason)
                 warned = True
-                self._names.mark_stale(split_address(address)[0] if address else "")
-                self._addresses.record_dial_failure(server)
+                self._dns_cache.mark_stale(split_address(address)[0] if address else "")
+                self._address_book.record_dial_failure(server)
             await asyncio.sleep(self._rng.uniform(*RETRY_S))
 
     async def _reconnect_with_new_certificates(self) -> None:
@@ -549,7 +549,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         """
         while True:
             await asyncio.sleep(seconds_until_next_period(PROBE_INTERVAL_S))
-            for name in sorted(self._addresses.peer_names):
+            for name in sorted(self._address_book.peer_names):
                 if not self._connections and name > self.server:
                     await self.probe_leader_term(name, CONNECT_S)
 
@@ -561,7 +561,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         missing: frozenset[str] = frozenset()
         while True:
             await asyncio.sleep(seconds_until_next_period(PROBE_INTERVAL_S))
-            before, missing = missing, frozenset(self._addresses.peer_names) - self.connected
+            before, missing = missing, frozenset(self._address_book.peer_names) - self.connected
             self.silent = {
                 name: await diagnose_unreachable_peer(self._dial(name, asyncio.Protocol))
                 for name in sorted(before & missing)

@@ -171,9 +171,9 @@ def error_for_fail_reason(reason: int) -> ProposalError:
     """
     if reason == FAIL_REASON.QUEUE_FULL:
         return Overloaded("not committed: the queue of the leader or of this server is full")
-    why = _NOT_EXECUTED.get(reason)
-    if why is not None:
-        return NotExecuted(f"not committed: {why}; propose it again")
+    explanation = _NOT_EXECUTED.get(reason)
+    if explanation is not None:
+        return NotExecuted(f"not committed: {explanation}; propose it again")
     return OutcomeUnknown(
         f"the leader changed before this server saw the outcome (reason {reason}); "
         "propose it again with the same serial"

@@ -98,13 +98,13 @@ class EngineConfig:
     guards: frozenset[Workaround] = field(default=ALL_GUARDS, repr=False)
 
 
-def exit_on_fatal_error(fault: BaseException) -> None:
+def exit_on_fatal_error(error: BaseException) -> None:
     """Exit the process immediately after a fatal error in the Raft engine.
 
     The server's state and responses may be wrong from then on (PySyncObj defect S11 in
     `docs/internals/engine.rst`).
     """
-    log.critical("the server stops: %s", fault, exc_info=fault)
+    log.critical("the server stops: %s", error, exc_info=error)
     logging.shutdown()
     os._exit(EXIT_STATUS)
 
@@ -128,18 +128,18 @@ def _resolve_member_id(config: EngineConfig) -> MemberId:
 
 async def start_engine(
     config: EngineConfig,
-    machine: StateMachine,
+    state_machine: StateMachine,
     on_ask: RpcHandler,
     on_change: Callable[[], None],
     *,
     on_fatal: FatalHandler = exit_on_fatal_error,
     membership: PoolIdentityState | None = None,
 ) -> PySyncObjEngine:
-    """Restore the newest snapshot into `machine`, and start participating in the pool.
+    """Restore the newest snapshot into `state_machine`, and start participating in the pool.
 
     Log entries after the snapshot are applied as soon as they are known to be committed.
-    `membership` reads the members and the pool's identity from the state of `machine`; without it,
-    the members in `config` never change.
+    `membership` reads the members and the pool's identity from the state of `state_machine`;
+    without it, the members in `config` never change.
 
     `on_change` is called when the leader, the term or the connections may have changed, and never
     from inside an engine call. `on_fatal` is called once if the engine has stopped because of a
@@ -148,7 +148,7 @@ async def start_engine(
     Raise DataError, SettingsError or InvariantBroken if the engine cannot start.
     """
     check_pysyncobj_version()
-    engine = PySyncObjEngine(config, machine, on_ask, on_change, on_fatal, membership)
+    engine = PySyncObjEngine(config, state_machine, on_ask, on_change, on_fatal, membership)
     await engine.start()
     return engine
 
@@ -159,7 +159,7 @@ class PySyncObjEngine(Engine):
     def __init__(
         self,
         config: EngineConfig,
-        machine: StateMachine,
+        state_machine: StateMachine,
         on_ask: RpcHandler,
         on_change: Callable[[], None],
         on_fatal: FatalHandler,
@@ -182,7 +182,7 @@ class PySyncObjEngine(Engine):
         # One thread for the journal's syncs, and one for snapshots.
         self._disk = ThreadPoolExecutor(2, thread_name_prefix="disk")
         self._syncing: Future[None] | None = None
-        self._syncs = FsyncLatencyTracker(time.monotonic)
+        self._fsync_latency = FsyncLatencyTracker(time.monotonic)
         self.member = _resolve_member_id(config)
         self._joining = config.joining or self.member.generation > 1
         self._peers = PeerTransport(
@@ -204,7 +204,7 @@ class PySyncObjEngine(Engine):
             self._snapshots = SnapshotStore(config.data_dir, config.pool, config.members)
             align_journal_with_snapshot(self._journal, self._snapshots.current)
             self._snapshots.background = self._disk.submit
-            self._node = self._build_syncobj(machine)
+            self._node = self._build_syncobj(state_machine)
             on_failure.pop_all()
         self._driver = RaftDriver(
             self._node,
@@ -226,7 +226,7 @@ class PySyncObjEngine(Engine):
             },
         )
 
-    def _build_syncobj(self, machine: StateMachine) -> GuardedSyncObj:
+    def _build_syncobj(self, state_machine: StateMachine) -> GuardedSyncObj:
         """Create this server's `GuardedSyncObj`."""
         config = self._config
         voters = {
@@ -248,7 +248,7 @@ class PySyncObjEngine(Engine):
             str(self.member),
             voters,
             conf,
-            ReplicatedStateMachine(machine),
+            ReplicatedStateMachine(state_machine),
             self._peers,
             self._journal,
             self._snapshots,
@@ -366,7 +366,7 @@ class PySyncObjEngine(Engine):
             dismissed=self._peers.own_exclusion_reason,
             certificate_ends_s=self._peers.certificate_expiry_times_s,
             silent=self._peers.silent,
-            syncs=self._syncs,
+            syncs=self._fsync_latency,
             member_ids=self._peers.member_ids,
         )
 
@@ -467,8 +467,8 @@ class PySyncObjEngine(Engine):
             return
         try:
             self._driver.run_iteration()
-        except Exception as fault:  # noqa: BLE001  # The state may be corrupt.
-            self._halt_on_error(fault)
+        except Exception as error:  # noqa: BLE001  # The state may be corrupt.
+            self._halt_on_error(error)
             return
         self._peers.flush()
         self._report_status_changes()
@@ -483,11 +483,11 @@ class PySyncObjEngine(Engine):
 
         Measuring in that thread keeps a busy event loop from skewing the result.
         """
-        self._syncs.begin()
+        self._fsync_latency.begin()
         try:
             work()
         finally:
-            self._syncs.end()
+            self._fsync_latency.end()
 
     def _notify_event_loop_of_fsync(self, syncing: Future[None]) -> None:
         """Notify the event loop, from the disk thread, that a journal sync has finished."""
@@ -501,8 +501,8 @@ class PySyncObjEngine(Engine):
         self._syncing = None
         try:
             self._driver.end_sync(_os_error_of_finished_fsync(syncing))
-        except Exception as fault:  # noqa: BLE001  # The state may be corrupt.
-            self._halt_on_error(fault)
+        except Exception as error:  # noqa: BLE001  # The state may be corrupt.
+            self._halt_on_error(error)
             return
         self._run_iteration()
 
@@ -553,11 +553,11 @@ class PySyncObjEngine(Engine):
 
     # Shutdown.
 
-    def _halt_on_error(self, fault: BaseException) -> None:
+    def _halt_on_error(self, error: BaseException) -> None:
         """Stop the engine after a fatal error, without sending the current iteration's messages."""
         if self._stopped is None:
-            self._stop_abruptly(f"the server stopped: {fault}")
-            self._on_fatal(fault)
+            self._stop_abruptly(f"the server stopped: {error}")
+            self._on_fatal(error)
 
     def _stop_abruptly(self, reason: str) -> None:
         """Stop and close everything without sending another message or starting another sync."""

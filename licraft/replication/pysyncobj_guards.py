@@ -353,11 +353,11 @@ class GuardedSyncObj(MembershipGuards):
             message["seq"] = self._answering
         return message
 
-    def _throttle_snapshot(self, node: RaftNode, piece: SnapshotChunk | None) -> None:
+    def _throttle_snapshot(self, node: RaftNode, chunk: SnapshotChunk | None) -> None:
         """Pause a snapshot transfer while the follower's flow control window is full."""
-        if piece is not None and piece.last:
+        if chunk is not None and chunk.last:
             return  # Let the inherited loop continue and set the follower's next index.
-        if piece is None or self._pending_bytes(node.id) > WINDOW_BYTES:
+        if chunk is None or self._pending_bytes(node.id) > WINDOW_BYTES:
             self._pause_sending(node)
 
     def _throttle_entries(self, node: RaftNode, message: Message) -> None:
@@ -467,11 +467,11 @@ class GuardedSyncObj(MembershipGuards):
 
         This also handles the heartbeat that the leader sends while no chunk is ready.
         """
-        piece: SnapshotChunk | None = message["serialized"]
+        chunk: SnapshotChunk | None = message["serialized"]
         # The leader's commit index does not apply to a log that it has not compared (S1).
         commit_index = 0 if Workaround.COMMIT_INDEX in self._guards else message["commit_index"]
-        refused = Workaround.FRESH_RESET in self._guards and self._already_covers_snapshot(piece)
-        complete = not refused and piece is not None and self._snapshots.receive_chunk(node, piece)
+        refused = Workaround.FRESH_RESET in self._guards and self._already_covers_snapshot(chunk)
+        complete = not refused and chunk is not None and self._snapshots.receive_chunk(node, chunk)
         super()._SyncObj__onMessageReceived(
             node, {**message, "serialized": complete, "commit_index": commit_index}
         )
@@ -480,16 +480,16 @@ class GuardedSyncObj(MembershipGuards):
             # leader would consider this server dead and step down.
             self._SyncObj__sendNextNodeIdx(node, reset=refused)
 
-    def _already_covers_snapshot(self, piece: SnapshotChunk | None) -> bool:
+    def _already_covers_snapshot(self, chunk: SnapshotChunk | None) -> bool:
         """Return whether this server already has every entry that the snapshot covers.
 
         If the entries are in its log but not yet applied, mark them as committed.
 
         For background, see PySyncObj defect S5 in `docs/internals/engine.rst`.
         """
-        if piece is None:
+        if chunk is None:
             return False
-        index, term = piece.id
+        index, term = chunk.id
         first = self._journal[0][1]
         if index <= self.raftLastApplied:
             return True

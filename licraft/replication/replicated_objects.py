@@ -31,23 +31,23 @@ class ReplicatedStateMachine(SyncObjConsumer):  # type: ignore[misc]  # PySyncOb
     the meaning of existing logs. Neither the log nor a snapshot stores this class's name or module.
     """
 
-    def __init__(self, machine: StateMachine) -> None:
-        self._machine = machine
+    def __init__(self, state_machine: StateMachine) -> None:
+        self._state_machine = state_machine
         super().__init__()
 
     @replicated  # type: ignore[untyped-decorator]  # PySyncObj has no types
     def execute(self, command: bytes) -> object:
         """Apply a committed command at the next log index, and return its result."""
         index: int = self._syncObj.raftLastApplied + 1
-        return self._machine.apply(index, command)
+        return self._state_machine.apply(index, command)
 
     def _serialize(self) -> bytes:
         """Return the state after the last applied index, for a snapshot."""
-        return self._machine.snapshot()
+        return self._state_machine.snapshot()
 
     def _deserialize(self, data: tuple[int, bytes]) -> None:
         """Restore the state from a snapshot. `data` is (last log index, encoded state)."""
         index, state = data
         if not isinstance(state, bytes):
             raise InvariantBroken(f"snapshot at index {index} holds no bytes")
-        self._machine.restore(index, state)
+        self._state_machine.restore(index, state)

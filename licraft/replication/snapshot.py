@@ -101,8 +101,8 @@ def decode_snapshot(content: bytes, pool: str) -> Snapshot:
         header = msgspec.msgpack.decode(
             view[_HEAD.size : _HEAD.size + header_size], type=SnapshotHeader
         )
-    except msgspec.MsgspecError as fault:
-        raise SnapshotError(f"header: {fault}") from fault
+    except msgspec.MsgspecError as error:
+        raise SnapshotError(f"header: {error}") from error
     if header.pool != pool:
         raise SnapshotError(f"belongs to pool {header.pool}, not {pool}")
     if header.previous[1] != header.last[1] - 1 or header.previous[2] > header.last[2]:
@@ -135,38 +135,38 @@ class SnapshotStore:
         self._content = b""
         self.current: Snapshot | None = None
         self._stored: int | None = None
-        self._storing: tuple[Future[bytes], Snapshot, int] | None = None
+        self._pending_write: tuple[Future[bytes], Snapshot, int] | None = None
         self.background: BackgroundWriter | None = None
         self._sending: dict[RaftNode, int] = {}
         self._arriving: bytearray | None = None
         self._arriving_from: tuple[RaftNode, SnapshotId, int] | None = None
         try:
             content = read_file_or_none(disk, self.path)
-        except OSError as fault:
-            raise data_error_from_os_error(self.path, fault) from fault
+        except OSError as error:
+            raise data_error_from_os_error(self.path, error) from error
         if content is not None:
             try:
                 self._set_current_snapshot(content, decode_snapshot(content, pool))
-            except SnapshotError as fault:
-                raise DataError(f"{self.path}: {fault}: {REPLACE_SERVER_ADVICE}") from fault
+            except SnapshotError as error:
+                raise DataError(f"{self.path}: {error}: {REPLACE_SERVER_ADVICE}") from error
 
     @property
     def is_writing(self) -> bool:
         """Whether a snapshot is being written."""
-        return self._storing is not None
+        return self._pending_write is not None
 
     def serialize(
         self, data: tuple[Any, RaftEntry, RaftEntry, Iterable[RaftNode]], entry_index: int
     ) -> None:
         """Write a snapshot. `data` contains the state, the last entry and the entry before it."""
-        if self._stored is not None or self._storing is not None:
+        if self._stored is not None or self._pending_write is not None:
             return
         collected, last, previous, _ = data
         state: bytes = collected[1]
         snapshot = Snapshot(self._pool, self.members, last, previous, state)
         write = partial(self._encode_and_write, snapshot)
         if self.background is not None:
-            self._storing = self.background(write), snapshot, entry_index
+            self._pending_write = self.background(write), snapshot, entry_index
             return
         self._set_current_snapshot(write(), snapshot)
         self._stored = entry_index
@@ -176,8 +176,8 @@ class SnapshotStore:
 
         SUCCESS is reported once per snapshot, and makes PySyncObj compact the log.
         """
-        if self._storing is not None:
-            if not self._storing[0].done():
+        if self._pending_write is not None:
+            if not self._pending_write[0].done():
                 return SERIALIZER_STATE.SERIALIZING, None
             self.wait_for_write()
         if self._stored is None:
@@ -187,8 +187,8 @@ class SnapshotStore:
 
     def wait_for_write(self) -> None:
         """Wait for the snapshot that is being written. Raise DataError if the write fails."""
-        if self._storing is not None:
-            (writing, snapshot, entry_index), self._storing = self._storing, None
+        if self._pending_write is not None:
+            (writing, snapshot, entry_index), self._pending_write = self._pending_write, None
             self._set_current_snapshot(writing.result(), snapshot)
             self._stored = entry_index
 
@@ -220,28 +220,28 @@ class SnapshotStore:
         """Reset the transfer to a follower, so that it restarts from the first chunk."""
         self._sending.pop(node, None)
 
-    def receive_chunk(self, node: RaftNode, piece: SnapshotChunk) -> bool:
+    def receive_chunk(self, node: RaftNode, chunk: SnapshotChunk) -> bool:
         """Store a chunk from `node`. Return True once the snapshot is complete and on disk."""
-        if piece.first and piece.total <= MAX_SNAPSHOT_BYTES:
+        if chunk.first and chunk.total <= MAX_SNAPSHOT_BYTES:
             self._arriving = bytearray()
-            self._arriving_from = (node, piece.id, piece.total)
-        if self._arriving is None or self._arriving_from != (node, piece.id, piece.total):
+            self._arriving_from = (node, chunk.id, chunk.total)
+        if self._arriving is None or self._arriving_from != (node, chunk.id, chunk.total):
             return False
-        if piece.offset != len(self._arriving):
+        if chunk.offset != len(self._arriving):
             self.discard_incoming()
             return False
-        self._arriving += piece.data
-        if not piece.last:
+        self._arriving += chunk.data
+        if not chunk.last:
             return False
         content = bytes(self._arriving)
         self.discard_incoming()
         try:
             snapshot = decode_snapshot(content, self._pool)
-        except SnapshotError as fault:
-            log.error("refused a snapshot from %s: %s", node.id, fault)
+        except SnapshotError as error:
+            log.error("refused a snapshot from %s: %s", node.id, error)
             return False
-        if snapshot.id != piece.id:
-            log.error("refused a snapshot from %s: it is %s, not %s", node, snapshot.id, piece.id)
+        if snapshot.id != chunk.id:
+            log.error("refused a snapshot from %s: it is %s, not %s", node, snapshot.id, chunk.id)
             return False
         self.wait_for_write()
         self._write_file(content)
@@ -272,8 +272,8 @@ class SnapshotStore:
         """Replace the snapshot file. Raise DataError on failure."""
         try:
             replace_file(self._disk, self.path, content)
-        except OSError as fault:
-            raise data_error_from_os_error(self.path, fault) from fault
+        except OSError as error:
+            raise data_error_from_os_error(self.path, error) from error
 
 
 def align_journal_with_snapshot(journal: DurableJournal, snapshot: Snapshot | None) -> None:

@@ -6,17 +6,22 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from sys import intern
 
-from licraft.reports.checkout_replay import CheckoutReplay, ReplayedCheckout
-from licraft.reports.checkout_rows import CheckoutKind, CheckoutReport, CheckoutRow, CheckoutStatus
-from licraft.reports.log_events import (
+from licraft.reports.history.checkout_replay import CheckoutReplay, ReplayedCheckout
+from licraft.reports.log.log_events import (
     LOOP_WINDOW_MS,
     CurrentCheckouts,
     LoggedClient,
     UsageEvent,
     unix_ms,
 )
-from licraft.reports.periods import ReportPeriod
-from licraft.reports.site_usage import find_known_end, merge_site_notes
+from licraft.reports.model.checkout_rows import (
+    CheckoutKind,
+    CheckoutReport,
+    CheckoutRow,
+    CheckoutStatus,
+)
+from licraft.reports.model.periods import ReportPeriod
+from licraft.reports.model.site_usage import find_known_end, merge_site_notes
 from licraft.schema.events import LINGERING
 from licraft.schema.usage_report import SiteUsageLog
 
@@ -33,17 +38,19 @@ class CheckoutHistory(CheckoutReplay):
         period: ReportPeriod,
         feature: str = "",
         user: str = "",
-        held: CurrentCheckouts | None = None,
+        current_checkouts: CurrentCheckouts | None = None,
     ) -> None:
-        super().__init__(period, feature, user, held)
+        super().__init__(period, feature, user, current_checkouts)
         self._rows: list[CheckoutRow] = []
         self._loops: dict[tuple[object, ...], CheckoutRow] = {}
         self._server_lists: dict[tuple[str, ...], tuple[str, ...]] = {}
         self._sites: list[tuple[CheckoutHistory, datetime | None]] = []
 
-    def add_site(self, log: SiteUsageLog, held: CurrentCheckouts | None) -> CheckoutHistory:
-        """Return the builder for a site's log, whose open checkouts are `held`, if known."""
-        site = CheckoutHistory(self._period, self._feature, self._user, held)
+    def add_site(
+        self, log: SiteUsageLog, current_checkouts: CurrentCheckouts | None
+    ) -> CheckoutHistory:
+        """Return the builder for a site's log, given its `current_checkouts` if they are known."""
+        site = CheckoutHistory(self._period, self._feature, self._user, current_checkouts)
         site._site_log = log
         self._sites.append((site, find_known_end(log)))
         return site
@@ -78,25 +85,25 @@ class CheckoutHistory(CheckoutReplay):
             self._rows,
         )
 
-    def _add_aggregated_checkouts(self, line: UsageEvent) -> None:
-        self._note_checkout_and_names_seen(line)
-        second = line.time.replace(microsecond=0)
+    def _add_aggregated_checkouts(self, event: UsageEvent) -> None:
+        self._note_checkout_and_names_seen(event)
+        second = event.time.replace(microsecond=0)
         start = second - timedelta(seconds=second.timestamp() % _LOOP_WINDOW.seconds)
         end = start + _LOOP_WINDOW
-        if start >= self._end or end <= self._begin or not self._matches_user_filter(line):
+        if start >= self._end or end <= self._begin or not self._matches_user_filter(event):
             return
-        who = line.client or _NOBODY
+        who = event.client or _NOBODY
         key: tuple[object, ...]
-        key = start, line.feature, line.count, line.server, who.user, who.host, who.app
-        if line.product is not None:
-            key += line.product.feature, line.product.count
+        key = start, event.feature, event.count, event.server, who.user, who.host, who.app
+        if event.product is not None:
+            key += event.product.feature, event.product.count
         row = self._loops.get(key)
         if row is None:
-            checkout = ReplayedCheckout(line, start, [line.server], end)
+            checkout = ReplayedCheckout(event, start, [event.server], end)
             row = self._loops[key] = self._add_row(checkout, end, "returned", None)
             row.kind, row.checkouts = "loop", 0
-        row.checkouts += line.times
-        row.seconds = round((row.seconds or 0.0) + line.seconds, 3)
+        row.checkouts += event.times
+        row.seconds = round((row.seconds or 0.0) + event.seconds, 3)
 
     def _record_checkout(
         self,
@@ -115,23 +122,23 @@ class CheckoutHistory(CheckoutReplay):
         status: CheckoutStatus,
         held_until: datetime | None,
     ) -> CheckoutRow:
-        about, start = checkout.source_event, checkout.start
-        who, servers = about.client or _NOBODY, tuple(checkout.servers)
+        event, start = checkout.source_event, checkout.start
+        who, servers = event.client or _NOBODY, tuple(checkout.servers)
         seconds = None
         if start is not None and held_until is not None:
             seconds = round(max(0.0, (held_until - start).total_seconds()), 3)
-        job, is_step, _ = about.checkout.partition("@")
+        job, is_step, _ = event.checkout.partition("@")
         kind: CheckoutKind = "online"
         if checkout.offline:
             kind = "offline"
-        elif about.checkout.startswith(LINGERING):
+        elif event.checkout.startswith(LINGERING):
             kind = "lingering"
         elif is_step:
             kind = "booked"
         # Intern the names, since millions of rows share a few thousand of them.
         row = CheckoutRow(
-            intern(about.feature),
-            about.count,
+            intern(event.feature),
+            event.count,
             intern(who.user),
             intern(who.host),
             intern(who.app),
@@ -141,25 +148,25 @@ class CheckoutHistory(CheckoutReplay):
             status,
             kind,
             self._server_lists.setdefault(servers, servers),
-            about.checkout,
+            event.checkout,
             job if kind == "booked" else "",
             checkout.offline_since,
             site=self._site,
         )
-        if about.product is not None:
-            row.product, row.product_seats = intern(about.product.feature), about.product.count
-            self._apply_repricing(row, about, held_until)
+        if event.product is not None:
+            row.product, row.product_seats = intern(event.product.feature), event.product.count
+            self._apply_repricing(row, event, held_until)
         self._rows.append(row)
         return row
 
     def _apply_repricing(
-        self, row: CheckoutRow, about: UsageEvent, held_until: datetime | None
+        self, row: CheckoutRow, event: UsageEvent, held_until: datetime | None
     ) -> None:
         """Set the `seats` and `mean_seats` of a row whose units may have changed."""
         begin_ms, end_ms = self._period.begin_ms, self._period.begin_ms + self._period.length_ms
         start_ms = 0 if row.start is None else unix_ms(row.start)
         until_ms = end_ms if held_until is None else unix_ms(held_until)
-        steps = self._repricings.take_steps(about, start_ms, until_ms)
+        steps = self._repricings.take_steps(event, start_ms, until_ms)
         row.seats = steps[0].units
         if len(steps) == 1:
             return

@@ -9,10 +9,10 @@ from itertools import count
 import numpy as np
 from msgspec import UNSET
 
-from licraft.reports.csv_report import format_csv
-from licraft.reports.log_events import name_denial_reason
-from licraft.reports.periods import ReportPeriod, last_included_day
-from licraft.reports.usage_tables import UsageTables
+from licraft.reports.analysis.usage_tables import UsageTables
+from licraft.reports.log.log_events import name_denial_reason
+from licraft.reports.model.periods import ReportPeriod, last_included_day
+from licraft.reports.rendering.csv_report import format_csv
 from licraft.schema.usage_report import DeniedAsker, DeniedDays
 
 MAX_LISTED = 1000
@@ -28,7 +28,11 @@ def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays
     numbers = defaultdict[tuple[str, ...], int](count().__next__)
     requesters = tables.list_requesters()
     people = np.fromiter(
-        (numbers[who.user, who.host, who.product, who.site] for who in requesters), np.int64
+        (
+            numbers[requester.user, requester.host, requester.product, requester.site]
+            for requester in requesters
+        ),
+        np.int64,
     )
     names = list(numbers)
     groups = [np.empty((0, 8), np.int64)]

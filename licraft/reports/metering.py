@@ -19,17 +19,21 @@ import numpy as np
 from msgspec import UNSET
 
 from licraft.core.licenses.license import UNCOUNTED_SEATS
-from licraft.reports.checkout_replay import RESTART_TOLERANCE, CheckoutReplay, ReplayedCheckout
-from licraft.reports.checkout_rows import CheckoutStatus
-from licraft.reports.columns import Integers
-from licraft.reports.feature_timeline import HOUR_MS, sum_by_index
-from licraft.reports.instant_checkouts import GroupHolds, cancel_false_overlaps, join_holds
-from licraft.reports.license_history import find_highest_count
-from licraft.reports.log_events import CurrentCheckouts, UsageEvent, unix_ms
-from licraft.reports.log_replay import SpanningCheckouts
-from licraft.reports.log_summary import LogSummary
-from licraft.reports.outages import Outage, OutageLog
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.analysis.feature_timeline import HOUR_MS, sum_by_index
+from licraft.reports.analysis.instant_checkouts import GroupHolds, cancel_false_overlaps, join_holds
+from licraft.reports.history.checkout_replay import (
+    RESTART_TOLERANCE,
+    CheckoutReplay,
+    ReplayedCheckout,
+)
+from licraft.reports.history.license_history import find_highest_count
+from licraft.reports.history.outages import Outage, OutageLog
+from licraft.reports.log.columns import Integers
+from licraft.reports.log.log_events import CurrentCheckouts, UsageEvent, unix_ms
+from licraft.reports.log.log_replay import SpanningCheckouts
+from licraft.reports.log.log_summary import LogSummary
+from licraft.reports.model.checkout_rows import CheckoutStatus
+from licraft.reports.model.periods import ReportPeriod
 from licraft.schema.usage_report import SiteUsageLog
 from licraft.schema.usage_statement import (
     LicensedPeriod,
@@ -57,11 +61,14 @@ class UsageMeter(CheckoutReplay):
     """Totals the checkouts of a period by feature. It needs the whole usage log."""
 
     def __init__(
-        self, period: ReportPeriod, held: CurrentCheckouts | None, heard: Mapping[str, datetime]
+        self,
+        period: ReportPeriod,
+        current_checkouts: CurrentCheckouts | None,
+        last_heartbeats: Mapping[str, datetime],
     ) -> None:
-        """`heard` has the last heartbeat of the checkouts that the pool currently has, by ID."""
-        super().__init__(period, held=held)
-        self._heard = heard
+        """`last_heartbeats` has the last heartbeat of each current checkout, by ID."""
+        super().__init__(period, current_checkouts=current_checkouts)
+        self._last_heartbeats = last_heartbeats
         self._begin_ms, self._length_ms = period.begin_ms, period.length_ms
         self._outages = OutageLog()
         self._declared: list[StatementGap] = []
@@ -74,13 +81,17 @@ class UsageMeter(CheckoutReplay):
         """The same for `summed` events: time, total duration, units, seats and `place`."""
 
     def create_site_meter(
-        self, log: SiteUsageLog, held: CurrentCheckouts | None, end: datetime
+        self, log: SiteUsageLog, current_checkouts: CurrentCheckouts | None, end: datetime
     ) -> UsageMeter:
         """Return a meter for a site's log, which adds to this one's totals and gaps.
 
         The site's open checkouts count until `end`. Call the meter's `finish` after the last event.
         """
-        site = UsageMeter(self._period, held, dict.fromkeys(held.checkouts if held else (), end))
+        site = UsageMeter(
+            self._period,
+            current_checkouts,
+            dict.fromkeys(current_checkouts.checkouts if current_checkouts else (), end),
+        )
         site._spans, site._brief, site._declared = self._spans, self._brief, self._declared
         site._site_log = log
         return site
@@ -91,9 +102,9 @@ class UsageMeter(CheckoutReplay):
             clipped = max(begin, self._begin), min(end, self._end)
             self._declared.append(make_gap(kind, *clipped, count))
 
-    def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
+    def process_events(self, events: Iterable[UsageEvent]) -> datetime | None:
         """Process events in log order, and return the time of the last one."""
-        return super().process_events(self._observe_events(lines))
+        return super().process_events(self._observe_events(events))
 
     def process_summary(
         self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
@@ -137,29 +148,33 @@ class UsageMeter(CheckoutReplay):
 
     # -- events -------------------------------------------------------------------------------
 
-    def _observe_events(self, lines: Iterable[UsageEvent]) -> Iterator[UsageEvent]:
-        for line in lines:
-            if line.kind == "missed" and not line.count:  # The rest of a file cannot be read.
-                self._unreadable_since = self._unreadable_since or self._outages.latest or line.time
+    def _observe_events(self, events: Iterable[UsageEvent]) -> Iterator[UsageEvent]:
+        for event in events:
+            if event.kind == "missed" and not event.count:  # The rest of a file cannot be read.
+                self._unreadable_since = (
+                    self._unreadable_since or self._outages.latest or event.time
+                )
             else:
-                self._end_unreadable_part(line.time)
-            if line.kind == "missed" and line.count:
+                self._end_unreadable_part(event.time)
+            if event.kind == "missed" and event.count:
                 # The event is logged after the loss, which began at an unknown time.
-                lost = self._outages.latest_by_server.get(line.other or line.server, line.time)
-                self.declare_gap("events_dropped", min(lost, line.time), line.time, line.count)
-            self._outages.record_event(line)
-            yield line
+                lost = self._outages.latest_by_server.get(event.other or event.server, event.time)
+                self.declare_gap("events_dropped", min(lost, event.time), event.time, event.count)
+            self._outages.record_event(event)
+            yield event
 
     def _end_unreadable_part(self, time: datetime) -> None:
         if (since := self._unreadable_since) is not None:
             self.declare_gap("log_damaged", since, max(since, time))
             self._unreadable_since = None
 
-    def _add_aggregated_checkouts(self, line: UsageEvent) -> None:
-        if self._begin <= line.time < self._end:
-            product, seats = (line.product.feature, line.product.count) if line.product else ("", 0)
-            at, held = unix_ms(line.time) - self._begin_ms, round(line.seconds * 1000)
-            self._brief[line.feature, product].extend((at, held, line.count, seats, line.place))
+    def _add_aggregated_checkouts(self, event: UsageEvent) -> None:
+        if self._begin <= event.time < self._end:
+            product, seats = (
+                (event.product.feature, event.product.count) if event.product else ("", 0)
+            )
+            at, held = unix_ms(event.time) - self._begin_ms, round(event.seconds * 1000)
+            self._brief[event.feature, product].extend((at, held, event.count, seats, event.place))
 
     # -- checkouts ----------------------------------------------------------------------------
 
@@ -202,8 +217,8 @@ class UsageMeter(CheckoutReplay):
     ) -> datetime:
         """Return the last heartbeat of a checkout that was not checked in, or else an estimate."""
         seen, id = checkout.last_seen, checkout.source_event.checkout
-        if status == "open" and (checkout.offline or id in self._heard):
-            return now if checkout.offline else self._heard[id]
+        if status == "open" and (checkout.offline or id in self._last_heartbeats):
+            return now if checkout.offline else self._last_heartbeats[id]
         outages = [each for each in outages if each.end is None or each.end > seen]
         if status == "expired" and end is not None:
             last = end - timedelta(seconds=checkout.silent_s)
@@ -224,21 +239,21 @@ class UsageMeter(CheckoutReplay):
     def _add_span(
         self, checkout: ReplayedCheckout, end: datetime, *, is_exact: bool = False
     ) -> None:
-        about, start = checkout.source_event, checkout.start
+        event, start = checkout.source_event, checkout.start
         if start is None:
-            start = about.time
+            start = event.time
             self.declare_gap("checkouts_estimated", start, start)
         start_ms = unix_ms(start)
         is_instant = is_exact and unix_ms(end) <= start_ms
         end_ms = max(unix_ms(end), start_ms + 1)  # Even the briefest checkout adds to the peak.
-        product, seats = (about.product.feature, about.product.count) if about.product else ("", 0)
-        steps: list[tuple[int, int]] = [(start_ms, about.count)]
+        product, seats = (event.product.feature, event.product.count) if event.product else ("", 0)
+        steps: list[tuple[int, int]] = [(start_ms, event.count)]
         if product:
-            steps[:] = self._repricings.take_steps(about, start_ms, end_ms)
+            steps[:] = self._repricings.take_steps(event, start_ms, end_ms)
         for (since, units), (until, _) in pairwise([*steps, (end_ms, 0)]):
             span = max(0, since - self._begin_ms), min(self._length_ms, until - self._begin_ms)
             if span[0] < span[1]:
-                self._spans[about.feature, product].extend((*span, units, seats, is_instant))
+                self._spans[event.feature, product].extend((*span, units, seats, is_instant))
 
     # -- totals -------------------------------------------------------------------------------
 

@@ -13,29 +13,33 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice, pairwise
 
-from licraft.reports.aggregation import CalendarAggregator
-from licraft.reports.checkout_replay import RESTART_TOLERANCE, CheckoutReplay, ReplayedCheckout
-from licraft.reports.checkout_rows import CheckoutStatus
-from licraft.reports.denied_demand import DeniedDemandEstimator
-from licraft.reports.feature_timeline import FeatureTimeline, median_duration_ms
-from licraft.reports.group_usage import GroupAggregator, GroupingKey, NameUnifier
-from licraft.reports.license_history import LicenseChangeLog, LicensedSeatHistory
-from licraft.reports.log_events import END_KINDS, CurrentCheckouts, UsageEvent, unix_ms
-from licraft.reports.log_replay import (
+from licraft.reports.analysis.aggregation import CalendarAggregator
+from licraft.reports.analysis.denied_demand import DeniedDemandEstimator
+from licraft.reports.analysis.feature_timeline import FeatureTimeline, median_duration_ms
+from licraft.reports.analysis.group_usage import GroupAggregator, GroupingKey, NameUnifier
+from licraft.reports.analysis.named_usage import add_named_usage
+from licraft.reports.analysis.product_usage import summarize_products
+from licraft.reports.analysis.usage_tables import Checkouts, UsageTables
+from licraft.reports.history.checkout_replay import (
+    RESTART_TOLERANCE,
+    CheckoutReplay,
+    ReplayedCheckout,
+)
+from licraft.reports.history.license_history import LicenseChangeLog, LicensedSeatHistory
+from licraft.reports.history.repricing import UnitStep
+from licraft.reports.log.log_events import END_KINDS, CurrentCheckouts, UsageEvent, unix_ms
+from licraft.reports.log.log_replay import (
     BATCH_EVENTS,
     NO_CHECKOUTS,
     SpanningCheckouts,
     decode_other_events,
 )
-from licraft.reports.log_summary import LogSummary
-from licraft.reports.named_usage import add_named_usage
-from licraft.reports.periods import ReportPeriod
-from licraft.reports.product_usage import summarize_products
-from licraft.reports.repricing import UnitStep
-from licraft.reports.site_usage import merge_site_notes
-from licraft.reports.summarizer import summarize_events, wait_ms
-from licraft.reports.usage_model import UsageReport, UsageRow
-from licraft.reports.usage_tables import Checkouts, UsageTables
+from licraft.reports.log.log_summary import LogSummary
+from licraft.reports.log.summarizer import summarize_events, wait_ms
+from licraft.reports.model.checkout_rows import CheckoutStatus
+from licraft.reports.model.periods import ReportPeriod
+from licraft.reports.model.site_usage import merge_site_notes
+from licraft.reports.model.usage_model import UsageReport, UsageRow
 from licraft.schema.named_users import NamedUserCounts
 from licraft.schema.usage_report import ProductUsage, SiteUsageLog
 
@@ -57,7 +61,7 @@ class UsageReportBuilder(CheckoutReplay):
         period: ReportPeriod,
         feature: str = "",
         group_by: GroupingKey | None = None,
-        held: CurrentCheckouts | None = None,
+        current_checkouts: CurrentCheckouts | None = None,
         unify_names: NameUnifier | None = None,
         product: str = "",
     ) -> None:
@@ -66,10 +70,10 @@ class UsageReportBuilder(CheckoutReplay):
         The report for a product has the features that pay for it, and its own seats if it has any.
 
         `group_by` returns the name under which a client's usage is totaled, such as its user name.
-        `unify_names` maps different spellings of a name to one. `held` gives the checkouts that the
-        pool currently has; without it, only the log is used.
+        `unify_names` maps different spellings of a name to one. `current_checkouts` gives the
+        checkouts that the pool currently has; without it, only the log is used.
         """
-        super().__init__(period, feature, held=held)
+        super().__init__(period, feature, current_checkouts=current_checkouts)
         self._begin_ms = period.begin_ms
         self._product = product
         self._group_by = group_by
@@ -89,18 +93,20 @@ class UsageReportBuilder(CheckoutReplay):
         self._sites: list[UsageReportBuilder] = []
         self._add_held_products()
 
-    def add_site(self, log: SiteUsageLog, held: CurrentCheckouts | None) -> UsageReportBuilder:
-        """Return the builder for a site's log, whose open checkouts are `held`, if known."""
-        site = UsageReportBuilder(self._period, self._feature, held=held)
+    def add_site(
+        self, log: SiteUsageLog, current_checkouts: CurrentCheckouts | None
+    ) -> UsageReportBuilder:
+        """Return the builder for a site's log, given its `current_checkouts` if they are known."""
+        site = UsageReportBuilder(self._period, self._feature, current_checkouts=current_checkouts)
         site._site_log, site.tables = log, self.tables
         site._add_held_products()
         self._sites.append(site)
         return site
 
     def _add_held_products(self) -> None:
-        for line in self._live.values():
-            if line.product is not None:
-                self.tables.products[line.feature].add(line.product.feature)
+        for event in self._live.values():
+            if event.product is not None:
+                self.tables.products[event.feature].add(event.product.feature)
 
     @property
     def is_feature_a_product(self) -> bool:
@@ -119,7 +125,7 @@ class UsageReportBuilder(CheckoutReplay):
             last = batch[-1].time
             cuts = []
             if self._may_exceed_open_limit(len(batch)):
-                cuts = [number for number, line in enumerate(batch, 1) if line.kind == "missed"]
+                cuts = [number for number, event in enumerate(batch, 1) if event.kind == "missed"]
             for first, after in pairwise(sorted({0, *cuts, len(batch)})):
                 events = batch[first:after]
                 summary = summarize_events(events, self._find_irregular_ids(events))
@@ -169,7 +175,7 @@ class UsageReportBuilder(CheckoutReplay):
         if product := self._product:
             names = [n for n in names if product in (n, *self.tables.products.get(n, ()))]
         features = []
-        shares: list[UsageRow] = []
+        group_rows: list[UsageRow] = []
         groups = None
         if self._group_by is not None:
             groups = GroupAggregator(self.tables, names, self._group_by, self._unify_names)
@@ -179,17 +185,19 @@ class UsageReportBuilder(CheckoutReplay):
             if groups is not None:
                 checkouts = list(checkouts)
                 rows = groups.summarize_feature(name, checkouts)
-                shares += (row for row in rows if row.product == only) if only else rows
-            use = FeatureTimeline(self.tables, name, checkouts, calendar.month_starts_ms, estimator)
+                group_rows += (row for row in rows if row.product == only) if only else rows
+            timeline = FeatureTimeline(
+                self.tables, name, checkouts, calendar.month_starts_ms, estimator
+            )
             history = self.licensed.history_for(name, licensed.get(name))
             products = []
             if name in self.tables.products:
-                busiest = calendar.find_busiest_time(use)
-                products = summarize_products(self.tables, name, use, busiest)
+                busiest = calendar.find_busiest_time(timeline)
+                products = summarize_products(self.tables, name, timeline, busiest)
             features.append(
                 calendar.summarize_feature(
                     name,
-                    use,
+                    timeline,
                     seats.get(name),
                     history,
                     self._offline_ms[name],
@@ -203,12 +211,18 @@ class UsageReportBuilder(CheckoutReplay):
                 features[-1].products = own or [ProductUsage(only, 0, 0, 0.0, 0, 0, 0, 0, 0, "")]
                 notes.append(f"{only} is paid with {name}, whose totals include all its products")
             if only and by in ("hour", "month"):
-                shares += self._summarize_product_by_time(name, by, calendar, estimator, history)
+                group_rows += self._summarize_product_by_time(
+                    name, by, calendar, estimator, history
+                )
             elif by == "hour":
-                shares += calendar.summarize_by_hour(name, use)
+                group_rows += calendar.summarize_by_hour(name, timeline)
             elif by == "month":
-                shares += features[-1].months
-        if above := [use.feature for use in features if use.peak > (use.seats or use.peak)]:
+                group_rows += features[-1].months
+        if above := [
+            timeline.feature
+            for timeline in features
+            if timeline.peak > (timeline.seats or timeline.peak)
+        ]:
             which = ", ".join(above[:_MAX_FEATURES_IN_NOTE]) + (
                 " and others" if above[_MAX_FEATURES_IN_NOTE:] else ""
             )
@@ -222,7 +236,7 @@ class UsageReportBuilder(CheckoutReplay):
             missing,
             notes,
             features,
-            shares,
+            group_rows,
         )
 
     def _finish_logs(self, damaged: int) -> int:
@@ -255,11 +269,13 @@ class UsageReportBuilder(CheckoutReplay):
         """Return the selected product's part of a feature's usage, by hour or by month."""
         tables, product = self.tables, self._product
         own = tables.read_checkouts(feature, product)
-        use = FeatureTimeline(tables, feature, own, calendar.month_starts_ms, estimator, product)
+        timeline = FeatureTimeline(
+            tables, feature, own, calendar.month_starts_ms, estimator, product
+        )
         rows: Sequence[UsageRow] = (
-            calendar.summarize_by_hour(feature, use)
+            calendar.summarize_by_hour(feature, timeline)
             if by == "hour"
-            else calendar.summarize_by_month(feature, use, history)
+            else calendar.summarize_by_month(feature, timeline, history)
         )
         for row in rows:
             row.product = product
@@ -279,28 +295,28 @@ class UsageReportBuilder(CheckoutReplay):
 
     def _find_irregular_ids(self, events: Sequence[UsageEvent]) -> set[str]:
         """Return the IDs of the checkouts that may not be plain, because of earlier events."""
-        ids = {line.checkout for line in events}.intersection(self.list_tracked_ids())
+        ids = {event.checkout for event in events}.intersection(self.list_tracked_ids())
         if self._reclaims:
             reclaimed = max(times[-1] for times in self._reclaims.values())
-            ids.update(line.checkout for line in events if line.time <= reclaimed)
+            ids.update(event.checkout for event in events if event.time <= reclaimed)
         return ids
 
-    def _observe_events(self, lines: Iterable[UsageEvent]) -> Iterator[UsageEvent]:
-        for line in lines:
-            if self._is_selected(line.feature):
-                if line.kind in _ACTIVITY_KINDS:
-                    self._last_activity = line
-                yield line
+    def _observe_events(self, events: Iterable[UsageEvent]) -> Iterator[UsageEvent]:
+        for event in events:
+            if self._is_selected(event.feature):
+                if event.kind in _ACTIVITY_KINDS:
+                    self._last_activity = event
+                yield event
 
-    def _record_pool_event(self, line: UsageEvent) -> None:
-        super()._record_pool_event(line)
-        if line.kind == "server" and self._last_activity is not None:
-            self._activity_before[line.time] = self._last_activity.time
-        elif line.kind == "missed" and len(self._grants) > MAX_OPEN_CHECKOUTS:
+    def _record_pool_event(self, event: UsageEvent) -> None:
+        super()._record_pool_event(event)
+        if event.kind == "server" and self._last_activity is not None:
+            self._activity_before[event.time] = self._last_activity.time
+        elif event.kind == "missed" and len(self._grants) > MAX_OPEN_CHECKOUTS:
             self._close_lost_grants(self._end)
             self._add_estimated_checkouts()
 
-    def _add_aggregated_checkouts(self, line: UsageEvent) -> None:
+    def _add_aggregated_checkouts(self, event: UsageEvent) -> None:
         """Do nothing, because their totals are in the summary's rows."""
 
     def _record_checkout(
@@ -311,10 +327,10 @@ class UsageReportBuilder(CheckoutReplay):
         held_until: datetime | None,
         reason: str = "",
     ) -> None:
-        about = checkout.source_event
-        start_ms = unix_ms(checkout.start or self._estimate_start(about))
+        event = checkout.source_event
+        start_ms = unix_ms(checkout.start or self._estimate_start(event))
         steps = self._repricings.take_steps(
-            about, start_ms, unix_ms(end or checkout.latest_end or self._end)
+            event, start_ms, unix_ms(end or checkout.latest_end or self._end)
         )
         if end is None:
             (self._still_open if status == "open" else self._unended).append((checkout, steps))
@@ -369,16 +385,16 @@ class UsageReportBuilder(CheckoutReplay):
         is_exact: bool = False,
     ) -> None:
         """Add a checkout to the tables. Only one with an exact end can be an instant checkout."""
-        about, start = checkout.source_event, steps[0].since_ms - self._begin_ms
+        event, start = checkout.source_event, steps[0].since_ms - self._begin_ms
         end = max(end_ms - self._begin_ms, start if is_exact else start + 1)
-        waited_ms = wait_ms(about) if about.kind == "granted" else 0
-        if about.product is None:
-            self.tables.add_checkout(about, start, end, waited_ms, self._site)
+        waited_ms = wait_ms(event) if event.kind == "granted" else 0
+        if event.product is None:
+            self.tables.add_checkout(event, start, end, waited_ms, self._site)
         else:
             relative = [(step.since_ms - self._begin_ms, step.units) for step in steps]
-            self.tables.add_priced_checkout(about, relative, end, waited_ms, self._site)
+            self.tables.add_priced_checkout(event, relative, end, waited_ms, self._site)
         if checkout.offline:
             if checkout.offline_since is not None:
                 start = unix_ms(checkout.offline_since) - self._begin_ms
             offline_ms = min(end, self.tables.length_ms) - max(start, 0)
-            self._offline_ms[about.feature] += steps[-1].units * max(0, offline_ms)
+            self._offline_ms[event.feature] += steps[-1].units * max(0, offline_ms)

@@ -129,16 +129,16 @@ _VALUE = re.compile(
 
 
 def parse_audit_change(
-    who: str, what: str, outcome: str, before: str = "", after: str = ""
+    who: str, description: str, outcome: str, before: str = "", after: str = ""
 ) -> AuditChange:
     """Parse an audit record into fields. Truncated or unknown parts of the record are omitted."""
-    name = found[0] if (found := _ACTION.match(what)) else ""
+    name = found[0] if (found := _ACTION.match(description)) else ""
     action = name.replace(" ", "_")
     shared = _SHARED_TOKEN.fullmatch(who)
     effect, _, code = outcome.partition(" ")
     return AuditChange(
         action=action,
-        params=_parse_audit_params(action, what[len(name) + 1 :]),
+        params=_parse_audit_params(action, description[len(name) + 1 :]),
         user=(shared[2] or "") if shared else _PERSONAL_TOKEN.sub("", who),
         role=shared[1] if shared else "",
         effect=effect,

@@ -1,7 +1,7 @@
 """Builds the components of a server in groups, one for each layer.
 
 Each group depends only on the groups above it in this file. HTTP routes reach a component through
-its group, as in `server.admin.changes.drain(...)`.
+its group, as in `server.admin.change_handlers.drain(...)`.
 """
 
 from __future__ import annotations
@@ -111,12 +111,12 @@ class EventComponents:
 
     def __init__(self, context: ServerContext) -> None:
         config, directory = context.config, context.config.data_dir / "usage"
-        self.stream = EventStream(context.name, context.clock)
-        self.gossip = EventGossip(context, self.stream)
-        self.denials = DenialTracker(self.stream, context.clock, suggest_remedy)
+        self.events = EventStream(context.name, context.clock)
+        self.gossip = EventGossip(context, self.events)
+        self.denials = DenialTracker(self.events, context.clock, suggest_remedy)
         self.usage_log = UsageLog(
             directory,
-            self.stream,
+            self.events,
             today=lambda: context.state.pool_day,
             keep_s=config.usage_keep_s,
             names=config.usage_names,
@@ -139,7 +139,7 @@ class SeatComponents:
         self.grants = grants = GrantManager(
             name, replicated, lease.may_grant, clock, self.ledger_file, events, tombstones
         )
-        grants.waiting.tick_s = context.config.tick_s
+        grants.wait_queue.tick_s = context.config.tick_s
         self.lender = Lender(context, grants)
         # Seats that are checked in may be owed to another server.
         grants.release_owed_seats = self.lender.release_owed_seats
@@ -147,7 +147,7 @@ class SeatComponents:
         self.ledger_sync = LedgerSync(context, grants)
         self.grant_times = PeerGrantTimes(events)
         self.rosters = SharerRosters(grants, self.ledger_file, clock)
-        self.moves = CheckoutMover(
+        self.mover = CheckoutMover(
             name, grants, lease, context.proposer, clock, self.grant_times, self.rosters
         )
 
@@ -162,7 +162,7 @@ class ClientComponents:
         activity: EventComponents,
         seats: SeatComponents,
         license_manager: LicenseManager,
-        leased: LeasedSeats,
+        leased_seats: LeasedSeats,
         announce: Callable[[Waiter], None],
     ) -> None:
         """Build the components that serve clients.
@@ -170,45 +170,61 @@ class ClientComponents:
         `announce` is called to emit an event when a checkout request starts to wait for seats.
         """
         name, replicated = context.name, context.replicated
-        events, denials = activity.stream, activity.denials
-        grants, moves, borrower = seats.grants, seats.moves, seats.borrower
+        events, denials = activity.events, activity.denials
+        grants, mover, borrower = seats.grants, seats.mover, seats.borrower
         self.responses = responses = ResponseBuilder(name, lease, license_manager)
         self.proof_signer = proof_signer = ProofSigner(context, lambda: license_manager.vendor_keys)
-        self.codes = codes = CodeSelector(replicated, license_manager, proof_signer)
-        self.access_rules = rules = PolicyEvaluator(replicated, lambda: license_manager.terms)
-        self.pricing = pricing = Pricing(replicated, license_manager, proof_signer, codes)
-        context.peers.register(POLICY_RPC, lambda _, text: rules.preload_from_peer(text))
-        self.quotas = quotas = QuotaClaimer(
-            context, grants, rules, responses, proof_signer, codes, license_manager
+        self.code_selector = code_selector = CodeSelector(replicated, license_manager, proof_signer)
+        self.policy_evaluator = policy_evaluator = PolicyEvaluator(
+            replicated, lambda: license_manager.terms
         )
-        self.job_steps = job_steps = JobStepManager(context, grants, responses, quotas)
+        self.pricing = pricing = Pricing(replicated, license_manager, proof_signer, code_selector)
+        context.peers.register(POLICY_RPC, lambda _, text: policy_evaluator.preload_from_peer(text))
+        self.quota_claimer = quota_claimer = QuotaClaimer(
+            context,
+            grants,
+            policy_evaluator,
+            responses,
+            proof_signer,
+            code_selector,
+            license_manager,
+        )
+        self.job_steps = job_steps = JobStepManager(context, grants, responses, quota_claimer)
         # The seats of a finished job step return to its booking.
         grants.return_to_booking = job_steps.return_to_booking
-        self.place_backfill = PlaceBackfill(context, grants.ledger, codes)
-        # A checkout that a share covers needs its own quota claim before it moves.
-        grants.before_handover = quotas.claim_before_handover
-        moves.may_move = quotas.can_compute_claims
-        moves.before_adoption = quotas.claim_before_adoption
+        self.place_backfill = PlaceBackfill(context, grants.ledger, code_selector)
+        # A checkout that a cached claim covers needs its own quota claim before it moves.
+        grants.before_handover = quota_claimer.claim_before_handover
+        mover.may_move = quota_claimer.can_compute_claims
+        mover.before_adoption = quota_claimer.claim_before_adoption
         self.seat_modes = seat_modes = SeatModes(
-            context, grants, seats.rosters, rules, license_manager, codes, quotas
+            context,
+            grants,
+            seats.rosters,
+            policy_evaluator,
+            license_manager,
+            code_selector,
+            quota_claimer,
         )
         self.admission = admission = AdmissionController(
             replicated,
             grants,
             responses,
-            rules,
-            quotas,
+            policy_evaluator,
+            quota_claimer,
             seat_modes,
             job_steps,
             license_manager,
-            codes,
+            code_selector,
             pricing,
         )
-        checkins = CheckinProcessor(context, grants, seats.ledger_sync, seat_modes, quotas)
-        remote = RemoteSeatBroker(
-            context, lease, grants, moves, responses, seat_modes, checkins, quotas
+        checkin_processor = CheckinProcessor(
+            context, grants, seats.ledger_sync, seat_modes, quota_claimer
         )
-        self.demand = DemandPublisher(context, grants, codes, leased)
+        remote_seats = RemoteSeatBroker(
+            context, lease, grants, mover, responses, seat_modes, checkin_processor, quota_claimer
+        )
+        self.demand_publisher = DemandPublisher(context, grants, code_selector, leased_seats)
         self.acquirer = acquirer = SeatAcquirer(
             context,
             grants,
@@ -216,12 +232,12 @@ class ClientComponents:
             admission,
             responses,
             denials,
-            rules,
-            quotas,
+            policy_evaluator,
+            quota_claimer,
             job_steps,
             seat_modes,
-            remote,
-            self.demand,
+            remote_seats,
+            self.demand_publisher,
             announce,
         )
         self.forwarder = forwarder = HeartbeatForwarder(context, lease, grants)
@@ -229,42 +245,44 @@ class ClientComponents:
             name,
             grants,
             lease,
-            moves,
+            mover,
             responses,
             seat_modes.sharing,
             job_steps,
             admission,
             acquirer,
-            remote,
+            remote_seats,
             forwarder,
         )
-        self.proofs = proofs = ProofIssuer(context, grants, checkins, proof_signer, codes, pricing)
-        self.terminator = terminator = CheckoutTerminator(
-            context, grants, rules, seat_modes, checkins, events
+        self.proof_issuer = proof_issuer = ProofIssuer(
+            context, grants, checkin_processor, proof_signer, code_selector, pricing
         )
-        self.excess = ExcessTerminator(context, grants, seat_modes, leased)
+        self.terminator = terminator = CheckoutTerminator(
+            context, grants, policy_evaluator, seat_modes, checkin_processor, events
+        )
+        self.excess_terminator = ExcessTerminator(context, grants, seat_modes, leased_seats)
         self.heartbeat_checkin = heartbeat_checkin = HeartbeatCheckinHandler(
             name,
             replicated,
             grants,
             failover,
             responses,
-            checkins,
-            proofs,
-            quotas,
+            checkin_processor,
+            proof_issuer,
+            quota_claimer,
             seat_modes,
             terminator,
-            self.excess,
+            self.excess_terminator,
         )
-        direct_claims = DirectClaims(grants, admission, responses, rules, quotas)
+        direct_claims = DirectClaims(grants, admission, responses, policy_evaluator, quota_claimer)
         retries = RetryResolver(
             context,
             grants,
             responses,
-            rules,
+            policy_evaluator,
             job_steps,
             acquirer,
-            proofs,
+            proof_issuer,
             direct_claims,
             heartbeat_checkin.checkin,
             seat_modes.sharing,
@@ -276,32 +294,32 @@ class ClientComponents:
             borrower,
             acquirer,
             responses,
-            proofs,
+            proof_issuer,
             denials,
             seat_modes,
             heartbeat_checkin.checkin,
             retries,
-            quotas.shares,
+            quota_claimer.claim_cache,
             direct_claims,
             license_manager,
         )
-        self.referrals = ParentReferrals(responses, rules, license_manager, denials)
+        self.referrals = ParentReferrals(responses, policy_evaluator, license_manager, denials)
         self.multi_feature = MultiFeatureHandler(
-            checkouts, grants, admission, responses, proofs, retries
+            checkouts, grants, admission, responses, proof_issuer, retries
         )
         self.offline = OfflineCheckoutHandler(
             context,
             grants,
-            rules,
+            policy_evaluator,
             responses,
             proof_signer,
-            proofs,
+            proof_issuer,
             license_manager,
-            codes,
+            code_selector,
             pricing,
             checkouts.checkout_for_offline,
-            remote,
-            quotas,
+            remote_seats,
+            quota_claimer,
             denials,
         )
         self.bookings = BookingManager(
@@ -318,36 +336,52 @@ class SiteComponents:
         lease: ServerLease,
         grants: GrantManager,
         license_manager: LicenseManager,
-        leased: LeasedSeats,
+        leased_seats: LeasedSeats,
         clients: ClientComponents,
         activity: EventComponents,
     ) -> None:
         self._context, self._lease = context, lease
-        signer, responses, demand = clients.proof_signer, clients.responses, clients.demand
-        self.leased, self._excess = leased, clients.excess
-        self.parent = ParentClient(context, signer)
-        planner = LeasePlanner(context, leased, grants, demand)
-        self._demand = demand
-        self.link = ParentLink(context, leased, clients.access_rules, self.parent, planner)
+        proof_signer, responses, demand_publisher = (
+            clients.proof_signer,
+            clients.responses,
+            clients.demand_publisher,
+        )
+        self.leased_seats, self._excess_terminator = leased_seats, clients.excess_terminator
+        self.parent_client = ParentClient(context, proof_signer)
+        planner = LeasePlanner(context, leased_seats, grants, demand_publisher)
+        self._demand_publisher = demand_publisher
+        self.link = ParentLink(
+            context, leased_seats, clients.policy_evaluator, self.parent_client, planner
+        )
         self.catalogs = catalogs = CatalogCache(context, license_manager)
-        self.gateway = gateway = SiteGateway(context, responses, signer)
-        reserved = ReservationGuard(context, clients.access_rules, grants.waiting.quota_waiters)
+        self.gateway = gateway = SiteGateway(context, responses, proof_signer)
+        reserved = ReservationGuard(
+            context, clients.policy_evaluator, grants.wait_queue.quota_waiters
+        )
         gatherer = SeatGatherer(context, grants, clients.acquirer, reserved)
         self._queue = queue = SiteQueue(context, grants, gatherer, reserved)
-        taken = TakenSeatCounter(context, gatherer, clients.access_rules)
+        taken_counter = TakenSeatCounter(context, gatherer, clients.policy_evaluator)
         self.leasing = SiteLeasing(
-            context, gatherer, queue, responses, signer, demand, catalogs, gateway, taken
+            context,
+            gatherer,
+            queue,
+            responses,
+            proof_signer,
+            demand_publisher,
+            catalogs,
+            gateway,
+            taken_counter,
         )
-        self.watches = SiteWatches(context, lease, demand, reserved, catalogs, gateway)
+        self.watches = SiteWatches(context, lease, demand_publisher, reserved, catalogs, gateway)
         self.calls = self.watches.calls
         self.expirer = LeaseExpirer(context)
-        self._upload_client = client = ParentClient(context, signer)
-        client.connect = self.parent.open_transport
-        logs = activity.site_logs
+        self._upload_client = parent_client = ParentClient(context, proof_signer)
+        parent_client.connect = self.parent_client.open_transport
+        site_logs = activity.site_logs
         self.uploader = UsageUploader(
-            context, client, activity.stream, activity.usage_log, logs.sender
+            context, parent_client, activity.events, activity.usage_log, site_logs.sender
         )
-        self._uploads = UsageReceiver(context, responses, logs)
+        self._uploads = UsageReceiver(context, responses, site_logs)
 
     def serve_lease(self, message: SiteMessage) -> Awaitable[SiteReply | Problem]:
         """Handle a site's request for a lease."""
@@ -369,23 +403,23 @@ class SiteComponents:
 
     async def close(self) -> None:
         """Close a site's connections to its parent."""
-        await self.parent.close()
+        await self.parent_client.close()
         await self._upload_client.close()
 
     def tick(self, status: EngineStatus) -> None:
         """Run the periodic work of a site or a parent. Other pools have none."""
         has_lease = self._lease.is_valid()
-        self.leased.clock.follow_wall_clock()
+        self.leased_seats.clock.follow_wall_clock()
         if self._context.state.uplink is None:
             self.watches.tick()
-            self.expirer.tick(leads=status.leads and has_lease)
+            self.expirer.tick(is_leader=status.leads and has_lease)
             return
         if has_lease:
-            self.leased.clock.tick()
-            self.leased.note_awaited_answer()
-            self._excess.tick()
-        self.link.tick(leads=status.leads and has_lease)
-        self.uploader.tick(leads=status.leads and has_lease)
+            self.leased_seats.clock.tick()
+            self.leased_seats.note_awaited_answer()
+            self._excess_terminator.tick()
+        self.link.tick(is_leader=status.leads and has_lease)
+        self.uploader.tick(is_leader=status.leads and has_lease)
 
     def on_site_changed(self, event: SiteChanged) -> None:
         """React at once to new demand or a new lease, for which requests are waiting."""
@@ -393,9 +427,9 @@ class SiteComponents:
             self.watches.on_site_changed(event.site)
             self._queue.on_site_changed(event.site)
             return
-        self._demand.note_published_demand()
+        self._demand_publisher.note_published_demand()
         if self._lease.is_valid():
-            asyncio.get_running_loop().call_soon(self._demand.tick)
+            asyncio.get_running_loop().call_soon(self._demand_publisher.tick)
             asyncio.get_running_loop().call_soon(lambda: self.tick(self._context.raft_status()))
 
 
@@ -406,42 +440,49 @@ class AdminComponents:
         self,
         context: ServerContext,
         lease: ServerLease,
-        time: PoolTimeEstimator,
+        pool_time: PoolTimeEstimator,
         activity: EventComponents,
         seats: SeatComponents,
         license_manager: LicenseManager,
-        leased: LeasedSeats,
+        leased_seats: LeasedSeats,
         clients: ClientComponents,
         sites: SiteComponents,
         flush_ledger: Callable[[], None],
     ) -> None:
-        events, usage_log = activity.stream, activity.usage_log
+        events, usage_log = activity.events, activity.usage_log
         grants, ledger_sync = seats.grants, seats.ledger_sync
-        rules, responses = clients.access_rules, clients.responses
+        policy_evaluator, responses = clients.policy_evaluator, clients.responses
         self.audit_log = AuditLog(context.config.data_dir / "audit.log")
-        self.seat_counter = counter = SeatCounter(
-            context, grants, rules, license_manager, leased, clients.seat_modes.lingering.counts
+        self.seat_counter = seat_counter = SeatCounter(
+            context,
+            grants,
+            policy_evaluator,
+            license_manager,
+            leased_seats,
+            clients.seat_modes.lingering.counts,
         )
         self.history = UsageHistory(
-            context.name, context.replicated, grants, activity.denials, context.clock, counter
+            context.name, context.replicated, grants, activity.denials, context.clock, seat_counter
         )
-        self.health = HealthChecks(
+        self.health_checks = HealthChecks(
             context,
             lease,
             license_manager,
             self.audit_log,
-            time,
-            rules,
+            pool_time,
+            policy_evaluator,
             clients.proof_signer,
             usage_log,
             events,
             lambda: self.history.advice,
             lambda: self.queue.deadlock_alerts(),
-            leased,
+            leased_seats,
         )
-        self.health.add_alert_source(DegradationAlerts(context, lease.health).current_alerts)
-        self.notifier = self.health.notifier
-        products = ProductViews(context, grants, license_manager, leased, counter)
+        self.health_checks.add_alert_source(
+            DegradationAlerts(context, lease.health_monitor).current_alerts
+        )
+        self.notifier = self.health_checks.notifier
+        product_views = ProductViews(context, grants, license_manager, leased_seats, seat_counter)
         self.views = views = PoolViews(
             context,
             lease,
@@ -449,24 +490,38 @@ class AdminComponents:
             ledger_sync,
             license_manager,
             responses,
-            self.health,
-            counter,
-            products,
-            leased,
+            self.health_checks,
+            seat_counter,
+            product_views,
+            leased_seats,
         )
         self.subscriptions = EventSubscriptions(events, lambda: lease.stopping)
-        self.changes = changes = AdminChangeHandlers(
-            context, grants, ledger_sync, license_manager, responses, views, time, rules
+        self.change_handlers = change_handlers = AdminChangeHandlers(
+            context,
+            grants,
+            ledger_sync,
+            license_manager,
+            responses,
+            views,
+            pool_time,
+            policy_evaluator,
         )
         self.feature_changes = FeatureChangeFeed(context, views)
         self.release_requests = ReleaseRequests(context, grants, ledger_sync, events)
         self.self_release = OwnCheckoutsHandler(
-            context, ledger_sync, rules, clients.seat_modes.sharing, clients.terminator, changes
+            context,
+            ledger_sync,
+            policy_evaluator,
+            clients.seat_modes.sharing,
+            clients.terminator,
+            change_handlers,
         )
-        self.queue = PoolQueue(context, grants, events, changes, products)
-        handlers = views, self.queue, self.release_requests, changes
+        self.queue = PoolQueue(context, grants, events, change_handlers, product_views)
+        handlers = views, self.queue, self.release_requests, change_handlers
         self.company = CompanyHandlers(context, sites.calls, *handlers)
-        parent_calls = ParentCallHandler(context, sites.parent, sites.link, *handlers, flush_ledger)
+        parent_calls = ParentCallHandler(
+            context, sites.parent_client, sites.link, *handlers, flush_ledger
+        )
         sites.link.start_calls = parent_calls.start
         holders = LargestHolders(context, ledger_sync)
         clients.checkouts.describe_holders = holders.describe
@@ -478,22 +533,24 @@ class AdminComponents:
             responses,
             views,
             self.queue,
-            clients.quotas,
+            clients.quota_claimer,
             clients.admission,
             clients.acquirer,
             holders,
-            RemoteSeatEstimator(context, leased, clients.codes, clients.demand),
+            RemoteSeatEstimator(
+                context, leased_seats, clients.code_selector, clients.demand_publisher
+            ),
         )
         self.usage_reports = UsageReportService(
             context, views, clients.offline.list_seats, events, usage_log, responses.check_can_serve
         )
-        self.ldap = changes.ldap
-        self.policy_preview = PolicyPreviewer(context, views, changes.ldap)
-        self.backups = BackupHandler(context, changes)
-        self.settings_restorer = SettingsRestorer(context, changes)
+        self.ldap = change_handlers.ldap
+        self.policy_preview = PolicyPreviewer(context, views, change_handlers.ldap)
+        self.backups = BackupHandler(context, change_handlers)
+        self.settings_restorer = SettingsRestorer(context, change_handlers)
         self.relay = RequestRelay(context)
-        self.process_control = ProcessControl(context, lease, changes)
-        self.named_users = NamedUserHandlers(context, views, changes)
-        self.sites = SiteHandlers(context, changes)
-        self.site_views = SiteViews(context, counter, rules, leased)
-        self.administrators = AdministratorRegistry(context, changes)
+        self.process_control = ProcessControl(context, lease, change_handlers)
+        self.named_users = NamedUserHandlers(context, views, change_handlers)
+        self.sites = SiteHandlers(context, change_handlers)
+        self.site_views = SiteViews(context, seat_counter, policy_evaluator, leased_seats)
+        self.administrators = AdministratorRegistry(context, change_handlers)

@@ -19,9 +19,9 @@ class ServerConfig:
     the pool's servers in order of leader priority. `lease_s`, `ttl_s` and `drift` take effect only
     on the server that forms the pool.
 
-    `listens_there` means that this server itself listens on the ports in its `members` entry, so
-    the pool may update its record of this server to those addresses. Behind a proxy or a forwarded
-    port, the ports differ.
+    `listens_on_advertised_ports` means that this server itself listens on the ports in its
+    `members` entry, so the pool may update its record of this server to those addresses. Behind a
+    proxy or a forwarded port, the ports differ.
 
     If this server forms the pool, the pool's key pair is derived from `secret` (32 bytes in
     hexadecimal), or is random if `secret` is empty.
@@ -54,7 +54,7 @@ class ServerConfig:
     usage_keep_s: float | None = None
     usage_names: bool = True
     tick_s: float = 0.05
-    listens_there: bool = False
+    listens_on_advertised_ports: bool = False
     wall_believed_after_s: float = 4 * 3600.0
     channels: tuple[NotificationChannel, ...] = ()
     notify_after_s: float = 120.0

@@ -46,16 +46,16 @@ class ServerDrainer:
         lease: ServerLease,
         grants: GrantManager,
         lender: Lender,
-        answers: ResponseBuilder,
+        responses: ResponseBuilder,
         leader: LeaderDuties,
     ) -> None:
         self._context = context
         self._lease = lease
         self._grants = grants
         self._lender = lender
-        self._answers = answers
+        self._responses = responses
         self._leader = leader
-        self._transfers = IntervalTimer(_TRANSFER_EACH_S)
+        self._transfer_timer = IntervalTimer(_TRANSFER_EACH_S)
         self._needs_redistribution = True
 
     def tick(self) -> None:
@@ -65,9 +65,9 @@ class ServerDrainer:
         if self._lease.stopping or not self._lease.draining:
             return
         self._needs_redistribution = True
-        self._grants.waiting.deny_all(DenialCode.DRAINING)
+        self._grants.wait_queue.deny_all(DenialCode.DRAINING)
         self._return_unused_seats()
-        if self._transfers.start_if_due(self._context.now()):
+        if self._transfer_timer.start_if_due(self._context.now()):
             successor = next(self._leadership_candidates(), None)
             if successor is not None and self._grants.state.servers[successor].may_grant:
                 self._leader.transfer_leadership(successor)
@@ -88,7 +88,7 @@ class ServerDrainer:
         """
         lease = self._lease
         if lease.is_witness and not any(map(self._may_have_checkout, tokens)):
-            return self._answers.draining_error()
+            return self._responses.draining_error()
         if (
             lease.stopping
             or not lease.is_valid()
@@ -101,7 +101,7 @@ class ServerDrainer:
             checkout = self._grants.ledger.find_by_token(token)
             if checkout is None or checkout.heard_s < oldest_s:
                 return None
-        return self._answers.draining_error()
+        return self._responses.draining_error()
 
     def _may_have_checkout(self, token: str) -> bool:
         """Return whether a checkout's seats may still be in this server's allocation."""
@@ -117,7 +117,7 @@ class ServerDrainer:
         Call this before a shutdown. Any remaining checkouts stay in the ledger. This server resumes
         them when it restarts, or other servers adopt them.
         """
-        self._grants.waiting.deny_all(DenialCode.DRAINING)
+        self._grants.wait_queue.deny_all(DenialCode.DRAINING)
         await self._transfer_leadership()
         loop = asyncio.get_running_loop()
         began_s = loop.time()
@@ -148,8 +148,8 @@ class ServerDrainer:
         for name in self._leadership_candidates():
             try:
                 await self._context.engine.transfer(name)
-            except NotExecuted as fault:
-                log.info("could not transfer leadership to %s: %s", name, fault)
+            except NotExecuted as error:
+                log.info("could not transfer leadership to %s: %s", name, error)
                 continue
             return
 

@@ -29,34 +29,34 @@ class HeartbeatHandlerSelector:
         self,
         lease: ServerLease,
         grants: GrantManager,
-        keeper: LicenseManager,
+        license_manager: LicenseManager,
         renew: HeartbeatHandler,
-        draining: ServerDrainer,
-        asks: ReleaseRequests,
+        drainer: ServerDrainer,
+        release_requests: ReleaseRequests,
     ) -> None:
         self._lease = lease
         self._grants = grants
-        self._keeper = keeper
+        self._license_manager = license_manager
         self._renew = renew
-        self._draining = draining
-        self._asks = asks
+        self._drainer = drainer
+        self._release_requests = release_requests
 
     def select_handler(self) -> HeartbeatHandler:
         """Return the function that handles heartbeats until the next tick."""
         if self._lease.draining:
-            return self._asks.wrap_heartbeat_handler(self._handle_while_draining)
-        if self._keeper.expiry.is_any_grace_ending():
-            return self._asks.wrap_heartbeat_handler(self._handle_after_expiry)
-        return self._asks.wrap_heartbeat_handler(self._renew)
+            return self._release_requests.wrap_heartbeat_handler(self._handle_while_draining)
+        if self._license_manager.expiry.is_any_grace_ending():
+            return self._release_requests.wrap_heartbeat_handler(self._handle_after_expiry)
+        return self._release_requests.wrap_heartbeat_handler(self._renew)
 
     def _handle_while_draining(self, request: HeartbeatRequest) -> _Result:
-        refusal = self._draining.redirect_heartbeat(request.tokens)
+        refusal = self._drainer.redirect_heartbeat(request.tokens)
         if refusal is not None:
             return refusal.status, refusal
         return self._handle_after_expiry(request)
 
     def _handle_after_expiry(self, request: HeartbeatRequest) -> _Result:
         """Renew checkouts, but warn before the end of a grace period, and refuse after it."""
-        return self._keeper.expiry.reject_expired_in_heartbeat(
+        return self._license_manager.expiry.reject_expired_in_heartbeat(
             request, self._grants.token_issuer, self._renew
         )

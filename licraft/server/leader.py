@@ -86,8 +86,8 @@ class LeaderDuties:
         # forgotten. Moves from before this server became the leader are timed from that moment.
         self._moved: deque[tuple[int, float]] = deque(maxlen=_MOVES)
         self._inherited_index = self._forgotten_index = 0
-        self._move_cleanup = IntervalTimer(_FORGET_EACH_S, 0.0)
-        self._expiry_check = IntervalTimer(_EXPIRY_CHECK_INTERVAL_S, 0.0)
+        self._move_cleanup_timer = IntervalTimer(_FORGET_EACH_S, 0.0)
+        self._expiry_timer = IntervalTimer(_EXPIRY_CHECK_INTERVAL_S, 0.0)
         # The log index of the last `ttl` change, and when this server first saw it as the leader.
         self._ttl_changed = 0, 0.0
         # The commits in progress, and when each server was asked to lend seats for a borrow.
@@ -151,7 +151,8 @@ class LeaderDuties:
         if not self._term:
             return math.inf
         in_flux = any(
-            not server.is_voter or server.gone for server in self._context.state.servers.values()
+            not server.is_voter or server.moved_checkouts
+            for server in self._context.state.servers.values()
         )
         if in_flux or self._fit_to_lead_since or self._in_flight or self._solicited_at:
             return 0.0
@@ -186,8 +187,8 @@ class LeaderDuties:
             log.info("%s is transferring leadership to %s", self._context.name, server)
             try:
                 await self._context.engine.transfer(server)
-            except NotExecuted as fault:
-                log.warning("could not transfer leadership to %s: %s", server, fault)
+            except NotExecuted as error:
+                log.warning("could not transfer leadership to %s: %s", server, error)
             await asyncio.sleep(_TRANSFER_S)
             if (
                 not self._context.raft_status().leads
@@ -259,13 +260,13 @@ class LeaderDuties:
             self._forgotten_index = max(self._forgotten_index, self._moved.popleft()[0])
         for server in state.servers.values():
             # A server's first recorded move is its oldest.
-            _, index = next(iter(server.gone.values()), ("", self._forgotten_index + 1))
+            _, index = next(iter(server.moved_checkouts.values()), ("", self._forgotten_index + 1))
             # A server that is down but not reclaimed may return, and must then learn of its moves.
             may_return = server.status is ServerStatus.DOWN and not server.reclaimed
             if (
                 index <= self._forgotten_index
                 and not may_return
-                and self._move_cleanup.start_if_due(now)
+                and self._move_cleanup_timer.start_if_due(now)
             ):
                 self._propose_idempotent_commands(ForgetMoves(self._forgotten_index))
                 return
@@ -287,8 +288,8 @@ class LeaderDuties:
     def _end_expired_bookings_and_offline_checkouts(self) -> None:
         """Propose ending expired bookings and offline checkouts, to free their seats."""
         now, time_s = self._context.now(), self._context.state.time_s
-        holds_seats = self._context.state.kept or self._context.state.bookings
-        if not holds_seats or not self._expiry_check.start_if_due(now):
+        holds_seats = self._context.state.pool_held or self._context.state.bookings
+        if not holds_seats or not self._expiry_timer.start_if_due(now):
             return
         over: list[Command] = [
             EndBooking(job, HoldEndReason.EXPIRED)
@@ -296,9 +297,9 @@ class LeaderDuties:
             if time_s >= booking.until_s
         ]
         over += (
-            EndKept(id, kept.feature, HoldEndReason.EXPIRED)
-            for id, kept in self._context.state.kept.items()
-            if kept.purpose is HoldPurpose.OFFLINE and time_s >= kept.free_s
+            EndKept(id, holding.feature, HoldEndReason.EXPIRED)
+            for id, holding in self._context.state.pool_held.items()
+            if holding.purpose is HoldPurpose.OFFLINE and time_s >= holding.free_s
         )
         for first in range(0, len(over), _EXPIRIES_PER_ENTRY):
             self._propose_idempotent_commands(*over[first : first + _EXPIRIES_PER_ENTRY])
@@ -327,8 +328,8 @@ class LeaderDuties:
     async def _commit_membership_change(self, command: MembershipCommand) -> None:
         try:
             await self._context.proposer.commit_membership_change(command, _CHANGE_S)
-        except (NotExecuted, OutcomeUnknown) as fault:
-            log.info("membership change failed and will be retried: %s: %s", command, fault)
+        except (NotExecuted, OutcomeUnknown) as error:
+            log.info("membership change failed and will be retried: %s: %s", command, error)
             await asyncio.sleep(_PAUSE_S)
 
     # -- borrows ---------------------------------------------------------------------------
@@ -395,8 +396,8 @@ class LeaderDuties:
                     Solicit(seats.feature, borrow.server, borrow.id, *slow)
                 )
             return
-        giver, level = found
-        if giver == self._context.name:
+        lender, level = found
+        if lender == self._context.name:
             # Lend at one level at a time: the first level's seats stay set aside until it is
             # committed. While too many seats are in service, that would have no effect.
             must_wait = seats.excess_seats or self._lender.is_undecided(seats, borrow)
@@ -405,16 +406,16 @@ class LeaderDuties:
                 future = self._lender.lend(seats, borrow, level, leader=True)
                 future.add_done_callback(partial(self._on_local_lend_done, borrow.id))
             return
-        self._solicited_at.setdefault((borrow.id, giver, level), self._context.now())
-        if borrow.asked.get(giver) is not level:
+        self._solicited_at.setdefault((borrow.id, lender, level), self._context.now())
+        if borrow.asked_lenders.get(lender) is not level:
             self._propose_idempotent_commands(
-                Solicit(seats.feature, borrow.server, borrow.id, giver, level)
+                Solicit(seats.feature, borrow.server, borrow.id, lender, level)
             )
 
-    def _on_local_lend_done(self, borrow: str, given: asyncio.Future[CommandOutcome]) -> None:
+    def _on_local_lend_done(self, borrow: str, future: asyncio.Future[CommandOutcome]) -> None:
         """Look for more seats for a borrowing server, once this server has finished lending."""
         self._in_flight.discard(borrow)
-        if not given.cancelled() and given.exception() is None:
+        if not future.cancelled() and future.exception() is None:
             self.find_lenders_for_borrows()
 
     def _slow_lenders(self, borrow: PendingBorrow) -> set[tuple[str, LendLevel]]:
@@ -424,8 +425,8 @@ class LeaderDuties:
         """
         now = self._context.now()
         return {
-            (giver, level)
-            for (id, giver, level), asked_s in self._solicited_at.items()
+            (lender, level)
+            for (id, lender, level), asked_s in self._solicited_at.items()
             if id == borrow.id and now - asked_s > _LENDER_TIMEOUT_S
         }
 

@@ -119,40 +119,40 @@ class LicenseServer:
         context.reloadable.public_url = config.public_url
         self._public_url = PublicUrlPublisher(context)
         self.read_barrier = ReadBarrier(context)
-        self._time = PoolTimeEstimator(context)
-        self.lease = lease = ServerLease(context, self._time)
-        self._renewals = LeaseRenewer(
+        self._pool_time = PoolTimeEstimator(context)
+        self.lease = lease = ServerLease(context, self._pool_time)
+        self._lease_renewer = LeaseRenewer(
             context,
             lease,
             self._seats_in_use,
-            lambda: wait_counts_by_feature(self.grants.waiting),
-            lambda: self.grants.ledger.list_product_use(self.state.kept),
+            lambda: wait_counts_by_feature(self.grants.wait_queue),
+            lambda: self.grants.ledger.list_product_use(self.state.pool_held),
             lambda: dict(+self.clients.seat_modes.lingering.counts),
         )
 
         self.activity = activity = EventComponents(context)
-        self.events = events = activity.stream
+        self.events = events = activity.events
         boot = boot_id() if boot is None else boot
         self.seats = seats = SeatComponents(context, lease, events, boot)
         self.grants = grants = seats.grants
         self.license_manager = license_manager = LicenseManager(context)
-        leased = LeasedSeats(context, boot)
+        leased_seats = LeasedSeats(context, boot)
         self.clients = clients = ClientComponents(
-            context, lease, activity, seats, license_manager, leased, self._emit_waiting_event
+            context, lease, activity, seats, license_manager, leased_seats, self._emit_waiting_event
         )
         self._change_events = ChangeEventEmitter(context, lease, events, clients.responses.unit_of)
         self.sites = SiteComponents(
-            context, lease, grants, license_manager, leased, clients, activity
+            context, lease, grants, license_manager, leased_seats, clients, activity
         )
-        self.access_rules = rules = clients.access_rules
+        self.policy_evaluator = policy_evaluator = clients.policy_evaluator
         self.admin = admin = AdminComponents(
             context,
             lease,
-            self._time,
+            self._pool_time,
             activity,
             seats,
             license_manager,
-            leased,
+            leased_seats,
             clients,
             self.sites,
             self.flush_ledger,
@@ -160,11 +160,13 @@ class LicenseServer:
         self.sites.uploader.list_checkouts = admin.usage_reports.list_held_checkouts
 
         self.leader = LeaderDuties(context, lease, seats.lender)
-        self._draining = ServerDrainer(
+        self._drainer = ServerDrainer(
             context, lease, grants, seats.lender, clients.responses, self.leader
         )
         self._witness = WitnessPublisher(context, lease)
-        self.scheduler = TickScheduler(context, lease, self._renewals, grants, events, self.leader)
+        self.scheduler = TickScheduler(
+            context, lease, self._lease_renewer, grants, events, self.leader
+        )
         events.listeners.append(lambda _: self.scheduler.wake())
 
         # The three hot handlers are bound directly, because one more function call would cost a few
@@ -178,7 +180,7 @@ class LicenseServer:
         )
         self._heartbeats, self._forwarded_heartbeats = (
             HeartbeatHandlerSelector(
-                lease, grants, license_manager, renew, self._draining, admin.release_requests
+                lease, grants, license_manager, renew, self._drainer, admin.release_requests
             )
             for renew in (self.heartbeat, self._renew_forwarded)
         )
@@ -189,17 +191,17 @@ class LicenseServer:
 
         # The other requests that a policy may deny.
         self.checkout_all: _MultiCheckoutHandler = defer_until_policy_loaded(
-            rules,
+            policy_evaluator,
             lambda request: clients.referrals.check_out(clients.multi_feature.checkout, request),
         )
-        self.take_offline = defer_until_policy_loaded(rules, clients.offline.check_out)
-        self.renew_offline = defer_until_policy_loaded(rules, clients.offline.renew)
-        self.book = defer_until_policy_loaded(rules, clients.bookings.create)
-        self.change_booking = defer_until_policy_loaded(rules, clients.bookings.change)
-        self.check = defer_until_policy_loaded(rules, admin.dry_run.check)
+        self.take_offline = defer_until_policy_loaded(policy_evaluator, clients.offline.check_out)
+        self.renew_offline = defer_until_policy_loaded(policy_evaluator, clients.offline.renew)
+        self.book = defer_until_policy_loaded(policy_evaluator, clients.bookings.create)
+        self.change_booking = defer_until_policy_loaded(policy_evaluator, clients.bookings.change)
+        self.check = defer_until_policy_loaded(policy_evaluator, admin.dry_run.check)
 
         require_hooks(grants, "release_owed_seats", "return_to_booking", "before_handover")
-        require_hooks(seats.moves, "may_move", "before_adoption")
+        require_hooks(seats.mover, "may_move", "before_adoption")
         require_hooks(clients.seat_modes.sharing, "is_released")
         require_hooks(self.sites.link, "start_calls")
         self._subscribe_to_raft_log()
@@ -211,14 +213,14 @@ class LicenseServer:
         """Register the components that react to applied log entries and restored snapshots."""
         context, replicated, proposer = self._context, self.replicated, self.proposer
         grants, license_manager, leader = self.grants, self.license_manager, self.leader
-        borrower, lender, moves = self.seats.borrower, self.seats.lender, self.seats.moves
+        borrower, lender, mover = self.seats.borrower, self.seats.lender, self.seats.mover
         audit_log, change_events, scheduler = (
             self.admin.audit_log,
             self._change_events,
             self.scheduler,
         )
         incarnation = StatusTransitionHandler(
-            context, self.lease, grants, lender, moves, change_events
+            context, self.lease, grants, lender, mover, change_events
         )
 
         # These callbacks run in this order, after a committed entry has changed the state.
@@ -231,7 +233,7 @@ class LicenseServer:
             # checkout that moved here, or the requests that borrowed them.
             dispatch_by_event_type(
                 {
-                    CheckoutMoved: lambda event: moves.on_checkout_moved(event, self.state.index),
+                    CheckoutMoved: lambda event: mover.on_checkout_moved(event, self.state.index),
                     SeatsBorrowed: borrower.on_seats_borrowed,
                 }
             ),
@@ -245,14 +247,18 @@ class LicenseServer:
                     BorrowOpened: borrower.on_allocations_changed,
                     BorrowEnded: borrower.on_borrow_ended,
                     CheckoutMoved: self._on_checkout_moved,
-                    OfferSeats: lambda event: grants.waiting.reevaluate_seat_groups(*event.offered),
-                    QuotasChanged: lambda event: grants.waiting.mark_quotas_changed(event.quotas),
+                    OfferSeats: lambda event: grants.wait_queue.reevaluate_seat_groups(
+                        *event.offered
+                    ),
+                    QuotasChanged: lambda event: grants.wait_queue.mark_quotas_changed(
+                        event.quotas
+                    ),
                     GroupChanged: self._on_group_changed,
                     Solicit: lender.schedule_lend_response,
-                    Claim: moves.on_handover_requested,
+                    Claim: mover.on_handover_requested,
                     LicenseChanged: lambda event: license_manager.refresh(event.resized),
                     SiteChanged: self.sites.on_site_changed,
-                    ServeFirst: lambda event: grants.waiting.move_to_front(event.id),
+                    ServeFirst: lambda event: grants.wait_queue.move_to_front(event.id),
                     PreferLeader: lambda event: leader.transfer_leadership(event.server),
                 }
             ),
@@ -269,7 +275,7 @@ class LicenseServer:
             self._refresh_servers_and_policy,
             incarnation.on_snapshot_restored,
             borrower.on_snapshot_restored,
-            grants.waiting.reevaluate_all,
+            grants.wait_queue.reevaluate_all,
             license_manager.refresh,
             change_events.on_snapshot_restored,
             scheduler.wake,
@@ -298,7 +304,7 @@ class LicenseServer:
 
     async def wait_for_policy(self) -> None:
         """Wait until the newly installed access policy has been parsed and can be applied."""
-        await self.access_rules.wait_until_loaded()
+        await self.policy_evaluator.wait_until_loaded()
 
     def flush_ledger(self) -> None:
         """Flush new and ended checkouts to the ledger file. Call this before sending responses."""
@@ -317,32 +323,32 @@ class LicenseServer:
         self._renew_forwarded = self._forwarded_heartbeats.select_handler()
         self.clients.terminator.tick()
         self._defer_checkouts_while_policy_loads()
-        self._renewals.tick(status)
+        self._lease_renewer.tick(status)
         has_lease, may_grant = self.lease.is_valid(), self.lease.may_grant()
         self.license_manager.tick(has_lease=has_lease)
         if may_grant:
             self.grants.maintain_ledger_file()
         elif not has_lease:
-            self.grants.waiting.deny_all(DenialCode.NO_QUORUM)
+            self.grants.wait_queue.deny_all(DenialCode.NO_QUORUM)
         if has_lease:
-            self.grants.waiting.timeline.record_sample(self.clock.now(), self.state)
+            self.grants.wait_queue.timeline.record_sample(self.clock.now(), self.state)
             self._public_url.tick()
         self._has_expiry_backlog = self.grants.expire_checkouts()
-        if lapsed := self.sites.leased.pop_lapsed_features():
+        if lapsed := self.sites.leased_seats.pop_lapsed_features():
             self.grants.expire_with_lease(lapsed)
         self.flush_ledger()
         self.clients.acquirer.tick()
         self.seats.borrower.tick()
         if self.lease.may_return_seats():
-            self.clients.quotas.tick()
+            self.clients.quota_claimer.tick()
             self.clients.place_backfill.tick()
-            self.clients.proofs.recount_if_license_changed()
+            self.clients.proof_issuer.recount_if_license_changed()
         self.clients.seat_modes.tick(drains=self.lease.draining)
         self.clients.job_steps.tick()
-        self.clients.bookings.tick(leads=status.leads and may_grant)
-        self.seats.moves.tick()
+        self.clients.bookings.tick(is_leader=status.leads and may_grant)
+        self.seats.mover.tick()
         self._witness.tick()
-        self._draining.tick()
+        self._drainer.tick()
         self.leader.tick(status)
         self.sites.tick(status)
         if self.lease.is_up:
@@ -354,7 +360,7 @@ class LicenseServer:
         self.activity.denials.tick()
         self.events.tick()
         self.activity.gossip.tick(status)
-        self.admin.health.gossip.tick(status)
+        self.admin.health_checks.gossip.tick(status)
         self.admin.notifier.tick(status)
         self.activity.usage_log.tick()
         self.activity.usage_backfill.tick(status)
@@ -394,8 +400,8 @@ class LicenseServer:
         self.clients.responses.refresh_server_list(
             self.state, self.engine.status(), self._context.reloadable.public_url
         )
-        self.clients.responses.site = None if self.state.uplink is None else self.sites.leased
-        self.access_rules.load_if_changed()
+        self.clients.responses.site = None if self.state.uplink is None else self.sites.leased_seats
+        self.policy_evaluator.load_if_changed()
         self._defer_checkouts_while_policy_loads()
 
     async def handle_rpc(self, server: str, body: bytes) -> bytes:
@@ -410,13 +416,13 @@ class LicenseServer:
         """Stop granting, give clients a moment to move, and flush everything to disk."""
         self.lease.stop_granting()
         self.leader.close()
-        await self._draining.drain_before_stop(self.tick, self.config.tick_s)
+        await self._drainer.drain_before_stop(self.tick, self.config.tick_s)
         self.lease.release_permanently()
         self._context.tasks.cancel_all()
         self.admin.usage_reports.close()
         self.proposer.close()
         await self.sites.close()
-        await self._time.close()
+        await self._pool_time.close()
         await self.admin.audit_log.close()
         self.activity.denials.close()
         await self.activity.usage_log.close()
@@ -425,14 +431,14 @@ class LicenseServer:
 
     def _on_checkout_moved(self, event: CheckoutMoved) -> None:
         self.clients.seat_modes.on_checkout_moved(event)
-        self.clients.quotas.on_checkout_moved(event)
+        self.clients.quota_claimer.on_checkout_moved(event)
 
     def _on_group_changed(self, event: GroupChanged) -> None:
         """Update the members of a group of leveled checkouts, and the requests to join it."""
         for id in event.repriced:
             self.grants.update_leveled_units(id)
-        if self.grants.waiting.has_waiter_in_group(event.group):
-            self.grants.waiting.reevaluate_seat_groups(event.group)
+        if self.grants.wait_queue.has_waiter_in_group(event.group):
+            self.grants.wait_queue.reevaluate_seat_groups(event.group)
 
     def _seats_in_use(self) -> dict[str, int]:
         """Return the number of seats in use by feature, omitting features with none."""
@@ -445,10 +451,12 @@ class LicenseServer:
 
     def _defer_checkouts_while_policy_loads(self) -> None:
         """Make checkouts wait while a new policy is parsed, and restore the fast path after."""
-        rules, is_site = self.access_rules, self.state.uplink is not None
+        policy_evaluator, is_site = self.policy_evaluator, self.state.uplink is not None
         checkout = self._check_out_at_site if is_site else self.clients.checkouts.checkout
         self.checkout = (
-            checkout if rules.loading is None else defer_until_policy_loaded(rules, checkout)
+            checkout
+            if policy_evaluator.loading is None
+            else defer_until_policy_loaded(policy_evaluator, checkout)
         )
 
     def _emit_waiting_event(self, waiter: Waiter) -> None:

@@ -75,7 +75,9 @@ class RunningServer:
         self._record_ca_expiry()
 
     def _record_ca_expiry(self) -> None:
-        self.server.admin.health.set_certificate_expiry("peer_tls.ca", self._engine.ca_expires_s)
+        self.server.admin.health_checks.set_certificate_expiry(
+            "peer_tls.ca", self._engine.ca_expires_s
+        )
 
     def raise_if_rejected_by_peers(self) -> None:
         """Raise DataError if a peer refuses this server because of the data on its disk.
@@ -127,7 +129,7 @@ async def start_server(settings: Settings) -> RunningServer:
         expiry_grace_s=settings.expiry_grace_s,
         usage_keep_s=settings.usage_keep_s,
         usage_names=settings.usage_names,
-        listens_there=settings.listens_on_advertised_ports,
+        listens_on_advertised_ports=settings.listens_on_advertised_ports,
         public_url=settings.effective_public_url,
         channels=channels,
         directory=ldap,
@@ -163,15 +165,15 @@ async def start_server(settings: Settings) -> RunningServer:
         engine = await start_engine(
             engine_config, replicated, answer, changed, membership=replicated
         )
-    except DirectoryInUse as fault:
-        raise NotYetAvailableError("data_dir", [str(fault)], 0.0) from fault
+    except DirectoryInUse as error:
+        raise NotYetAvailableError("data_dir", [str(error)], 0.0) from error
     config = replace(config, generation=engine.member.generation)
     try:
         server = LicenseServer(config, replicated, engine, on_fatal=exit_on_fatal_error)
     except BaseException:
         await engine.close()
         raise
-    server.admin.process_control.process = _PROCESS
+    server.admin.process_control.log_and_signals = _PROCESS
     copied = False
     with suppress(OSError):  # A full disk does not matter here.
         copied = detect_copied_directory(settings.data_dir)
@@ -187,9 +189,9 @@ def _read_pool_secret(path: Path | None) -> str:
         return ""
     try:
         text = read_text(path).strip()
-    except TextError as fault:
-        if not fault.missing:
-            raise SettingsError("pool_secret", [str(fault)]) from fault
+    except TextError as error:
+        if not error.missing:
+            raise SettingsError("pool_secret", [str(error)]) from error
         log.warning(
             "%s does not exist: a new pool will get a random key, which is not backed up", path
         )
@@ -212,8 +214,8 @@ def _prepare_data_dir(data_dir: Path) -> None:
         permitted = os.access(data_dir, os.R_OK | os.W_OK | os.X_OK)
     except PermissionError:
         permitted = False
-    except OSError as fault:
-        raise data_error_from_os_error(data_dir, fault) from fault
+    except OSError as error:
+        raise data_error_from_os_error(data_dir, error) from error
     if not permitted:
         problem = f"{data_dir}: this user does not have permission to read and write it"
         raise NotYetAvailableError("data_dir", [problem], INTERACTIVE_TIMEOUT_S)

@@ -158,7 +158,7 @@ class ChangeEventEmitter:
                     product=product_view(event.product),
                 )
             case CheckoutMoved(server=server, has_moved=True) if server == self._context.name:
-                claim = self._context.state.rights.held.get(event.id)
+                claim = self._context.state.quotas.claims.get(event.id)
                 count = claim.count if claim is not None and claim.group else event.count
                 name = requested_feature(event.feature, event.product)
                 how = "took over" if event.adopted else "got"
@@ -224,7 +224,11 @@ class ChangeEventEmitter:
             for seats in (*state.table.features.values(), *products)
             if seats.status is not CodeStatus.VALID
         }
-        news += [f"{name}: {why}" for name, why in faults.items() if self._faults.get(name) != why]
+        news += [
+            f"{name}: {reason}"
+            for name, reason in faults.items()
+            if self._faults.get(name) != reason
+        ]
         self._faults = faults
         return news
 

@@ -35,15 +35,15 @@ class StatusTransitionHandler:
         lease: ServerLease,
         grants: GrantManager,
         lender: Lender,
-        moves: CheckoutMover,
-        news: ChangeEventEmitter,
+        mover: CheckoutMover,
+        change_events: ChangeEventEmitter,
     ) -> None:
         self._context = context
         self._lease = lease
         self._grants = grants
         self._lender = lender
-        self._moves = moves
-        self._news = news
+        self._mover = mover
+        self._change_events = change_events
 
     def on_server_up(self, event: ServerCameUp) -> None:
         """Handle the Raft log event that a server has come up.
@@ -51,9 +51,9 @@ class StatusTransitionHandler:
         If it is this server, resume the checkouts in its ledger on disk, or start recovery if the
         ledger may be incomplete.
         """
-        me, state = self._context.name, self._context.state
-        self._moves.cancel_handovers_from(event.server)
-        if event.server != me or not self._lease.is_event_about_this_process(event):
+        own_name, state = self._context.name, self._context.state
+        self._mover.cancel_handovers_from(event.server)
+        if event.server != own_name or not self._lease.is_event_about_this_process(event):
             return
         first = self._lease.incarnation == 0
         saved = self._grants.take_saved_ledger(event.previous)
@@ -64,30 +64,32 @@ class StatusTransitionHandler:
             saved = None
         elif not first or event.previous == 0:
             saved = None  # The ledger is still in memory, or this server has never granted a seat.
-        elif saved is None or not self._moves.is_ledger_complete(saved):
+        elif saved is None or not self._mover.is_ledger_complete(saved):
             saved = None
             self._lease.start_recovery()
             log.warning(
                 "%s has no complete ledger of its checkouts: it will resume granting seats in "
                 "%.0f s",
-                me,
+                own_name,
                 self._lease.recovery_remaining_s(),
             )
         self._lease.begin_incarnation(event.incarnation)
-        self._grants.start_incarnation(event.incarnation, saved, state.servers[me].moved_index)
-        self._moves.start_incarnation(event.adopted, recalled=saved is not None)
+        self._grants.start_incarnation(
+            event.incarnation, saved, state.servers[own_name].moved_index
+        )
+        self._mover.start_incarnation(event.adopted, recalled=saved is not None)
         if not self._lease.recovery_remaining_s():
             self._grants.maintain_ledger_file()
         log.info(
             "%s is up (start %d) with %d checkouts",
-            me,
-            state.servers[me].starts,
+            own_name,
+            state.servers[own_name].starts,
             len(self._grants.ledger),
         )
-        self._news.emit_server_up()
+        self._change_events.emit_server_up()
         self._publish_own_addresses()
         write_seed_file(self._context.config.data_dir / "pool.secret", state.secret)
-        if other := _describe_member_differences(self._context.config.members, state, me):
+        if other := _describe_member_differences(self._context.config.members, state, own_name):
             log.warning(
                 "`servers` in the configuration differs from the pool's membership: %s", other
             )
@@ -105,7 +107,7 @@ class StatusTransitionHandler:
 
     def on_server_down(self, event: ServerDown) -> None:
         """Handle a server being marked as down. If it is this server, drop its lease."""
-        self._moves.cancel_handovers_from(event.server)
+        self._mover.cancel_handovers_from(event.server)
         if event.server == self._context.name:
             self._end_lease()
 
@@ -116,7 +118,7 @@ class StatusTransitionHandler:
         if leaving and not self._lease.leaving:
             if self._lease.may_grant():
                 self._lender.return_unused_seats()
-            self._grants.waiting.deny_all(DenialCode.DRAINING)
+            self._grants.wait_queue.deny_all(DenialCode.DRAINING)
         self._lease.set_leaving(leaving)
 
     def on_snapshot_restored(self) -> None:
@@ -126,22 +128,22 @@ class StatusTransitionHandler:
         """
         me = self._lease.member
         known = me is not None and me.incarnation == self._lease.incarnation
-        told = self._moves.reconcile_with_snapshot(self._context.replicated.index_before_snapshot)
+        told = self._mover.reconcile_with_snapshot(self._context.replicated.index_before_snapshot)
         if self._lease.incarnation and not (known and told):
             # Either the snapshot hides a new incarnation of this server, and thus whether its seats
             # were reclaimed first, or a checkout moved to or from this server unnoticed.
             self._grants.drop_all_checkouts()
             self._lease.start_recovery()
-            self._moves.restore_job_steps()
+            self._mover.restore_job_steps()
         if me is None or not known or not me.is_active:
-            self._moves.cancel_handovers_from(self._context.name)
+            self._mover.cancel_handovers_from(self._context.name)
             self._end_lease()
         self.on_membership_changed()
         self._serve_waiting_requests()
 
     def _end_lease(self) -> None:
         self._lease.on_marked_down()
-        self._grants.waiting.deny_all(DenialCode.NO_QUORUM)
+        self._grants.wait_queue.deny_all(DenialCode.NO_QUORUM)
 
     def _serve_waiting_requests(self) -> None:
         """Give unused seats to the requests that are waiting, here or on other servers."""
@@ -152,13 +154,15 @@ class StatusTransitionHandler:
         """Update this server's addresses in the replicated state to match its configuration."""
         config, known = self._context.config, self._context.state.servers[self._context.name]
         known_as = Member(known.name, known.api, known.peer)
-        for member in config.members if config.listens_there else ():
+        for member in config.members if config.listens_on_advertised_ports else ():
             if member.name == known.name and member != known_as:
                 log.info("%s is now at %s and %s: updating the pool", *astuple(member))
                 self._context.proposer.submit(MoveServer(member))
 
 
-def _describe_member_differences(configured: tuple[Member, ...], state: PoolState, me: str) -> str:
+def _describe_member_differences(
+    configured: tuple[Member, ...], state: PoolState, own_name: str
+) -> str:
     """Describe how the configured peers differ from the pool's actual members.
 
     The pool's membership takes precedence over the configuration.
@@ -175,7 +179,7 @@ def _describe_member_differences(configured: tuple[Member, ...], state: PoolStat
         *(
             f"{name} is at {pools[name].api} and {pools[name].peer}"
             for name in files.keys() & pools.keys()
-            if name != me and files[name] != pools[name]
+            if name != own_name and files[name] != pools[name]
         ),
     ]
     return "; ".join(sorted(parts))

@@ -37,14 +37,14 @@ class TickScheduler:
         self,
         context: ServerContext,
         lease: ServerLease,
-        renewals: LeaseRenewer,
+        lease_renewer: LeaseRenewer,
         grants: GrantManager,
         events: EventStream,
         leader: LeaderDuties,
     ) -> None:
         self._tick_s = context.config.tick_s
         self._lease = lease
-        self._renewals = renewals
+        self._lease_renewer = lease_renewer
         self._grants = grants
         self._events = events
         self._leader = leader
@@ -114,7 +114,7 @@ class TickScheduler:
 
     def _seconds_until_deadline(self) -> float:
         """Return the seconds until a lease renewal or one of the leader's duties is due."""
-        return min(self._renewals.seconds_until_due(), self._leader.seconds_until_next_duty())
+        return min(self._lease_renewer.seconds_until_due(), self._leader.seconds_until_next_duty())
 
     def _can_go_idle(self) -> bool:
         """Return whether this server is serving normally and has no pending work.
@@ -126,4 +126,4 @@ class TickScheduler:
         is_working = lease.may_grant() or (lease.is_witness and lease.is_valid())
         if not is_working or self._events.has_backlog:
             return False
-        return not self._grants.waiting.busy_queues() and not self._leader.has_open_borrows()
+        return not self._grants.wait_queue.busy_queues() and not self._leader.has_open_borrows()

@@ -16,19 +16,21 @@ _R = TypeVar("_R")
 
 
 def defer_until_policy_loaded(
-    rules: PolicyEvaluator, handler: Callable[_P, _R]
+    policy_evaluator: PolicyEvaluator, handler: Callable[_P, _R]
 ) -> Callable[_P, _R | Awaitable[Any]]:
     """Wrap a request handler so that it runs only when the installed policy is loaded."""
 
     def call_handler(*args: _P.args, **kwargs: _P.kwargs) -> _R | Awaitable[Any]:
-        if rules.loading is None:
+        if policy_evaluator.loading is None:
             return handler(*args, **kwargs)
-        return _call_when_policy_loaded(rules, partial(handler, *args, **kwargs))
+        return _call_when_policy_loaded(policy_evaluator, partial(handler, *args, **kwargs))
 
     return call_handler
 
 
-async def _call_when_policy_loaded(rules: PolicyEvaluator, handler: Callable[[], object]) -> object:
-    await rules.wait_until_loaded()
+async def _call_when_policy_loaded(
+    policy_evaluator: PolicyEvaluator, handler: Callable[[], object]
+) -> object:
+    await policy_evaluator.wait_until_loaded()
     result = handler()
     return await result if isinstance(result, Awaitable) else result

@@ -54,17 +54,17 @@ def load_certificate_and_key(context: ssl.SSLContext, source: str, cert: Path, k
             context.load_cert_chain(by_number, password=passphrase)
         else:
             context.load_cert_chain(cert, key, passphrase)
-    except (OSError, ValueError) as fault:
+    except (OSError, ValueError) as error:
         if asked:
             problem = (
                 f"key {key} is encrypted, and a server cannot prompt for a passphrase: decrypt it "
                 f"with `openssl pkey -in {key} -out NEW`"
             )
-        elif "KEY_VALUES_MISMATCH" in str(fault):
+        elif "KEY_VALUES_MISMATCH" in str(error):
             problem = f"key {key} does not belong to cert {cert}: take both from the same renewal"
         else:
-            problem = f"cannot use cert {cert} with key {key}: {fault}"
-        raise SettingsError(source, [problem]) from fault
+            problem = f"cannot use cert {cert} with key {key}: {error}"
+        raise SettingsError(source, [problem]) from error
     finally:
         os.close(file)
 
@@ -85,8 +85,8 @@ def load_trusted_cas(context: ssl.SSLContext, source: str, ca: Path) -> None:
     text = read_pem(source, "ca", ca)
     try:
         context.load_verify_locations(cadata=text)
-    except (OSError, ValueError) as fault:
-        raise SettingsError(source, [f"ca {ca} cannot be used: {fault}"]) from fault
+    except (OSError, ValueError) as error:
+        raise SettingsError(source, [f"ca {ca} cannot be used: {error}"]) from error
 
 
 def find_handshake_error(dialing: ssl.SSLContext, accepting: ssl.SSLContext) -> str:
@@ -97,8 +97,8 @@ def find_handshake_error(dialing: ssl.SSLContext, accepting: ssl.SSLContext) -> 
         for side in 3 * sides:
             with suppress(ssl.SSLWantReadError):
                 side.do_handshake()
-    except ssl.SSLError as fault:
-        return str(getattr(fault, "verify_message", fault))
+    except ssl.SSLError as error:
+        return str(getattr(error, "verify_message", error))
     return ""
 
 
@@ -109,10 +109,10 @@ def read_pem(source: str, key: str, path: Path) -> str:
     """
     try:
         text = texts.read_pem(path, MAX_PEM_BYTES)
-    except TextError as fault:
-        if isinstance(fault.__cause__, FileNotFoundError):
-            raise NotYetAvailableError(source, [f"{key} {fault}"], INTERACTIVE_TIMEOUT_S) from fault
-        raise SettingsError(source, [f"{key} {fault}"]) from fault
+    except TextError as error:
+        if isinstance(error.__cause__, FileNotFoundError):
+            raise NotYetAvailableError(source, [f"{key} {error}"], INTERACTIVE_TIMEOUT_S) from error
+        raise SettingsError(source, [f"{key} {error}"]) from error
     kind = "PRIVATE KEY" if key == "key" else "CERTIFICATE"
     if f"{kind}-----" not in text:
         line = f"-----BEGIN {kind}-----"

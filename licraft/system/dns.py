@@ -37,8 +37,10 @@ class DnsCache:
         if host in self._cached or looking is None:
             return ""
         done, _ = await asyncio.wait([looking], timeout=LOOKUP_TIMEOUT_S)
-        why = looking.result() if done else f"no name server answered within {LOOKUP_TIMEOUT_S:g} s"
-        return f"the name {host} cannot be looked up: {why}" if why else ""
+        reason = (
+            looking.result() if done else f"no name server answered within {LOOKUP_TIMEOUT_S:g} s"
+        )
+        return f"the name {host} cannot be looked up: {reason}" if reason else ""
 
     def addresses(self, host: str) -> list[str]:
         """Return the cached addresses of `host`, or `host` itself if there are none."""
@@ -52,23 +54,23 @@ class DnsCache:
         loop = asyncio.get_running_loop()
         looking = self._pending_lookups[host] = loop.create_future()
 
-        def finish_lookup(addresses: list[str], why: str) -> None:
+        def finish_lookup(addresses: list[str], reason: str) -> None:
             del self._pending_lookups[host]
             if addresses:
                 self._cached[host] = addresses
             if host in self._cached:
                 self._fresh_until_s[host] = loop.time() + REFRESH_AFTER_S
-            looking.set_result(why)
+            looking.set_result(reason)
 
         def run_lookup() -> None:
-            addresses, why = [], ""
+            addresses, reason = [], ""
             try:
                 infos = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
                 addresses = list(dict.fromkeys(str(info[4][0]) for info in infos))
             except (OSError, UnicodeError) as error:
-                why = getattr(error, "strerror", None) or str(error)
+                reason = getattr(error, "strerror", None) or str(error)
             try:
-                loop.call_soon_threadsafe(finish_lookup, addresses, why)
+                loop.call_soon_threadsafe(finish_lookup, addresses, reason)
             except RuntimeError:
                 pass  # The event loop has been closed.
 

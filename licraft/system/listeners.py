@@ -34,9 +34,9 @@ async def open_listening_sockets(
     where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     try:
         found = await _resolve_listen_addresses(host, port)
-    except (OSError, UnicodeError) as fault:
-        problem = f"cannot listen on {where}: the name {host!r} is not found: {fault}"
-        raise NotYetAvailableError(key, [problem]) from fault
+    except (OSError, UnicodeError) as error:
+        problem = f"cannot listen on {where}: the name {host!r} is not found: {error}"
+        raise NotYetAvailableError(key, [problem]) from error
     listening: list[socket.socket] = []
     missing: list[OSError] = []
     for family, (address, _, *scope) in found:
@@ -44,12 +44,12 @@ async def open_listening_sockets(
         port = port or (listening[0].getsockname()[1] if listening else 0)
         try:
             listening.append(_open_listener(family, (address, port, *scope), backlog, shared))
-        except OSError as fault:
-            if fault.errno in _ADDRESS_UNAVAILABLE:
-                missing.append(fault)
+        except OSError as error:
+            if error.errno in _ADDRESS_UNAVAILABLE:
+                missing.append(error)
                 continue
             _close_listeners(listening)
-            raise _make_listen_error(key, where, fault) from fault
+            raise _make_listen_error(key, where, error) from error
     if not listening:
         raise _make_listen_error(key, where, missing[0]) from missing[0]
     _warn_if_loopback_only(key, host, listening)
@@ -72,11 +72,11 @@ def _open_listener(
     if address[0] == "::":
         try:
             return _bind_and_listen(family, address, backlog, shared, only_ipv6=False)
-        except OSError as fault:
-            if fault.errno in _ADDRESS_UNAVAILABLE:
+        except OSError as error:
+            if error.errno in _ADDRESS_UNAVAILABLE:
                 return _bind_and_listen(socket.AF_INET, ("0.0.0.0", address[1]), backlog, shared)
             # Another socket may be using this port on IPv4; fall back to IPv6 only.
-            if fault.errno != errno.EADDRINUSE:
+            if error.errno != errno.EADDRINUSE:
                 raise
         listener = _bind_and_listen(family, address, backlog, shared, only_ipv6=True)
         log.warning("another program has port %s on IPv4, so only IPv6 is served", address[1])
@@ -118,23 +118,23 @@ def _close_listeners(listening: list[socket.socket]) -> None:
         listener.close()
 
 
-def _make_listen_error(key: str, where: str, fault: OSError) -> SettingsError:
+def _make_listen_error(key: str, where: str, error: OSError) -> SettingsError:
     """Convert an OSError from binding an address into an error that says how to fix it."""
-    if fault.errno == errno.EADDRINUSE:
+    if error.errno == errno.EADDRINUSE:
         problem = (
             f"{where} is already in use: stop the process that listens there or choose another port"
         )
         return NotYetAvailableError(key, [problem], INTERACTIVE_TIMEOUT_S)
-    if fault.errno in _ADDRESS_UNAVAILABLE:
+    if error.errno in _ADDRESS_UNAVAILABLE:
         problem = (
             f"{where} is not an address of this machine: use one of its addresses, or 0.0.0.0 "
             "for all"
         )
         return NotYetAvailableError(key, [problem])
-    if fault.errno == errno.EACCES:
+    if error.errno == errno.EACCES:
         problem = f"{where} needs privileges that this user does not have: use a port above 1023"
         return SettingsError(key, [problem])
-    return SettingsError(key, [f"cannot listen on {where}: {fault.strerror or fault}"])
+    return SettingsError(key, [f"cannot listen on {where}: {error.strerror or error}"])
 
 
 def _warn_if_loopback_only(key: str, host: str, listening: list[socket.socket]) -> None:

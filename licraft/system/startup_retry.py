@@ -45,11 +45,11 @@ async def retry_until_available(step: Callable[[], Awaitable[T]]) -> T:
     while True:
         try:
             return await step()
-        except NotYetAvailableError as fault:
-            if loop.time() - began_s >= fault.timeout_s and not _is_running_as_service():
+        except NotYetAvailableError as error:
+            if loop.time() - began_s >= error.timeout_s and not _is_running_as_service():
                 raise
-            if str(fault) != last_logged:
-                last_logged = str(fault)
+            if str(error) != last_logged:
+                last_logged = str(error)
                 log.warning("%s; retrying until this is fixed", last_logged)
         await asyncio.sleep(RETRY_S)
 

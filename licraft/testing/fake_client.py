@@ -142,7 +142,7 @@ class FakeClient(Client):
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         what = (*list_choices(request), count, version, id, required) if shared else None
         if what and (
-            others := [each._hold for each in self.held if each._hold.sharing_key == what]
+            others := [each._checkout for each in self.held if each._checkout.sharing_key == what]
         ):
             return self._register_seat(Seat(self, others[0]), callbacks)
         grant = self._decide(request)
@@ -161,9 +161,9 @@ class FakeClient(Client):
             paid=grant.paid or UNSET,
         )
         self._license.grants[granted.token] = grant
-        hold = HeldCheckout(granted, "http://fake.invalid", self._clock.now(), self._clock.now)
-        hold.sharing_key = what
-        return self._register_seat(Seat(self, hold), callbacks)
+        checkout = HeldCheckout(granted, "http://fake.invalid", self._clock.now(), self._clock.now)
+        checkout.sharing_key = what
+        return self._register_seat(Seat(self, checkout), callbacks)
 
     def checkout_soon(self, *wish: Any, **options: Any) -> Future[Seat]:
         """Check out seats like `Client.checkout_soon`. The returned future is already done."""
@@ -237,9 +237,9 @@ class FakeClient(Client):
         This calls `on_lost`.
         """
         if seat in self.held:
-            sharing = [each for each in self.held if each._hold is seat._hold]
+            sharing = [each for each in self.held if each._checkout is seat._checkout]
             self.held = [each for each in self.held if each not in sharing]
-            seat._hold.mark_lost(reason)
+            seat._checkout.mark_lost(reason)
             del self._license.grants[seat.token]
             for each in sharing:
                 each._fire_callback("on_lost")
@@ -249,15 +249,15 @@ class FakeClient(Client):
 
         This calls `on_asked`.
         """
-        seat._hold.fire_callbacks("on_asked", by, note)
+        seat._checkout.fire_callbacks("on_asked", by, note)
 
     def warn_of_end(self, seat: Seat, left_s: float = 900.0) -> None:
         """Warn that a seat is about to reach its time limit. `lose(seat, "time_limit")` ends it.
 
         This calls `on_ending`.
         """
-        seat._hold.set_time_limit(left_s)
-        seat._hold.warn_of_time_limit(
+        seat._checkout.set_time_limit(left_s)
+        seat._checkout.warn_of_time_limit(
             "The license policy", "this checkout ends soon; save your work"
         )
 
@@ -270,14 +270,14 @@ class FakeClient(Client):
         passed_s = min((seat.remaining for seat in self.held), default=0.0) - left_s
         self._clock.advance(max(0.0, passed_s))
         for seat in self.held:
-            seat._hold.mark_suspended()
+            seat._checkout.mark_suspended()
             seat._fire_callback("on_suspended", seat.remaining)
 
     def resume(self) -> None:
         """End the simulated server outage and renew all seats."""
         self._outage_error = None
         for seat in self.held:
-            seat._hold.mark_renewed(self._clock.now(), TTL_S)
+            seat._checkout.mark_renewed(self._clock.now(), TTL_S)
             seat._fire_callback("on_resumed")
 
     def start(self) -> None:
@@ -313,10 +313,10 @@ class FakeClient(Client):
         for seat in seats:
             seat._checked_in = True
             self.held = [each for each in self.held if each is not seat]
-            is_still_shared = bool(seat._hold.live_seat_views())
+            is_still_shared = bool(seat._checkout.live_seat_views())
             if not is_still_shared:
                 self._license.grants.pop(seat.token, None)
-            returned.append(is_still_shared or seat._hold.mark_checked_in())
+            returned.append(is_still_shared or seat._checkout.mark_checked_in())
         return all(returned)
 
     def _raise_if_closed(self) -> None:

@@ -140,9 +140,14 @@ class FakeLicense:
             member, others = make_member(product, count, price, group), self._list_members(group)
             left = seats_left_in_table(member, others)
             if left is not None and count > left:
-                most = price.steps[-1][0]
-                text = f"this group already runs {most - left} and its price table ends at {most}"
-                return make_no_seats_error(f"{product}: {text}", most - left, most, PRODUCT_CAP)
+                maximum = price.steps[-1][0]
+                text = (
+                    f"this group already runs {maximum - left} and its price table ends at "
+                    f"{maximum}"
+                )
+                return make_no_seats_error(
+                    f"{product}: {text}", maximum - left, maximum, PRODUCT_CAP
+                )
             units = group_charge([*others, member]) - group_charge(others)
         if (total := (self.seats or {}).get(price.paid_with)) is not None:
             used = self.count_in_use(price.paid_with)

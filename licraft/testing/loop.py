@@ -138,10 +138,10 @@ class VirtualLoop(asyncio.SelectorEventLoop):
                 return
             try:
                 action()
-            except Exception as fault:
+            except Exception as error:
                 if done.cancelled():
                     raise
-                done.set_exception(fault)
+                done.set_exception(error)
             else:
                 schedule()
 
@@ -161,8 +161,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         try:
             done.set_result(func(*args))
         # A real executor also passes any exception to the caller through the future.
-        except Exception as fault:  # noqa: BLE001
-            done.set_exception(fault)
+        except Exception as error:  # noqa: BLE001
+            done.set_exception(error)
         return done
 
     def _run_once(self) -> None:
@@ -185,8 +185,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
                 try:
                     action(*due)
                 # Record any exception; `run_virtual` raises it at the end of the run.
-                except Exception as fault:  # noqa: BLE001
-                    self.faults.append(fault)
+                except Exception as error:  # noqa: BLE001
+                    self.faults.append(error)
             for _ in range(len(ready)):
                 call = ready.popleft()
                 callback = call._callback
@@ -195,8 +195,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
                 try:
                     call._context.run(callback, *call._args)
                 # Record any exception, as above.
-                except Exception as fault:  # noqa: BLE001
-                    self.faults.append(fault)
+                except Exception as error:  # noqa: BLE001
+                    self.faults.append(error)
             if self._stopping:
                 return
 
@@ -212,9 +212,9 @@ def run_virtual(main: Coroutine[Any, Any, T]) -> T:
         assert isinstance(loop, VirtualLoop)
         try:
             result = runner.run(main)
-        except Exception as fault:
-            if loop.faults and fault is not loop.faults[0]:
-                raise loop.faults[0] from fault
+        except Exception as error:
+            if loop.faults and error is not loop.faults[0]:
+                raise loop.faults[0] from error
             raise
     if loop.faults:
         raise loop.faults[0]

@@ -61,18 +61,18 @@ class DiskOperation(NamedTuple):
 class _Inode:
     """A simulated file's content, both in the page cache and on the durable medium.
 
-    `cached` is what processes see, and `platter` is what survives a power loss. Files only grow, so
-    `platter` equals `cached` as of the last sync, unless that sync failed.
+    `cached` is what processes see, and `synced_data` is what survives a power loss. Files only
+    grow, so `synced_data` equals `cached` as of the last sync, unless that sync failed.
     """
 
     def __init__(self) -> None:
         self.cached = bytearray()
-        self.platter = bytearray()
+        self.synced_data = bytearray()
 
     @property
     def unsynced(self) -> bytes:
         """The bytes written since the last sync."""
-        return bytes(self.cached[len(self.platter) :])
+        return bytes(self.cached[len(self.synced_data) :])
 
 
 class MemoryDisk:
@@ -112,8 +112,8 @@ class MemoryDisk:
                 self._names[path] = file
         self._unsynced_names.clear()
         for file in dict.fromkeys(self._names.values()):
-            file.platter += self._simulate_torn_write(file.unsynced)
-            file.cached = bytearray(file.platter)
+            file.synced_data += self._simulate_torn_write(file.unsynced)
+            file.cached = bytearray(file.synced_data)
         self.crash()
 
     @property
@@ -132,7 +132,7 @@ class MemoryDisk:
         A power loss cannot cause this kind of damage.
         """
         file = self._names[path]
-        file.cached, file.platter = bytearray(content), bytearray(content)
+        file.cached, file.synced_data = bytearray(content), bytearray(content)
 
     # The Disk interface.
 
@@ -233,10 +233,10 @@ class MemoryDisk:
             lied = self._begin_operation(call, path) is DiskFault.LIE
         except OSError:
             missing = file.unsynced
-            file.platter += self._simulate_torn_write(missing).ljust(len(missing), b"\0")
+            file.synced_data += self._simulate_torn_write(missing).ljust(len(missing), b"\0")
             raise
         if not lied:
-            file.platter += file.unsynced
+            file.synced_data += file.unsynced
 
     def _simulate_torn_write(self, unsynced: bytes) -> bytes:
         """Return a random remnant of unsynced bytes, as a power failure might leave them."""

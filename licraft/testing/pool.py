@@ -330,7 +330,7 @@ class InProcessPool:
             options=options,
             prices=prices,
         )
-        answer = await self.server(at or self.leader).admin.changes.install_license(text)
+        answer = await self.server(at or self.leader).admin.change_handlers.install_license(text)
         if isinstance(answer, Problem):
             raise LicraftError(f"{answer.code}: {answer.detail}")
         sequence = answer.sequence
@@ -462,7 +462,7 @@ class InProcessPool:
         engine.apply_up_to(min(replayed, self.log.index))
         server = InProcessServer(config, machine, engine, self.clocks[name], self._boot_ids[name])
         engine.handler = server.handle_rpc
-        server.sites.parent.connect = lambda _: self._get_parent_link()
+        server.sites.parent_client.connect = lambda _: self._get_parent_link()
         if isinstance(engine, SimulatedRaftEngine):
             engine.on_change = server.on_engine_status_changed
         self._servers[name] = server

@@ -414,8 +414,8 @@ class ScriptedEngine(StoppableEngine):
         lost = self.log.ask_lost(self.server, server)
         try:
             answer = await peer.handler(self.server, body)
-        except Exception as fault:  # As on a real network, any remote error looks like this one.
-            raise PeerUnreachable(f"{server} could not answer: {fault!r}") from fault
+        except Exception as error:  # As on a real network, any remote error looks like this one.
+            raise PeerUnreachable(f"{server} could not answer: {error!r}") from error
         await asyncio.sleep(self.log.latency())
         if lost or not self.log.linked(self.server, server):
             raise PeerUnreachable(f"the answer of {server} was lost")

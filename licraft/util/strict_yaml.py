@@ -109,14 +109,14 @@ def read_document(text: str) -> YamlDocument:
     _reject_forbidden_characters(text)
     try:
         return _DocumentBuilder(text).build_document()
-    except yaml.MarkedYAMLError as fault:
+    except yaml.MarkedYAMLError as error:
         again = repair_pasted_text(text)
         if again != text:
             with contextlib.suppress(yaml.YAMLError, YamlError):
                 return _DocumentBuilder(again).build_document()
-        raise _explain_syntax_error(fault, text) from None
-    except (yaml.YAMLError, UnicodeError) as fault:
-        raise YamlError(f"not readable text: {str(fault).splitlines()[0]}", None) from None
+        raise _explain_syntax_error(error, text) from None
+    except (yaml.YAMLError, UnicodeError) as error:
+        raise YamlError(f"not readable text: {str(error).splitlines()[0]}", None) from None
 
 
 def line_number_at(text: str, offset: int) -> int:
@@ -138,14 +138,14 @@ def _reject_forbidden_characters(text: str) -> None:
         )
 
 
-def _explain_syntax_error(fault: yaml.MarkedYAMLError, text: str) -> YamlError:
+def _explain_syntax_error(error: yaml.MarkedYAMLError, text: str) -> YamlError:
     """Convert a PyYAML error to a hint about a common mistake, or else keep PyYAML's message."""
-    if "nesting depth" in (fault.problem or ""):
+    if "nesting depth" in (error.problem or ""):
         # Since 6.0.4, PyYAML has its own depth limit, which it reaches first.
-        return YamlError(_TOO_DEEP, fault.problem_mark.line + 1 if fault.problem_mark else None)
-    begun, found = fault.context_mark, fault.problem_mark or fault.context_mark
+        return YamlError(_TOO_DEEP, error.problem_mark.line + 1 if error.problem_mark else None)
+    begun, found = error.context_mark, error.problem_mark or error.context_mark
     if not found:
-        return YamlError(fault.problem or fault.context or "not YAML", None)
+        return YamlError(error.problem or error.context or "not YAML", None)
     # The parser often reports the line after the one with the mistake.
     lines = dict(enumerate(_LINE_BREAK.split(text)[: found.line + 1]))
     near = [number for number, line in lines.items() if line.strip()][-2:]
@@ -155,10 +155,10 @@ def _explain_syntax_error(fault: yaml.MarkedYAMLError, text: str) -> YamlError:
                 return YamlError(
                     words.format(_abbreviate_for_message(match[1].strip())), number + 1
                 )
-    if not fault.problem or not fault.context:
-        return YamlError(fault.problem or fault.context or "not YAML", found.line + 1)
+    if not error.problem or not error.context:
+        return YamlError(error.problem or error.context or "not YAML", found.line + 1)
     where = f" that begins in line {begun.line + 1}" if begun else ""
-    return YamlError(f"{fault.problem} ({fault.context}{where})", found.line + 1)
+    return YamlError(f"{error.problem} ({error.context}{where})", found.line + 1)
 
 
 class _DocumentBuilder:

@@ -72,8 +72,8 @@ def read_bytes(path: Path, limit: int = MAX_TEXT_BYTES) -> bytes:
     try:
         with path.open("rb") as file:
             return file.read(limit + 1)
-    except OSError as fault:
-        raise TextError(f"cannot be read: {fault.strerror}", str(path)) from fault
+    except OSError as error:
+        raise TextError(f"cannot be read: {error.strerror}", str(path)) from error
 
 
 def decode_text(data: bytes, name: str, limit: int = MAX_TEXT_BYTES, errors: str = "strict") -> str:
@@ -87,12 +87,12 @@ def decode_text(data: bytes, name: str, limit: int = MAX_TEXT_BYTES, errors: str
     body = data[len(mark) :]
     try:
         text = body.decode(encoding, errors)
-    except UnicodeDecodeError as fault:
-        line = _normalize_newlines(body[: fault.start].decode(encoding, "replace")).count("\n") + 1
+    except UnicodeDecodeError as error:
+        line = _normalize_newlines(body[: error.start].decode(encoding, "replace")).count("\n") + 1
         if encoding != "UTF-8":
             raise TextError(f"damaged or truncated {encoding[:6]} text", name, line) from None
         raise TextError(
-            f"not UTF-8 text: byte {body[fault.start]:#04x}. Save it as UTF-8; if it came by"
+            f"not UTF-8 text: byte {body[error.start]:#04x}. Save it as UTF-8; if it came by"
             " mail or download, get it again",
             name,
             line,

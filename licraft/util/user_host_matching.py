@@ -23,12 +23,12 @@ def normalize_user(user: str) -> str:
     return name.rpartition("\\")[2].partition("@")[0] or name
 
 
-def matches_user(named: str, user: str) -> bool:
-    """Return whether the user name `named` refers to `user`.
+def matches_user(listed_name: str, user: str) -> bool:
+    """Return whether the user name `listed_name` refers to `user`.
 
-    `named` may omit the domain: `ann` matches `ann@acme.com`.
+    `listed_name` may omit the domain: `ann` matches `ann@acme.com`.
     """
-    return fold_name(named) in (fold_name(user), normalize_user(user))
+    return fold_name(listed_name) in (fold_name(user), normalize_user(user))
 
 
 def is_same_user(user: str, other: str) -> bool:
@@ -44,9 +44,9 @@ def _user_domain(user: str) -> str:
     return before or name.partition("@")[2]
 
 
-def is_same_host(named: str, host: str) -> bool:
+def is_same_host(listed_name: str, host: str) -> bool:
     """Return whether two host names refer to the same machine."""
-    short, long = sorted((fold_name(named), fold_name(host)), key=len)
+    short, long = sorted((fold_name(listed_name), fold_name(host)), key=len)
     return short == long or short in host_prefixes(long)
 
 

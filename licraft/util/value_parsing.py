@@ -48,9 +48,9 @@ def parse_duration(value: object, low_s: float = 0.0, high_s: float = math.inf) 
     """
     seconds = _duration_to_seconds(value)
     if not low_s <= seconds <= high_s:
-        most = f" to {format_duration(high_s)}" if high_s < math.inf else " up"
+        maximum = f" to {format_duration(high_s)}" if high_s < math.inf else " up"
         raise ValueError(
-            f"a duration such as 90s, 1h30m or 7d, from {format_duration(low_s)}{most}"
+            f"a duration such as 90s, 1h30m or 7d, from {format_duration(low_s)}{maximum}"
         )
     return seconds
 
@@ -93,8 +93,10 @@ def parse_date(value: object) -> date:
     meant = {other for form in _NON_ISO_DATE_FORMATS if (other := _try_parse_date(text, form))}
     if len(meant) == 1:
         raise ValueError(f"YYYY-MM-DD: write {meant.pop()}")
-    why = ", because the order of day and month is ambiguous" if meant else ", such as 2027-12-31"
-    raise ValueError(f"YYYY-MM-DD{why}")
+    reason = (
+        ", because the order of day and month is ambiguous" if meant else ", such as 2027-12-31"
+    )
+    raise ValueError(f"YYYY-MM-DD{reason}")
 
 
 def parse_end_date(value: object, first: date | None, today: date) -> date:
@@ -108,7 +110,7 @@ def parse_end_date(value: object, first: date | None, today: date) -> date:
         return _end_of_months(first or today + timedelta(days=1), months)
     try:
         return parse_date(value)
-    except ValueError as fault:
+    except ValueError as error:
         if str(value).strip().lower() in _NO_EXPIRY_WORDS:
             raise ValueError("YYYY-MM-DD: leave it out for a license that never expires") from None
         days = (
@@ -118,7 +120,7 @@ def parse_end_date(value: object, first: date | None, today: date) -> date:
         if not 1 <= days <= date.max.toordinal() - before or days % 1:
             if re.fullmatch(r"[\d.]{1,4} ?[A-Za-z]*|[A-Za-z ]+", str(value)):
                 raise ValueError("YYYY-MM-DD, or a length such as 30d, 6mo or 1y") from None
-            raise fault
+            raise error
         return date.fromordinal(before + int(days))
 
 

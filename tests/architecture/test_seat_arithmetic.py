@@ -28,7 +28,8 @@ def find_users(pattern, *places):
 
 
 def test_no_view_adds_up_the_pool_held_seats():
-    found = find_users(r"\.commuters\b|count_idle_held_seats|sum_site_seats", "**/*.py")
+    total = r"\.commuters\b|(?<!state)(?<!saved)\.pool_held\b"
+    found = find_users(f"{total}|count_idle_held_seats|sum_site_seats", "**/*.py")
     outside = {path for path in found if not path.startswith("core/")}
     assert outside - set(DECISIONS) == {"schema/features.py"}  # For earlier releases' responses.
 
@@ -36,7 +37,12 @@ def test_no_view_adds_up_the_pool_held_seats():
 @pytest.mark.parametrize(
     "place",
     [
-        *("cli/features.py", "cli/status.py", "cli/common/*seat*.py", "cli/common/pool_summary.py"),
+        *(
+            "cli/features.py",
+            "cli/status.py",
+            "cli/common/views/*seat*.py",
+            "cli/common/views/pool_summary.py",
+        ),
         *("cli/top/*.py", "cli/slurm/*.py", "cli/flexnet/*.py"),
         *("api/metrics/server_metrics.py", "server/admin/views/usage_history.py"),
     ],

@@ -96,7 +96,7 @@ class Holder:
         if self._seat is None:
             return
         # The public API gives only the remaining time, not the exact deadline.
-        tenure = self._seat._hold.current_validity()
+        tenure = self._seat._checkout.current_validity()
         self._until_s = tenure.valid_until
         if tenure.sent_at > self._sent_s:
             self._sent_s = tenure.sent_at

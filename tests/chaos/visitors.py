@@ -107,7 +107,7 @@ class Visitor:
         if self._seat is None:
             return
         # The public API gives only the remaining time, not the exact deadline.
-        tenure = self._seat._hold.current_validity()
+        tenure = self._seat._checkout.current_validity()
         self._until_s, self._sent_s = tenure.valid_until, tenure.sent_at
         self._server = self._seat.server
 

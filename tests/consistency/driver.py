@@ -240,7 +240,7 @@ class Driver:
             case v.Retry() | v.LateRetry():
                 return await self._send(name, replace(request, waits=False), retry=True)
             case v.Revoke():
-                return await server.admin.changes.revoke_checkout(session.checkouts[0].id)
+                return await server.admin.change_handlers.revoke_checkout(session.checkouts[0].id)
             case v.Release():
                 release = ReleaseRequest(session.checkouts[0].id, request.client.user)
                 return await self._call(server.admin.self_release.release(release))
@@ -284,11 +284,11 @@ class Driver:
             case v.InstallLicense():
                 pool.sequence += 1
                 text = wire.write_license(pool.sequence, map(self._sign, operation.codes))
-                return await admin.changes.install_license(text, alone=True)
+                return await admin.change_handlers.install_license(text, alone=True)
             case v.InstallPolicy():
                 self._policies += 1
                 text = wire.write_policy(self._policies, operation.rules, operation.on_one_line)
-                return await admin.changes.install_policy(PolicyRequest(text, anyway=True))
+                return await admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
             case v.AddUser():
                 return await admin.named_users.assign(
                     operation.feature, NamedUserRequest(operation.user)

@@ -49,7 +49,12 @@ class SiteDriver(Driver):
             for server in map(pool.server, pool.running):
                 admin, activity = server.admin, server.activity
                 for part in (
-                    *(admin.health.gossip, admin.notifier, admin.history, admin.usage_reports),
+                    *(
+                        admin.health_checks.gossip,
+                        admin.notifier,
+                        admin.history,
+                        admin.usage_reports,
+                    ),
                     *(activity.usage_log, activity.usage_backfill, activity.site_logs),
                     server.sites.uploader,
                 ):

@@ -322,7 +322,7 @@ def test_holders_move_to_an_older_version_for_a_request(client, count, oldest, i
     assert run.driver.sessions["r4"].status == "running"
 
 
-def offer_everything(state, offer, held, offered, cap, unrecorded=0, spare=None):
+def offer_everything(state, offer, held_seats, offered, cap, unrecorded=0, spare=None):
     return +offer
 
 
@@ -334,7 +334,7 @@ BY_TRACE = {
     ),
     "the seats of a floor become reserved": Mutant(
         "sites keep reserved seats",
-        {(ReservationGuard, "trim_report"): lambda self, site, held, classes, report: report},
+        {(ReservationGuard, "trim_report"): lambda self, site, held_seats, classes, report: report},
         killed_by="despite reservation",
     ),
 }

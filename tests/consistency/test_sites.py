@@ -41,8 +41,8 @@ MUTANTS = [
     Mutant(
         "the parent lists only its own holders",
         {
-            (company_lists, "label_checkouts"): lambda site, found: structs.replace(
-                found, authorizations=[]
+            (company_lists, "label_checkouts"): lambda site, listing: structs.replace(
+                listing, authorizations=[]
             )
         },
     ),

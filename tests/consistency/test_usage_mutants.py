@@ -5,8 +5,10 @@ from support.mutants import Mutant, assert_killed_by_a_seed
 
 from consistency.generator import generate
 from consistency.run import Run
-from licraft.reports import checkout_replay, metering, summarizer
-from licraft.reports.usage_tables import UsageTables
+from licraft.reports import metering
+from licraft.reports.analysis.usage_tables import UsageTables
+from licraft.reports.history import checkout_replay
+from licraft.reports.log import summarizer
 from licraft.server.events.denials import DenialTracker
 
 MUTANTS = [
@@ -43,7 +45,7 @@ MUTANTS = [
     ),
     Mutant(
         "nobody is turned away",
-        {(summarizer, "_classify_denial"): lambda line: line.reason},
+        {(summarizer, "_classify_denial"): lambda event: event.reason},
         first_seed=108,
         killed_by="turned away are too low",
     ),

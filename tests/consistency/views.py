@@ -197,12 +197,12 @@ class ViewReader:
 async def exchange_reports(pool):
     """Renew all leases now. Waiting for that would run down the timers of the test."""
     leader = pool.server(pool.leader)
-    await leader._renewals._renew_leases(leader.engine.status())
+    await leader._lease_renewer._renew_leases(leader.engine.status())
     await pool.advance(0.05)
 
 
 def _knows_use_of(server, peer):
-    renewals, reported = peer._renewals, server.state.servers[peer.config.server]
+    renewals, reported = peer._lease_renewer, server.state.servers[peer.config.server]
     current = renewals._in_use(), renewals._waiting(), renewals._products(), renewals._lingering()
     return current == (reported.in_use, reported.waiting, reported.products, reported.lingering)
 

@@ -164,7 +164,7 @@ def quota_claims() -> Story:
         pool.say(replace(wanted, instead_of=instead_of), by=by)
 
     take("early", 1)
-    begun = pool.state.rights.begun
+    begun = pool.state.quotas.recount_index
     pool.say(NoteRights(ALPHA, begun, (("old", CAD, 1, keys),), False), by=ALPHA)
     for name in NAMES:
         pool.say(NoteRights(name, begun, (), True), by=name)
@@ -197,7 +197,7 @@ def versions() -> Story:
     def take(id: str, count: int, version: str, *newer: tuple[str, int], of: str = "") -> None:
         keys = (of,) if of else ()
         more = (keys, (), (), version, newer)
-        pool.say(TakeRight(ALPHA, id, CAD, count, pool.state.rights.policy, *more), by=ALPHA)
+        pool.say(TakeRight(ALPHA, id, CAD, count, pool.state.quotas.policy, *more), by=ALPHA)
 
     take("a", 2, "2025")
     take("b", 1, "2026")
@@ -211,7 +211,7 @@ def versions() -> Story:
     take("f", 1, "2026")
     pool.say(HandOver("g", CAD, 1, ANN, ALPHA, BETA, 1), by=ALPHA)
     for name in NAMES:
-        note = NoteRights(name, pool.state.rights.begun, ((f"h-{name}", CAD, 1, ()),), True)
+        note = NoteRights(name, pool.state.quotas.recount_index, ((f"h-{name}", CAD, 1, ()),), True)
         pool.say(note, by=name)
     take("f", 1, "2026")
     for text in ("2026 beta", "2026 rc 1", "2026 sp1", "winter", "2025b", "10.0", "9"):
@@ -303,7 +303,7 @@ def lost_steps() -> Story:
     pool = Story(code(12), code(2, feature=CAM))
     pool.ask(InstallPolicy(PolicyFile(1, "rules"), True))
     for name in NAMES:
-        pool.say(NoteRights(name, pool.state.rights.begun, (), True), by=name)
+        pool.say(NoteRights(name, pool.state.quotas.recount_index, (), True), by=name)
     pool.say(TakeRight(ALPHA, "j-cad", CAD, 4, 1, ("ann",), (("ann", 4),), ()), by=ALPHA)
     pool.say(KeepBooking(ALPHA, "j", (("j-cad", CAD, 4),), ANN, DAY_S, False), by=ALPHA)
     steps = [
@@ -506,7 +506,7 @@ def proved_seats() -> Story:
     now_s = pool.state.time_s
 
     def take(id: str, count: int) -> None:
-        policy = pool.state.rights.policy
+        policy = pool.state.quotas.policy
         pool.say(TakeRight(ALPHA, id, CAD, count, policy, (), (), (), proofs=3), by=ALPHA)
 
     take("a", 2)

@@ -61,7 +61,9 @@ class Administrator:
             for at in able[:1]:
                 for name, bound in self._bounds(at):
                     wish = BorrowingRequest(server=name, floor=None)
-                    await self._pool.server(at).admin.changes.set_borrowing_limits(bound, wish)
+                    await self._pool.server(at).admin.change_handlers.set_borrowing_limits(
+                        bound, wish
+                    )
             await asyncio.sleep(1.0)
 
     def _bounds(self, at: str) -> list[tuple[str, str]]:
@@ -99,20 +101,20 @@ class Administrator:
         rng, feature = self._random, self._random.choice(self._features)
         if kind == "add":
             count = rng.choice((-3, -2, -1, 1, 2, 3))
-            return await server.admin.changes.add_or_retire_seats(
+            return await server.admin.change_handlers.add_or_retire_seats(
                 feature, AllocationsRequest(count)
             )
         if kind == "bound":
             name = rng.choice(self._pool.names)
             bounds = BorrowingRequest(server=name, floor=rng.randint(0, 2), cap=None)
-            return await server.admin.changes.set_borrowing_limits(feature, bounds)
+            return await server.admin.change_handlers.set_borrowing_limits(feature, bounds)
         pool = server.state.table.features.get(feature)
         seats = pool.deployed if pool is not None else 0
         shares: dict[str, int] = {}
         for name in self._pool.names:
             shares[name] = rng.randint(0, seats)
             seats -= shares[name]
-        return await server.admin.changes.set_distribution(
+        return await server.admin.change_handlers.set_distribution(
             feature, DistributionRequest(rng.choice((shares, {})))
         )
 

@@ -45,10 +45,10 @@ def valid_after_checkin(self: HeldCheckout) -> bool:
     return not self.current_validity().has_ended
 
 
-def check_in_valid_seats(self: CheckoutManager, tokens: Sequence[str], home: str):
+def check_in_valid_seats(self: CheckoutManager, tokens: Sequence[str], owner_url: str):
     """The client checks in seats that the application still uses."""
     if tokens:
-        self.run_in_background(self.check_in(tokens, home))
+        self.run_in_background(self.check_in(tokens, owner_url))
 
 
 _init = HeldCheckout.__init__
@@ -102,13 +102,13 @@ def one_too_many(self: FeatureSeats, server: str) -> int:
 _move = FeatureSeats.move
 
 
-def moves_unchecked(self: FeatureSeats, source: str, to: str, count: int):
+def moves_unchecked(self: FeatureSeats, source: str, destination: str, count: int):
     """The table does not check that the source has the seats."""
     if count <= self._seats_at(source):
-        _move(self, source, to, count)
+        _move(self, source, destination, count)
     else:
         self._add_seats_at(source, -count)
-        self._add_seats_at(to, count)
+        self._add_seats_at(destination, count)
 
 
 _retire = FeatureSeats.retire_excess_seats
@@ -119,9 +119,9 @@ def retire_seats_in_use(self: FeatureSeats, available: object) -> int:
     return _retire(self, list(self.allocations))
 
 
-def move_without_debiting_source(self: FeatureSeats, source: str, to: str, count: int):
+def move_without_debiting_source(self: FeatureSeats, source: str, destination: str, count: int):
     """Seats that move to another server also stay at their source."""
-    self._add_seats_at(to, count)
+    self._add_seats_at(destination, count)
 
 
 _submit_next = Proposer._propose_next_entry

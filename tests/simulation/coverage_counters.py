@@ -69,7 +69,7 @@ class CoverageCounters:
                     (self._draining.add if on else self._draining.discard)(server)
         self._emptied(state)
         if any(isinstance(command, Adopt | HandOver | ForgetMoves) for command in commands):
-            self._gone = {(s.name, id) for s in state.servers.values() for id in s.gone}
+            self._gone = {(s.name, id) for s in state.servers.values() for id in s.moved_checkouts}
 
     def came_up(self, server: LicenseServer):
         """Count whether a server that has just come up has kept its ledger."""
@@ -82,7 +82,7 @@ class CoverageCounters:
         issuer = state.servers.get(command.issuer)
         if issuer is None:
             return
-        if issuer.gone.get(command.id) == (command.server, index):
+        if issuer.moved_checkouts.get(command.id) == (command.server, index):
             self._moved("adopted", command.count, deposed)
         elif (command.issuer, command.id) in self._gone:
             self.counts["asked to adopt what had gone"] += 1
@@ -99,7 +99,7 @@ class CoverageCounters:
         if (
             not command.count
             or issuer is None
-            or issuer.gone.get(command.id) != (command.server, index)
+            or issuer.moved_checkouts.get(command.id) != (command.server, index)
         ):
             return
         self._moved("handed over", command.count, deposed)
@@ -126,7 +126,7 @@ class CoverageCounters:
 
     def _forgot(self, state: PoolState):
         """Count pruned move records, including those of checkouts that are still held."""
-        left = {(s.name, id) for s in state.servers.values() for id in s.gone}
+        left = {(s.name, id) for s in state.servers.values() for id in s.moved_checkouts}
         over = self._gone - left
         self._holders.forgotten |= over
         self.counts["moves forgotten"] += len(over)

@@ -338,7 +338,7 @@ class FaultInjector:
                 who = f"order to drain {self.done['orders to drain']}"
                 REQUESTER.set(AdminRequester(who, "somewhere"))  # Every fault is a task of its own.
                 server = self.pool.server(at)
-                answer = await server.admin.changes.drain(name, on=on)
+                answer = await server.admin.change_handlers.drain(name, on=on)
                 if at in self.pool.running and self.pool.server(at) is server:
                     self.told(who, outcome_of(answer))
                 if isinstance(answer, ServerAnswer):
@@ -453,7 +453,7 @@ class FaultInjector:
         name = self.any_server()
         REQUESTER.set(_ADMINISTRATOR)
         if name in self.pool.running:
-            await self.pool.server(name).admin.changes.install_license(text)
+            await self.pool.server(name).admin.change_handlers.install_license(text)
 
     def a_license(self) -> str:
         """The text of a newer license: more seats of each feature, or fewer."""

@@ -63,14 +63,15 @@ class Membership:
         request = ServerRequest(new, f"http://{new}.invalid:7700", f"{new}.invalid:7800")
         generation = self._generations[new] = self._generations[new] + 1
         await self._retry_until_done(
-            lambda s: s.admin.changes.add_server(request), lambda: self._member(new) is not None
+            lambda s: s.admin.change_handlers.add_server(request),
+            lambda: self._member(new) is not None,
         )
         run.note(f"{new} joins")
         pool.join(new, generation)
         await pool.until(lambda: self._is_voter(new), f"{new} counts", math.inf)
         run.note(f"{new} counts, {old} is to leave")
         await self._retry_until_done(
-            lambda s: s.admin.changes.remove_server(old), lambda: self._leaves(old)
+            lambda s: s.admin.change_handlers.remove_server(old), lambda: self._leaves(old)
         )
         await pool.until(lambda: self._member(old) is None, f"{old} has left", math.inf)
         run.note(f"{old} has left")

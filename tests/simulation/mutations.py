@@ -196,7 +196,7 @@ def down_despite_renewal(state: PoolState, command: Command) -> Command:
 def adopted_again(state: PoolState, command: Command) -> Command:
     """A checkout that was already adopted can be adopted again."""
     if isinstance(command, Adopt) and command.issuer in state.servers:
-        state.servers[command.issuer].gone.pop(command.id, None)
+        state.servers[command.issuer].moved_checkouts.pop(command.id, None)
     return command
 
 
@@ -318,7 +318,9 @@ def forgotten_of_every_server(state: PoolState, command: Command) -> Command:
     """Adoption records are pruned even for a server that may still return."""
     if isinstance(command, ForgetMoves):
         for server in state.servers.values():
-            server.gone = {id: move for id, move in server.gone.items() if move[1] > command.index}
+            server.moved_checkouts = {
+                id: move for id, move in server.moved_checkouts.items() if move[1] > command.index
+            }
     return command
 
 
@@ -637,7 +639,12 @@ SERVER_MUTANTS = [
     ),
     Mutation(
         "loses what did not move",
-        {(transfer, "_roll_back_unless_transferred"): lambda grants, aside, ends, effect: None},
+        {
+            (
+                transfer,
+                "_roll_back_unless_transferred",
+            ): lambda grants, set_aside_ids, ends_checkouts, effect: None
+        },
         10,
         {**MOVES, "faults": ("claimant",), "calm_s": 1.0, "wanders": 0.5},
         scenario=abandoned_handover_leaves_the_checkout_in_place,

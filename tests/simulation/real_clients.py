@@ -64,13 +64,13 @@ class Seat(SeatsOfUse):
     @property
     def tenure(self) -> SeatValidity:
         """The validity according to the client library."""
-        return self.seat._hold.current_validity()
+        return self.seat._checkout.current_validity()
 
     @property
     def due_s(self) -> float:
         """When it is renewed next at the latest, by the program's clock."""
         tenure = self.tenure
-        due_s = max(tenure.sent_at + self.seat._hold.heartbeat_s, self.way.wakes_s)
+        due_s = max(tenure.sent_at + self.seat._checkout.heartbeat_s, self.way.wakes_s)
         if tenure.state is SeatState.SUSPENDED:
             return max(due_s, self.clock.now() + MAX_RETRY_S)
         return due_s
@@ -207,7 +207,7 @@ class Application(SeatUser):
                 seat.wanted = False
                 seat.killed = kills
             if kills:
-                await client._keeper.stop_heartbeats()
+                await client._checkout_manager.stop_heartbeats()
                 client._closed = True
             else:
                 await client.aclose()
@@ -215,7 +215,7 @@ class Application(SeatUser):
 
     async def _sleep(self, client: AsyncClient):
         """Suspend the machine: the client sends, receives and processes nothing until it wakes."""
-        keeper, way = client._keeper, client._transport
+        keeper, way = client._checkout_manager, client._transport
         self.habits.tallies["slept"] += 1
         way.awake.clear()
         sleep_s = self._random.uniform(0.5, 2.0) * self._network.pool.ttl_s
@@ -248,7 +248,7 @@ class Application(SeatUser):
             return
         tallies["granted"] += 1
         self.habits.tell(self.name, f"has {count} of {feature} by {seat.server}: {seat.id}")
-        taken._hold.replace_with = partial(self._replaced, taken._hold)
+        taken._checkout.replace_with = partial(self._replaced, taken._checkout)
         self._seats.append(seat)
         self._renewed()
 

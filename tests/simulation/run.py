@@ -116,7 +116,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         )
         if chosen.limit or chosen.token_limits:
             text = LIMIT.format(chosen.limit) if chosen.limit else write_policy(chosen.token_limits)
-            await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+            await pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(text))
         if (
             chosen.shares or chosen.token_limits
         ):  # Clients may start before a server has the policy.
@@ -284,7 +284,7 @@ def simulated_process(chosen: Plan, trace: Trace) -> Iterator[None]:
                 release.enter_context(heartbeats_not_forwarded())
             if chosen.shares:
                 release.enter_context(
-                    patch("licraft.server.checkout.quotas.quota_shares.BUSY_PER_S", 0)
+                    patch("licraft.server.checkout.quotas.claim_cache.BUSY_PER_S", 0)
                 )
             if chosen.upgrades:
                 release.enter_context(next_release())

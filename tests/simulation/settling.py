@@ -88,17 +88,17 @@ class Settling:
             lambda: not self.network.has_pending_requests(), "every request is answered", late_s
         )
         server = pool.server(pool.names[0])
-        for id, kept in list(server.state.kept.items()):
+        for id, kept in list(server.state.pool_held.items()):
             # The client never got the response, or its machine is gone.
             if kept.purpose is HoldPurpose.OFFLINE:
-                await server.admin.changes.write_off_offline_seats(id)
+                await server.admin.change_handlers.write_off_offline_seats(id)
         for job in list(server.state.bookings):
             await server.clients.bookings.end(job)
         await pool.until(lambda: not self._in_use(), "all seats come back", calm_s)
         if self.plan.prices:
             servers = [pool.server(name) for name in pool.names]
             await pool.until(
-                lambda: not any(s.state.rights.held or s.state.rights.groups for s in servers),
+                lambda: not any(s.state.quotas.claims or s.state.quotas.groups for s in servers),
                 "no cap or group counts a checkout",
                 calm_s,
             )
@@ -146,7 +146,7 @@ class Settling:
         servers = (self.pool.server(name) for name in self.pool.running)
         known = {a.id for server in servers for a in server.grants.ledger}
         for name in self.pool.running:
-            known |= self.pool.server(name).state.kept.keys()
+            known |= self.pool.server(name).state.pool_held.keys()
         return {hold.id for hold in self.holders.holding()} - known
 
     def _in_use(self) -> bool:

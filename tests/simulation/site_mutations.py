@@ -6,8 +6,8 @@ from licraft.core.pool.state import PoolState
 from licraft.core.rules import pool_held_seats
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.policies.policy import QuotaDemand
+from licraft.server.checkout.quotas.claim_cache import ClaimCache
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
-from licraft.server.checkout.quotas.quota_shares import QuotaShares
 from simulation.mutation import Mutation
 from simulation.plan import FULL
 
@@ -43,11 +43,11 @@ def free_too_soon(state: PoolState, until_s: int) -> int:
 
 def at_both_places(self: FeatureSeats, server: str, count: int):
     """A server keeps seats in its allocation although they are checked out offline."""
-    self.commuters += count
+    self.pool_held += count
     self.deployed += count
 
 
-def cover_a_second_checkout(self: QuotaShares, id: str, count: int, demand: QuotaDemand) -> bool:
+def cover_a_second_checkout(self: ClaimCache, id: str, count: int, demand: QuotaDemand) -> bool:
     """A share that is in use also covers another checkout."""
     return any(share.limits == demand.limits for share in self.by_id.values())
 
@@ -55,7 +55,7 @@ def cover_a_second_checkout(self: QuotaShares, id: str, count: int, demand: Quot
 SITE_MUTANTS = [
     Mutation(
         "grants two checkouts from one share",
-        {(QuotaShares, "use_idle"): cover_a_second_checkout},
+        {(ClaimCache, "use_idle"): cover_a_second_checkout},
         2,
         {**_RULED, **_BRIEF, "shares": True},
     ),

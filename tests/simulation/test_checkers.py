@@ -79,7 +79,7 @@ def test_license_rollback_or_changed_text_is_detected():
 
 
 def test_reopened_borrow_is_detected():
-    borrow = PendingBorrow("alpha:1:1", "alpha", 2, 1, BorrowReason.REQUEST, 5, hold=False)
+    borrow = PendingBorrow("alpha:1:1", "alpha", 2, 1, BorrowReason.REQUEST, 5, keeps_waiting=False)
     pool = FeatureSeats("cad", pending={"alpha": borrow})
     table = AllocationTable({"cad": pool})
     checker = Borrows()

@@ -24,11 +24,11 @@ _find_group = Pricing._find_group
 
 
 def level_at_each_server(
-    self: Pricing, asked: CheckoutRequest, price: Price
+    self: Pricing, client_request: CheckoutRequest, price: Price
 ) -> tuple[str, tuple[str, ...]]:
     """Programs are leveled only if they happen to ask the same server."""
-    group, owner = _find_group(self, asked, price)
-    return f"{group} at {self._licenses._server}", owner
+    group, owner = _find_group(self, client_request, price)
+    return f"{group} at {self._license_manager._server}", owner
 
 
 def _in_simulation(mutant: Mutant) -> Mutation:

@@ -18,11 +18,11 @@ def file_of(pool, *codes):
 
 async def install(pool, *codes):
     await pool.until(pool.serving)
-    answer = await pool.server("alpha").admin.changes.install_license(file_of(pool, *codes))
+    answer = await pool.server("alpha").admin.change_handlers.install_license(file_of(pool, *codes))
     assert isinstance(answer, Installed), answer
     await pool.advance(2.0)
 
 
 async def add(pool, terms, **settings):
     request = CodeRequest(make_code(pool.key, **terms), **settings)
-    return await pool.server("alpha").admin.changes.add_license_code(request)
+    return await pool.server("alpha").admin.change_handlers.add_license_code(request)

@@ -47,7 +47,9 @@ class Site:
             pool.server(name).license_manager.reload(keys)
         pool.sequence += 1
         text = write_license_file(None, pool.sequence, [read_code(code, keys) for code in codes])
-        answer = await pool.server(pool.leader).admin.changes.install_license(text, alone=True)
+        answer = await pool.server(pool.leader).admin.change_handlers.install_license(
+            text, alone=True
+        )
         assert not isinstance(answer, Problem), answer
         await pool.advance(settle_s)
 

@@ -17,7 +17,9 @@ class Office(Site):
 
     async def set_policy(self, *rules):
         text = f"number: {next(self.numbers)}\nrules:\n" + "".join(f"- {{{r}}}\n" for r in rules)
-        answer = await self.pool.server("alpha").admin.changes.install_policy(PolicyRequest(text))
+        answer = await self.pool.server("alpha").admin.change_handlers.install_policy(
+            PolicyRequest(text)
+        )
         assert not isinstance(answer, Problem), answer
         await self.pool.advance(1.0)
 
@@ -60,7 +62,7 @@ class Office(Site):
         pool = self.pool
         await pool.advance(0.5)
         if how == "drain":
-            await pool.server("beta").admin.changes.drain("beta", on=True)
+            await pool.server("beta").admin.change_handlers.drain("beta", on=True)
         elif how == "restart":
             pool.crash("beta")
             pool.start("beta")

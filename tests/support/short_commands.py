@@ -8,7 +8,7 @@ def run(pool, *arguments, alone_s=600.0, project=""):
     """The exit status of `licraft` with these arguments, and the modules that it has loaded."""
     text = (
         "import sys\nfrom licraft.cli.main import cli\n"
-        "from licraft.cli.common import fast_http\nfrom licraft.cli.exec import seats\n"
+        "from licraft.cli.common.connection import fast_http\nfrom licraft.cli.exec import seats\n"
         # However busy this machine is.
         f"seats.HANDOFF_AFTER_S = {alone_s}\nfast_http.CONNECT_TIMEOUT_S = 10.0\n"
         f"try:\n    cli.main({list(arguments)!r})\n"

@@ -97,7 +97,7 @@ async def license(company, *codes):
 
 async def set_policy(company, rule):
     text = f"number: 1\nrules:\n- {{{rule}}}\n"
-    installed = await company.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+    installed = await company.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
     assert not isinstance(installed, Problem), installed
     await company.parent.advance(DELAY_S)
 

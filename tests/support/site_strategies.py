@@ -109,7 +109,7 @@ def site_commands(draw: DrawFn, state: PoolState, server: str) -> Command:
 @st.composite
 def quota_claim_commands(draw: DrawFn, state: PoolState, server: str) -> Command:
     """Draw a command that takes or releases a quota claim."""
-    held = sorted(state.rights.held)
+    held = sorted(state.quotas.claims)
     if held and draw(late):
         return EndRights(server, (draw(st.sampled_from(held)), "none"))
     keys = draw(st.sampled_from([(), *[(key,) for key in COUNTS], tuple(COUNTS[:2])]))
@@ -121,7 +121,7 @@ def quota_claim_commands(draw: DrawFn, state: PoolState, server: str) -> Command
         draw(some_ids),
         draw(features_of(state)),
         draw(few),
-        state.rights.policy + draw(late),
+        state.quotas.policy + draw(late),
         keys,
         limits,
         reserved,
@@ -138,7 +138,7 @@ def quota_backfill_commands(draw: DrawFn, state: PoolState, server: str) -> Comm
     held = draw(st.lists(some_ids, max_size=2, unique=True))
     keys = draw(st.sampled_from([(), ("together",)]))
     checkouts = tuple((id, draw(features_of(state)), draw(few), keys) for id in held)
-    return NoteRights(server, state.rights.begun - draw(late), checkouts, not draw(late))
+    return NoteRights(server, state.quotas.recount_index - draw(late), checkouts, not draw(late))
 
 
 @st.composite
@@ -153,11 +153,11 @@ def offline_checkout_commands(draw: DrawFn, state: PoolState, server: str) -> Co
 @st.composite
 def offline_update_commands(draw: DrawFn, state: PoolState, server: str) -> Command:
     """Draw a command that extends, checks in or writes off an offline checkout."""
-    away = [id for id, kept in state.kept.items() if kept.purpose is HoldPurpose.OFFLINE]
+    away = [id for id, kept in state.pool_held.items() if kept.purpose is HoldPurpose.OFFLINE]
     id = draw(st.sampled_from(away or ["none"]))
     if draw(st.booleans()):
         return ExtendKept(id, state.time_s + draw(days_s))
-    feature = state.kept[id].feature if away else "cad"
+    feature = state.pool_held[id].feature if away else "cad"
     return EndKept(id, feature, draw(st.sampled_from(HoldEndReason)))
 
 
@@ -188,7 +188,7 @@ def job_step_commands(draw: DrawFn, state: PoolState, server: str) -> Command:
     """
     steps = [
         (id, kept.feature, lent)
-        for kept in state.kept.values()
+        for kept in state.pool_held.values()
         for id, lent in kept.lent.items()
         if lent.server == server or not state.servers[lent.server].is_active
     ]
@@ -207,7 +207,7 @@ def job_step_commands(draw: DrawFn, state: PoolState, server: str) -> Command:
         return draw(booking_commands(state, server))
     job = draw(st.sampled_from(sorted(held)))
     feature = draw(st.sampled_from(sorted(held[job].features)))
-    idle = state.kept[booked_seats_id(job, feature)].idle_count
+    idle = state.pool_held[booked_seats_id(job, feature)].idle_count
     id = job_step_checkout_id(job, held[job], draw(some_ids))
     return LendBooked(server, id, feature, draw(st.integers(1, 1 + idle)), draw(clients))
 

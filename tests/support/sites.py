@@ -50,7 +50,7 @@ class Company(AsyncExitStack):
     def leased(self, name="lyon", feature="cad"):
         """Return how many seats the parent keeps for a site."""
         state = self.parent.server(self.parent.leader).state
-        held = (state.kept[id] for id in state.sites[name].leases)
+        held = (state.pool_held[id] for id in state.sites[name].leases)
         return sum(kept.count for kept in held if kept.feature == feature)
 
     async def hold(self, pool, count=1, user="ann", server="alpha", **more):
@@ -126,6 +126,6 @@ async def restore(company, old, backup, part_bytes=10**6, **options):
     for left, part in zip(reversed(range(len(parts))), parts, strict=True):
         await server.proposer.submit(RestorePart(index, left, part))
     if license_text:
-        await server.admin.changes.install_license(license_text)
+        await server.admin.change_handlers.install_license(license_text)
     await new.advance(1.0)
     return new

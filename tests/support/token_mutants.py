@@ -22,7 +22,7 @@ def charge_for_the_cheapest(members):
 
 def keep_a_group_per_server(state, command, demand, events):
     """A new member does not see the members that other servers have, and pays the full price."""
-    group, claims = state.rights.groups.get(demand.claim.group), state.rights.held
+    group, claims = state.quotas.groups.get(demand.claim.group), state.quotas.claims
     if group and all(command.server not in claims[id].servers for id in group.members):
         claim = replace(demand.claim, group=f"{demand.claim.group} at {command.server}")
         demand = replace(demand, claim=claim)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from licraft.cli.common.options import read_token
+from licraft.cli.common.parameters.options import read_token
 from licraft.cli.main import cli
 from licraft.cli.vendor.passphrases import read_passphrase_candidates
 from licraft.client.transport import tls_context

@@ -125,8 +125,8 @@ def _expand_shorthands(body: bytes) -> bytes:
     for name in _SHORTHAND_PARSERS.keys() & fields:
         try:
             fields[name] = _SHORTHAND_PARSERS[name](fields[name])
-        except ValueError as fault:
-            raise InvalidRequestError(f"`{name}`: expected {fault}", name) from None
+        except ValueError as error:
+            raise InvalidRequestError(f"`{name}`: expected {error}", name) from None
     return msgspec.json.encode(fields)
 
 
@@ -203,11 +203,11 @@ def decode_license(body: bytes) -> str:
         raise InvalidRequestError(str(error), code=DenialCode.INVALID_LICENSE) from None
 
 
-def parse_query(query: bytes, known: tuple[str, ...]) -> dict[str, str]:
+def parse_query(query: bytes, known_names: tuple[str, ...]) -> dict[str, str]:
     """Parse a query string. Raise `InvalidRequestError` for unknown or duplicate parameters."""
     if not query:
         return {}
-    found: dict[str, str] = {}
+    values: dict[str, str] = {}
     try:
         pairs = parse_qsl(
             query.decode("ascii"), keep_blank_values=True, errors="strict", max_num_fields=100
@@ -216,15 +216,15 @@ def parse_query(query: bytes, known: tuple[str, ...]) -> dict[str, str]:
         raise InvalidRequestError(f"the query string cannot be read: {error}") from None
     for name, value in pairs:
         place = name[:_MAX_FIELD_CHARS]
-        if name not in known:
-            expected = ", ".join(known) or "none"
+        if name not in known_names:
+            expected = ", ".join(known_names) or "none"
             raise InvalidRequestError(
                 f"unknown query parameter `{place}`; known here: {expected}", place
             )
-        if name in found:
+        if name in values:
             raise InvalidRequestError(f"the query parameter `{place}` occurs twice", place)
-        found[name] = value
-    return found
+        values[name] = value
+    return values
 
 
 def check_parameter(name: str, value: str, kind: Any) -> None:

@@ -70,20 +70,20 @@ def format_status_line(status: int) -> bytes:
 
 
 def encode_header_block(
-    answer: Response, date: bytes, *, last: bool = False, chunked: bool = True
+    response: Response, date: bytes, *, last: bool = False, chunked: bool = True
 ) -> bytes:
     """Encode a response's status line and headers. `last` adds `Connection: close`.
 
     A streamed body uses chunked encoding if `chunked` is true, and otherwise ends when the
     connection closes.
     """
-    fields = [(b"date", date), *answer.headers()]
-    if answer.more is not None and chunked:
+    fields = [(b"date", date), *response.headers()]
+    if response.more is not None and chunked:
         fields.append((b"transfer-encoding", b"chunked"))
     if last:
         fields.append((b"connection", b"close"))
     return (
-        format_status_line(answer.status)
+        format_status_line(response.status)
         + b"".join(b"%b: %b\r\n" % field for field in fields)
         + b"\r\n"
     )

@@ -67,12 +67,12 @@ async def render_metrics(server: LicenseServer) -> str:
     for first in range(0, len(features), FEATURES_PER_BATCH):
         await asyncio.sleep(0)
         text.add(feature_metrics.collect_batch(features[first : first + FEATURES_PER_BATCH]))
-    products = sorted(server.admin.views.products.names)
+    products = sorted(server.admin.views.product_views.names)
     for first in range(0, len(products), FEATURES_PER_BATCH):
         await asyncio.sleep(0)
         text.add(feature_metrics.collect_products(products[first : first + FEATURES_PER_BATCH]))
     if server.state.uplink is not None:
-        text.add(collect_parent_metrics(server.sites.leased))
+        text.add(collect_parent_metrics(server.sites.leased_seats))
     if leads and (sites := sorted(server.state.sites)):
         text.add(collect_site_counts(server.state))
         for first in range(0, len(sites), _SITES_PER_BATCH):
@@ -137,8 +137,8 @@ def _collect_server_metrics(server: LicenseServer) -> Iterator[Metric]:
     # Clients can request any name, so unknown features do not get their own label.
     unknown = (
         n
-        for (_, why), n in server.activity.denials.counts.items()
-        if why == DenialCode.UNKNOWN_FEATURE
+        for (_, reason), n in server.activity.denials.counts.items()
+        if reason == DenialCode.UNKNOWN_FEATURE
     )
     denials = _denials_counter()
     denials.add_metric(["", DenialCode.UNKNOWN_FEATURE], sum(unknown))
@@ -151,8 +151,8 @@ def _collect_alert_metrics(server: LicenseServer) -> Iterator[Metric]:
     Sensitive details are left out, because a client token is enough to read the metrics.
     """
     pool = alerts.redact_admin_alerts(server.admin.views.pool_status())
-    found = [concern for concern in pool.concerns if not alerts.alert_type_of(concern).advice]
-    counts = Counter((concern.code, concern.about, concern.severity) for concern in found)
+    found = [alert for alert in pool.concerns if not alerts.alert_type_of(alert).advice]
+    counts = Counter((alert.code, alert.about, alert.severity) for alert in found)
     by_code = GaugeMetricFamily(
         "licraft_alerts",
         "Open alerts of the pool; severity info means planned work",
@@ -215,7 +215,7 @@ class _FeatureMetrics:
             DenialCode.UNKNOWN_FEATURE
         }
         self._reasons |= _UNIVERSAL_DENIAL_CODES
-        policy = server.access_rules.policy
+        policy = server.policy_evaluator.policy
         self._rules_by_reason = [
             (policy.index_by_feature(*verbs), reason) for verbs, reason in _DENIAL_CODES_BY_RULE
         ]
@@ -234,7 +234,7 @@ class _FeatureMetrics:
         the expiry of the price codes.
         """
         server, denials, expiry = self._server, _denials_counter(), _expiry_gauge()
-        expiries, views = server.license_manager.expiry, server.admin.views.products
+        expiries, views = server.license_manager.expiry, server.admin.views.product_views
         terms = server.license_manager.terms
         for name in filter(views.is_without_seats, products):
             for reason in self._reasons:
@@ -242,8 +242,8 @@ class _FeatureMetrics:
                 if count or reason == DenialCode.NOT_LICENSED:
                     denials.add_metric([name, reason], count)
             code, status = terms.price_statuses[name]
-            if soon := expiries.upcoming_price_expiry(name):
-                expiry.add_metric([name], _end_of_day_s(soon.day))
+            if upcoming := expiries.upcoming_price_expiry(name):
+                expiry.add_metric([name], _end_of_day_s(upcoming.day))
             elif code.expires and status is CodeStatus.EXPIRED and name not in terms.prices:
                 expiry.add_metric([name], _end_of_day_s(code.expires))
         yield denials
@@ -270,7 +270,7 @@ class _FeatureMetrics:
         leveled = _feature_gauge("licraft_pool_seats_leveled", "Units in use by leveled products")
         server = self._server
         for name in features:
-            products = server.admin.views.products.list_products(name)
+            products = server.admin.views.product_views.list_products(name)
             for product in products:
                 key = name, product.name
                 denials.add_metric(key, server.activity.denials.product_counts[key])
@@ -372,13 +372,13 @@ class _FeatureMetrics:
         available = _feature_gauge(
             "licraft_pool_seats_available", "Seats that anyone could get now"
         )
-        counter, state = self._server.admin.seat_counter, self._server.state
+        seat_counter, state = self._server.admin.seat_counter, self._server.state
         expiries = self._server.license_manager.expiry
         for name in features:
             seats = state.table.features.get(name)
             if seats is None:
                 continue  # The license changed during this scrape.
-            counts = counter.count(seats)
+            counts = seat_counter.count(seats)
             in_use.add_metric([name], counts.in_use)
             offline.add_metric([name], counts.offline)
             booked.add_metric([name], counts.booked)
@@ -392,15 +392,17 @@ class _FeatureMetrics:
             else:
                 (licensed if state.uplink is None else leased).add_metric([name], seats.entitled)
                 if state.uplink is not None:
-                    leasable.add_metric([name], self._server.sites.leased.most_seats(name))
+                    leasable.add_metric(
+                        [name], self._server.sites.leased_seats.max_leasable_seats(name)
+                    )
                 in_service.add_metric([name], counts.total)
                 available.add_metric([name], counts.available or 0)
                 unallocated.add_metric([name], seats.free)
             if counts.places is not None:
                 places.add_metric([name], counts.places)
                 assigned.add_metric([name], counts.places_assigned)
-            soon = expiries.upcoming_expiry(name)
-            if last_day := soon.day if soon else expiries.last_licensed_day(seats):
+            upcoming = expiries.upcoming_expiry(name)
+            if last_day := upcoming.day if upcoming else expiries.last_licensed_day(seats):
                 expiry.add_metric([name], _end_of_day_s(last_day))
         yield from (in_use, offline, booked, reserved, overdrawn)
         yield from (licensed, in_service, available, unallocated, expiry)

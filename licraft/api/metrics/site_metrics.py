@@ -72,13 +72,13 @@ def collect_site_metrics(state: PoolState, names: Sequence[str]) -> Iterator[Met
     yield from (connected, contact, remaining, leased, in_use, written_off)
 
 
-def collect_parent_metrics(leased: LeasedSeats) -> Iterator[Metric]:
+def collect_parent_metrics(leased_seats: LeasedSeats) -> Iterator[Metric]:
     """Yield this server's view of the site's connection and lease."""
-    uplink, age_s = leased.uplink, leased.clock.age_s()
+    uplink, age_s = leased_seats.uplink, leased_seats.clock.age_s()
     yield GaugeMetricFamily(
         "licraft_parent_connected",
         "1 if this site renews its lease at its parent pool",
-        find_parent_state(leased) in (ParentState.CONNECTED, ParentState.LEAVING),
+        find_parent_state(leased_seats) in (ParentState.CONNECTED, ParentState.LEAVING),
     )
     if uplink.accepted:
         yield GaugeMetricFamily(

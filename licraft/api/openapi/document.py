@@ -318,32 +318,32 @@ def build_openapi_route(path_prefix: Callable[[], str]) -> Route:
 OPENAPI_ROUTE = build_openapi_route(str)
 
 
-def _describe_operation(call: Route) -> dict[str, Any]:
+def _describe_operation(route: Route) -> dict[str, Any]:
     described: dict[str, Any] = {
-        "operationId": call.name,
-        "summary": call.summary,
-        "tags": [_operation_tag(call)],
-        "security": _security_requirements(call.access),
+        "operationId": route.name,
+        "summary": route.summary,
+        "tags": [_operation_tag(route)],
+        "security": _security_requirements(route.access),
         "responses": {
-            str(status): _describe_response(status, kind, call.media_type)
-            for status, kind in call.responses.items()
+            str(status): _describe_response(status, kind, route.media_type)
+            for status, kind in route.responses.items()
         },
     }
-    for status, codes in _error_codes_by_status(call).items():
+    for status, codes in _error_codes_by_status(route).items():
         if str(status) not in described["responses"]:
             described["responses"][str(status)] = _describe_error_response(status, codes)
         else:
             # `GET /readyz` has its own 503, in addition to that of an overloaded server.
             content = described["responses"][str(status)]["content"]
             content |= _describe_error_response(status, codes)["content"]
-    if arguments := [p for p in call.parameters if p.is_argument]:
+    if arguments := [p for p in route.parameters if p.is_argument]:
         described["parameters"] = [_describe_parameter(p) for p in arguments]
-    others = (p for p in call.parameters if not p.is_argument)
-    notes = [call.details, *(f"Optional {p.location} {p.name}: {p.description}." for p in others)]
+    others = (p for p in route.parameters if not p.is_argument)
+    notes = [route.details, *(f"Optional {p.location} {p.name}: {p.description}." for p in others)]
     if description := " ".join(notes).strip():
         described["description"] = description
-    if call.request is not None:
-        described["requestBody"] = _describe_request_body(call)
+    if route.request is not None:
+        described["requestBody"] = _describe_request_body(route)
     return described
 
 
@@ -363,14 +363,14 @@ def _required_response_fields(kind: type[msgspec.Struct]) -> set[str]:
     return {field.encode_name for field in fields if field.default is not msgspec.UNSET}
 
 
-def _operation_tag(call: Route) -> str:
+def _operation_tag(route: Route) -> str:
     """Return the OpenAPI tag under which a route is listed.
 
     The tag is "client" for client routes, "admin" for administrative routes, and "look" otherwise.
     """
-    if call in CLIENT_ROUTES:
+    if route in CLIENT_ROUTES:
         return "client"
-    return "admin" if call.access is AccessLevel.ADMIN else "look"
+    return "admin" if route.access is AccessLevel.ADMIN else "look"
 
 
 def _security_requirements(access: AccessLevel) -> list[dict[str, list[str]]]:
@@ -379,7 +379,7 @@ def _security_requirements(access: AccessLevel) -> list[dict[str, list[str]]]:
     return [{"client": []}, {"admin": []}] if access is AccessLevel.ANY else [{"admin": []}]
 
 
-def _error_codes_by_status(call: Route) -> dict[int, tuple[DenialCode, ...]]:
+def _error_codes_by_status(route: Route) -> dict[int, tuple[DenialCode, ...]]:
     """Return the error codes that a route can respond with, grouped by HTTP status.
 
     The result includes the generic errors that the route does not declare itself.
@@ -389,16 +389,16 @@ def _error_codes_by_status(call: Route) -> dict[int, tuple[DenialCode, ...]]:
         500: (DenialCode.INTERNAL,),
         503: (DenialCode.OVERLOADED,),
     }
-    if call.access is not AccessLevel.OPEN:
+    if route.access is not AccessLevel.OPEN:
         common[401] = (DenialCode.NOT_AUTHORIZED,)
-    if call.access is AccessLevel.ADMIN:
+    if route.access is AccessLevel.ADMIN:
         common[403] = (DenialCode.NOT_AUTHORIZED,)
-    if call.request is not None:
+    if route.request is not None:
         common[413] = (DenialCode.TOO_LARGE,)
         common[431] = (DenialCode.TOO_LARGE,)
     merged = {
-        status: tuple(dict.fromkeys((*call.problems.get(status, ()), *common.get(status, ()))))
-        for status in {*common, *call.problems}
+        status: tuple(dict.fromkeys((*route.problems.get(status, ()), *common.get(status, ()))))
+        for status in {*common, *route.problems}
     }
     return dict(sorted(merged.items()))
 
@@ -483,19 +483,19 @@ def _describe_parameter(parameter: Parameter) -> dict[str, Any]:
     }
 
 
-def _describe_request_body(call: Route) -> dict[str, Any]:
+def _describe_request_body(route: Route) -> dict[str, Any]:
     described: dict[str, Any]
-    if call.request is str:
+    if route.request is str:
         described = {"text/yaml": {"schema": {"type": "string"}, "example": _LICENSE_TEXT}}
     else:
-        name = call.request.__name__
+        name = route.request.__name__
         described = {
             "application/json": {
                 "schema": {"$ref": _REF.format(name=name)},
                 "example": EXAMPLES[name],
             }
         }
-    size = call.max_body_bytes // 1024
+    size = route.max_body_bytes // 1024
     return {"required": True, "description": f"At most {size} KiB", "content": described}
 
 

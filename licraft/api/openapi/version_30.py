@@ -33,8 +33,8 @@ def _simplify_operation(operation: dict[str, Any]) -> None:
         if "pattern" in parameter["schema"] and parameter["example"].isdigit():
             parameter["schema"] = {"type": "integer", "format": "int64", "minimum": 0}
             parameter["example"] = int(parameter["example"])
-    for answer in operation["responses"].values():
-        for media, body in answer.get("content", {}).items():
+    for response in operation["responses"].values():
+        for media, body in response.get("content", {}).items():
             if media not in _JSON_MEDIA_TYPES:  # Generated code would parse a stream as one value.
                 body["schema"] = {"type": "string"}
 

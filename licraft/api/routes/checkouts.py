@@ -50,32 +50,34 @@ _PREFER = Parameter(
 )
 
 
-def _check_out(server: LicenseServer, body: CheckoutRequest, given: Mapping[str, str]) -> object:
+def _check_out(server: LicenseServer, body: CheckoutRequest, params: Mapping[str, str]) -> object:
     if body.booking:
         return after_catching_up(server, lambda: server.checkout(body))
-    if given:
-        return server.clients.referrals.apply_preference(server.checkout, body, given["Prefer"])
+    if params:
+        return server.clients.referrals.apply_preference(server.checkout, body, params["Prefer"])
     return server.checkout(body)
 
 
 def _check_out_all(
-    server: LicenseServer, body: CheckoutsRequest, given: Mapping[str, str]
+    server: LicenseServer, body: CheckoutsRequest, params: Mapping[str, str]
 ) -> object:
     if body.booking:
         return after_catching_up(server, lambda: server.checkout_all(body))
-    if given:
-        return server.clients.referrals.apply_preference(server.checkout_all, body, given["Prefer"])
+    if params:
+        return server.clients.referrals.apply_preference(
+            server.checkout_all, body, params["Prefer"]
+        )
     return server.checkout_all(body)
 
 
 def list_checkouts(
-    server: LicenseServer, given: Mapping[str, str]
+    server: LicenseServer, params: Mapping[str, str]
 ) -> Awaitable[AuthorizationList | Problem]:
     """List the checkouts that the query parameters select."""
-    feature, user, at = given.get("feature"), given.get("user"), given.get("server")
-    search, limit = given.get("search", ""), int(given.get("limit", "0"))
-    silent_s, from_s = int(given.get("silent", "0")), float(given.get("from", "0"))
-    if includes_sites(server, given):
+    feature, user, at = params.get("feature"), params.get("user"), params.get("server")
+    search, limit = params.get("search", ""), int(params.get("limit", "0"))
+    silent_s, from_s = int(params.get("silent", "0")), float(params.get("from", "0"))
+    if includes_sites(server, params):
         query = ListHolders(feature or "", user or "", search, limit, silent_s, from_s)
         return server.admin.company.list_checkouts(query, at or "", is_guest=is_guest())
     return server.admin.views.list_checkouts(feature, user, at, search, limit, silent_s, from_s)
@@ -209,7 +211,7 @@ ROUTES: tuple[Route, ...] = (
         handler=lambda server, _, parameters: (
             server.admin.company.revoke_at_site(parameters["id"])
             if is_at_site(parameters["id"])
-            else server.admin.changes.revoke_checkout(parameters["id"])
+            else server.admin.change_handlers.revoke_checkout(parameters["id"])
         ),
         responses={204: None},
         problems={

@@ -152,7 +152,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/features/{name}/distribution",
         access=AccessLevel.ADMIN,
         summary="Distribute a feature's seats; those in use move when they are checked in",
-        handler=lambda server, body, parameters: server.admin.changes.set_distribution(
+        handler=lambda server, body, parameters: server.admin.change_handlers.set_distribution(
             parameters["name"], body
         ),
         request=DistributionRequest,
@@ -166,7 +166,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/features/{name}/allocations",
         access=AccessLevel.ADMIN,
         summary="Return retired seats to service, or retire seats with a negative count",
-        handler=lambda server, body, parameters: server.admin.changes.add_or_retire_seats(
+        handler=lambda server, body, parameters: server.admin.change_handlers.add_or_retire_seats(
             parameters["name"], body
         ),
         request=AllocationsRequest,
@@ -180,7 +180,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/features/{name}/borrowing",
         access=AccessLevel.ADMIN,
         summary="Configure borrowing for a feature: on or off, threshold, floor and cap",
-        handler=lambda server, body, parameters: server.admin.changes.set_borrowing_limits(
+        handler=lambda server, body, parameters: server.admin.change_handlers.set_borrowing_limits(
             parameters["name"], body
         ),
         request=BorrowingRequest,

@@ -59,7 +59,7 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.ADMIN,
         summary="Install a license file with a higher sequence number",
         details="The body is the license file itself.",
-        handler=lambda server, text, parameters: server.admin.changes.install_license(
+        handler=lambda server, text, parameters: server.admin.change_handlers.install_license(
             _unwrap_license(text), "alone" in parameters
         ),
         request=str,
@@ -74,7 +74,7 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.ADMIN,
         summary="Preview which features would lose seats with a license file or license codes",
         handler=wrap_with_site_refresh(
-            lambda server, text, parameters: server.admin.changes.preview_license(
+            lambda server, text, parameters: server.admin.change_handlers.preview_license(
                 _unwrap_license(text), "alone" in parameters
             )
         ),
@@ -93,7 +93,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/license/codes",
         access=AccessLevel.ADMIN,
         summary="Add a license code to the license file; idempotent",
-        handler=lambda server, body, _: server.admin.changes.add_license_code(body),
+        handler=lambda server, body, _: server.admin.change_handlers.add_license_code(body),
         request=CodeRequest,
         responses={200: Installed},
         problems=_INSTALL_ERRORS,

@@ -111,7 +111,7 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.ADMIN,
         summary="Free a lost machine's offline seats, although it can use them until expiry",
         details="Returns 403 if the license forbids write-offs.",
-        handler=lambda server, _, parameters: server.admin.changes.write_off_offline_seats(
+        handler=lambda server, _, parameters: server.admin.change_handlers.write_off_offline_seats(
             parameters["id"]
         ),
         responses={204: None},

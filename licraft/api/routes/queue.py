@@ -20,12 +20,12 @@ _ClientId = Annotated[str, Meta(min_length=1, max_length=128)]
 _EXAMPLE_CLIENT_ID = "c-17"
 
 
-def list_waiting(server: LicenseServer, given: Mapping[str, str]) -> Awaitable[QueueList]:
+def list_waiting(server: LicenseServer, params: Mapping[str, str]) -> Awaitable[QueueList]:
     """List the waiting requests that the query parameters select."""
-    feature, limit = given.get("feature", ""), int(given.get("limit", DEFAULT_LIMIT))
-    if includes_sites(server, given) and "id" not in given:  # A secret ID stays in its own pool.
+    feature, limit = params.get("feature", ""), int(params.get("limit", DEFAULT_LIMIT))
+    if includes_sites(server, params) and "id" not in params:  # A secret ID stays in its own pool.
         return server.admin.company.list_waiting(feature, limit, is_guest=is_guest())
-    return server.admin.queue.list_waiting(feature, given.get("id", ""), limit)
+    return server.admin.queue.list_waiting(feature, params.get("id", ""), limit)
 
 
 ROUTES: tuple[Route, ...] = (

@@ -16,9 +16,9 @@ from licraft.server.admin.company import is_at_site
 from licraft.server.license_server import LicenseServer
 
 
-def _list_asks(server: LicenseServer, given: Mapping[str, str]) -> AskList | Awaitable[AskList]:
-    feature, user = given.get("feature", ""), given.get("user", "")
-    if includes_sites(server, given):
+def _list_asks(server: LicenseServer, params: Mapping[str, str]) -> AskList | Awaitable[AskList]:
+    feature, user = params.get("feature", ""), params.get("user", "")
+    if includes_sites(server, params):
         return server.admin.company.list_asks(feature, user, is_guest=is_guest())
     return server.admin.release_requests.list_active(feature, user)
 

@@ -79,7 +79,7 @@ ROUTES: tuple[Route, ...] = (
         summary="Add a server to the pool; it votes once it is running and has caught up",
         details="Returns 403 `limit_reached` if the pool already has nine servers. If the name "
         "was used before, configure the server with the `generation` in the response.",
-        handler=lambda server, body, _: server.admin.changes.add_server(body),
+        handler=lambda server, body, _: server.admin.change_handlers.add_server(body),
         request=ServerRequest,
         responses={200: ServerAnswer},
         problems={
@@ -94,7 +94,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/servers/{server}",
         access=AccessLevel.ADMIN,
         summary="Remove a server; this completes when no client relies on its seats",
-        handler=lambda server, _, parameters: server.admin.changes.remove_server(
+        handler=lambda server, _, parameters: server.admin.change_handlers.remove_server(
             parameters["server"]
         ),
         responses={200: ServerAnswer},
@@ -107,7 +107,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/servers/{server}/drain",
         access=AccessLevel.ADMIN,
         summary="Drain a server: move its clients away, and its seats as they become free",
-        handler=lambda server, _, parameters: server.admin.changes.drain(
+        handler=lambda server, _, parameters: server.admin.change_handlers.drain(
             parameters["server"], on=True
         ),
         responses={200: ServerAnswer},
@@ -120,7 +120,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/servers/{server}/undrain",
         access=AccessLevel.ADMIN,
         summary="Let a drained server grant seats again",
-        handler=lambda server, _, parameters: server.admin.changes.drain(
+        handler=lambda server, _, parameters: server.admin.change_handlers.drain(
             parameters["server"], on=False
         ),
         responses={200: ServerAnswer},

@@ -7,8 +7,8 @@ from functools import partial
 from itertools import product
 from typing import TYPE_CHECKING, NamedTuple
 
-from licraft.cli.common.output import print_message
-from licraft.cli.common.site_listings import fetch_with_sites, warn_of_unreached_sites
+from licraft.cli.common.terminal.output import print_message
+from licraft.cli.common.views.site_listings import fetch_with_sites, warn_of_unreached_sites
 from licraft.errors import InvalidRequest
 from licraft.util.user_host_matching import host_prefixes, is_same_host, matches_user
 
@@ -24,9 +24,13 @@ class CheckoutFilter(NamedTuple):
     user: str | None
     feature: str | None
 
-    def fetch(self, client: Client, what: str, server: str | None = None) -> AuthorizationList:
+    def fetch(
+        self, client: Client, description: str, server: str | None = None
+    ) -> AuthorizationList:
         """Fetch the matching checkouts of the pool and its sites, or of one server or site."""
-        found = fetch_with_sites(client, what, partial(self._fetch_candidates, client, server))
+        found = fetch_with_sites(
+            client, description, partial(self._fetch_candidates, client, server)
+        )
         found.authorizations = [each for each in found.authorizations if self._matches(each)]
         return found
 
@@ -69,13 +73,13 @@ def least_complete(lists: Iterable[AuthorizationList]) -> AuthorizationList:
     return max(lists, key=lambda each: (bool(each.unreached), None in each.as_of.values()))
 
 
-def warn_if_incomplete(found: AuthorizationList) -> None:
+def warn_if_incomplete(listing: AuthorizationList) -> None:
     """Print a warning if a checkout list is truncated or omits a server or a site."""
-    warn_of_unreached_sites(found.unreached)
-    silent = sorted(name for name, as_of in found.as_of.items() if as_of is None)
+    warn_of_unreached_sites(listing.unreached)
+    silent = sorted(name for name, as_of in listing.as_of.items() if as_of is None)
     if silent:
         print_message(
             f"the list is incomplete: no checkout data was received from {', '.join(silent)}"
         )
-    if found.truncated:
+    if listing.truncated:
         print_message("the list was truncated: narrow it with --feature, --user, --host or --at")

@@ -12,14 +12,14 @@ from typing import Any
 
 from msgspec import UNSET
 
-from licraft.cli.common.held_seat_messages import (
+from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
+from licraft.cli.common.views.held_seat_messages import (
     describe_checkout,
     print_release_request,
     warn_license_expiry,
     warn_time_limit,
 )
-from licraft.cli.common.messages import is_stderr_terminal, print_message
-from licraft.cli.common.queue_messages import print_queue_position
+from licraft.cli.common.views.queue_messages import print_queue_position
 from licraft.client import Client, Seat, Seats, _ca_expiry
 from licraft.errors import ClientError, Denied, NoSeatsAvailable
 from licraft.schema.problems import SEATS_MOVING
@@ -41,7 +41,7 @@ _STDERR = _StderrLogHandler()
 
 def check_out(
     client: Client,
-    wanted: Mapping[str, int],
+    wanted_seats: Mapping[str, int],
     wait_s: float,
     version: str | None,
     on_lost: Callable[[Seat], object],
@@ -50,7 +50,7 @@ def check_out(
     options: Mapping[str, str] | None = None,
     alternatives: Sequence[str] = (),
 ) -> Seats:
-    """Check out the seats of every feature in `wanted`, or no seats if any is unavailable.
+    """Check out the seats of every feature in `wanted_seats`, or no seats if any is unavailable.
 
     `alternatives` may replace a single feature. Print the queue position while waiting, and warn
     about any upcoming expiry.
@@ -58,7 +58,7 @@ def check_out(
     logging.getLogger(_ca_expiry.LOGGER).addHandler(_STDERR)
     on_waiting = print_queue_position if wait_s and is_stderr_terminal() else None
     if on_waiting:
-        names = " or ".join([" and ".join(wanted), *alternatives])
+        names = " or ".join([" and ".join(wanted_seats), *alternatives])
         print_message(f"waiting up to {format_duration(wait_s)} for seats of {names}")
     terms = wait_s, version, on_lost, id, grace_s, _warn_offline_expiry
     callbacks: dict[str, Any] = {
@@ -67,17 +67,17 @@ def check_out(
         "on_ending": warn_time_limit,
     }
     try:
-        if len(wanted) == 1:  # Version 0.1 servers support only single-feature requests.
-            ((feature, count),) = wanted.items()
+        if len(wanted_seats) == 1:  # Version 0.1 servers support only single-feature requests.
+            ((feature, count),) = wanted_seats.items()
             seat = client.checkout(
                 feature, count, *terms, options=options, alternatives=alternatives, **callbacks
             )
             held = [seat]
         else:
-            found = client.checkout_all(wanted, *terms, options=options, **callbacks)
-            held = [found[feature] for feature in wanted]
+            found = client.checkout_all(wanted_seats, *terms, options=options, **callbacks)
+            held = [found[feature] for feature in wanted_seats]
     except ClientError as error:
-        raise clarify_oversized_request(error, client, wanted, alternatives) from None
+        raise clarify_oversized_request(error, client, wanted_seats, alternatives) from None
     for seat in held:
         warn_license_expiry(seat.feature, seat.expires, seat.expires_in_days)
         if seat.offline and seat.remaining < OFFLINE_WARNING_S:
@@ -87,7 +87,10 @@ def check_out(
 
 
 def clarify_oversized_request(
-    error: ClientError, client: Client, wanted: Mapping[str, int], alternatives: Sequence[str] = ()
+    error: ClientError,
+    client: Client,
+    wanted_seats: Mapping[str, int],
+    alternatives: Sequence[str] = (),
 ) -> ClientError:
     """Return a clearer error if a checkout requests more seats than the whole pool has.
 
@@ -99,7 +102,7 @@ def clarify_oversized_request(
     if error.use_parent:  # The site's numbers do not explain it.
         return error
     with suppress(ClientError):
-        for feature, count in wanted.items():
+        for feature, count in wanted_seats.items():
             view = client.feature(feature)
             if view.prices and view.servers:  # It has both seats of its own and a price.
                 continue

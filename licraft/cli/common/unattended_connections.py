@@ -12,7 +12,7 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from licraft.cli.common.options import PoolOptions, read_token
+from licraft.cli.common.parameters.options import PoolOptions, read_token
 from licraft.errors import NotAuthorized, PoolUnavailable
 from licraft.schema.pool import PoolView
 

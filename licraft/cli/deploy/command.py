@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.output import join_names
+from licraft.cli.common.terminal.output import join_names
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.cli.deploy.targets import DeployError

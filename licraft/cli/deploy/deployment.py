@@ -12,9 +12,9 @@ from contextlib import suppress
 
 import click
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.next_steps import licraft_shell_command, quote_path
-from licraft.cli.common.output import join_names, print_message, sanitize_for_terminal
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.next_steps import licraft_shell_command, quote_path
+from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.targets import (
     DeployAction,
@@ -98,22 +98,22 @@ class Deployment:
         found = []
         for server in reversed(self._servers):
             try:
-                machine = self._inspect_machine(server)
+                target = self._inspect_machine(server)
             except DeployError as error:
                 self._skipped[server.name] = error.message
                 continue
-            if machine.state is ProcessState.STOPPED and server.name in self._pool.states:
+            if target.state is ProcessState.STOPPED and server.name in self._pool.states:
                 self._skipped[server.name] = (
                     "the server is running, but neither as a service nor locally from the pool "
                     "directory: stop it, or copy its files manually"
                 )
             else:
-                found.append(machine)
+                found.append(target)
         if not found:
             self.require_all_servers_reached("nothing was changed")
         leader = self._pool.view.leader if self._pool.view else None
         return sorted(
-            found, key=lambda machine: machine.server.name == parse_machine_name(leader or "")
+            found, key=lambda target: target.server.name == parse_machine_name(leader or "")
         )
 
     def require_all_servers_reached(self, consequence: str) -> None:
@@ -187,7 +187,7 @@ class Deployment:
             f"to deploy the remaining files, run {self._format_retry_command(*self._skipped)}"
         )
 
-    def _begin_deploy_action(self, machine: DeployTarget, action: DeployAction) -> None:
+    def _begin_deploy_action(self, target: DeployTarget, action: DeployAction) -> None:
         """Copy a server's files to its machine and begin `action`, such as a reload or restart.
 
         A server counts its reloads and the restarts that it refused. The relevant count is recorded
@@ -195,17 +195,17 @@ class Deployment:
         restart.
         """
         if action is DeployAction.RELOAD:
-            self._record_reload_counts(machine.server)
-        elif action is DeployAction.RESTART and isinstance(machine, LocalTarget):
-            before = self._try_fetch_credential_fingerprints(machine.server)
+            self._record_reload_counts(target.server)
+        elif action is DeployAction.RESTART and isinstance(target, LocalTarget):
+            before = self._try_fetch_credential_fingerprints(target.server)
 
             def refusal() -> str:
-                now = self._try_fetch_credential_fingerprints(machine.server)
+                now = self._try_fetch_credential_fingerprints(target.server)
                 refused = before and now and now.refused_restarts > before.refused_restarts
                 return now.last_refusal if now and refused else ""
 
-            machine.fetch_restart_refusal = refusal
-        machine.apply_action(action)
+            target.fetch_restart_refusal = refusal
+        target.apply_action(action)
 
     def _try_fetch_credential_fingerprints(self, server: ConfiguredServer) -> Credentials | None:
         with suppress(PoolUnavailable):
@@ -241,42 +241,42 @@ class Deployment:
         return pattern.replace("{name}", server.name).replace("{host}", server.host)
 
     @staticmethod
-    def _choose_deploy_action(machine: DeployTarget, start: bool, restart: bool) -> DeployAction:
-        if machine.state is ProcessState.RUNNING:
-            return DeployAction.RESTART if restart or machine.needs_restart else DeployAction.RELOAD
+    def _choose_deploy_action(target: DeployTarget, start: bool, restart: bool) -> DeployAction:
+        if target.state is ProcessState.RUNNING:
+            return DeployAction.RESTART if restart or target.needs_restart else DeployAction.RELOAD
         # systemd cannot reload a server that is still waiting for its pool.
-        waits = machine.state is ProcessState.STARTING
+        waits = target.state is ProcessState.STARTING
         return (
             DeployAction.START
-            if waits or (start and isinstance(machine, InstalledTarget))
+            if waits or (start and isinstance(target, InstalledTarget))
             else DeployAction.COPY
         )
 
     def _finish_deploy_action(
-        self, machine: DeployTarget, action: DeployAction, *, wait: bool
+        self, target: DeployTarget, action: DeployAction, *, wait: bool
     ) -> None:
         """Wait for a server to finish its reload or start, and print the outcome.
 
         A reload is always awaited. A start or restart is awaited only if `wait` is true.
         """
-        if action is DeployAction.COPY and isinstance(machine, LocalTarget):
-            config = quote_path(self._pool.directory, machine.server.config.name)
+        if action is DeployAction.COPY and isinstance(target, LocalTarget):
+            config = quote_path(self._pool.directory, target.server.config.name)
             _print_outcome(
-                machine,
+                target,
                 f"not running on this machine; start it with: {licraft_shell_command()} run "
                 f"--config {config}",
             )
         elif action is DeployAction.COPY:
-            _print_outcome(machine, action.value)
+            _print_outcome(target, action.value)
         elif action is DeployAction.RELOAD or wait:
-            failed = self._wait_until_files_in_use(machine, reloads=action is DeployAction.RELOAD)
-            _print_outcome(machine, f"only partly {action.value}" if failed else action.value)
+            failed = self._wait_until_files_in_use(target, reloads=action is DeployAction.RELOAD)
+            _print_outcome(target, f"only partly {action.value}" if failed else action.value)
             for step in failed:
-                print_message(f"{machine.server.name}: {step}")
-            self.partly_reloaded += [machine.server.name] if failed else []
+                print_message(f"{target.server.name}: {step}")
+            self.partly_reloaded += [target.server.name] if failed else []
         else:
             _print_outcome(
-                machine,
+                target,
                 f"{action.value}; it will serve once more than half of the pool's servers are "
                 "running",
             )
@@ -289,7 +289,7 @@ class Deployment:
                 reported = self._pool.fetch_credential_fingerprints(name, url)
                 self._reloads_before[name] = reported.reloads if reported else None
 
-    def _wait_until_files_in_use(self, machine: DeployTarget, *, reloads: bool) -> list[ReloadStep]:
+    def _wait_until_files_in_use(self, target: DeployTarget, *, reloads: bool) -> list[ReloadStep]:
         """Wait until a server uses the files that were just deployed to it.
 
         If the server was started or restarted, also wait until it is serving.
@@ -300,13 +300,13 @@ class Deployment:
         look_s = time.monotonic() + _PROCESS_POLL_INTERVAL_S
         deadline_s = time.monotonic() + (_RELOAD_TIMEOUT_S if reloads else _START_TIMEOUT_S)
         while time.monotonic() < deadline_s:
-            reason, steps = self._check_files_in_use(machine.server, reloads=reloads)
+            reason, steps = self._check_files_in_use(target.server, reloads=reloads)
             if reloads and not reason:
                 return steps
             if steps:
                 break  # The reload has finished, so waiting longer would not help.
             if not reloads and (not reason or time.monotonic() > look_s):
-                state, look_s = machine.poll_state(), time.monotonic() + _PROCESS_POLL_INTERVAL_S
+                state, look_s = target.poll_state(), time.monotonic() + _PROCESS_POLL_INTERVAL_S
                 if state is ProcessState.FAILED:
                     reason = "the process exited"
                     break
@@ -316,11 +316,11 @@ class Deployment:
                     reason = f"it is {state.value}"
                     time.sleep(_PROCESS_POLL_INTERVAL_S / 2)
             time.sleep(_API_POLL_INTERVAL_S)
-        for line in machine.read_log_tail().splitlines():
-            print_message(f"{machine.server.name}: {line}")
+        for line in target.read_log_tail().splitlines():
+            print_message(f"{target.server.name}: {line}")
         failed = "has not loaded its new files" if reloads else "is not serving"
         raise DeployError(
-            f"{machine.server.name} {failed}: {reason}. No more servers will be restarted: fix "
+            f"{target.server.name} {failed}: {reason}. No more servers will be restarted: fix "
             f"the problem, then run {self._format_retry_command()}"
         )
 
@@ -355,9 +355,9 @@ class Deployment:
         return "" if state in _SERVING_STATES else f"its state is {state}", []
 
 
-def _print_outcome(machine: DeployTarget, outcome: str) -> None:
-    given = f"updated {join_names(machine.changed_files, 4)}; " if machine.changed_files else ""
-    click.echo(sanitize_for_terminal(f"{machine.server.name}: {given}{outcome}"))
+def _print_outcome(target: DeployTarget, outcome: str) -> None:
+    given = f"updated {join_names(target.changed_files, 4)}; " if target.changed_files else ""
+    click.echo(sanitize_for_terminal(f"{target.server.name}: {given}{outcome}"))
 
 
 def _describe_credential_mismatch(server: ConfiguredServer, reported: Credentials) -> str:
@@ -382,12 +382,12 @@ def _describe_credential_mismatch(server: ConfiguredServer, reported: Credential
     return ""
 
 
-def _validate_files(machine: DeployTarget) -> None:
+def _validate_files(target: DeployTarget) -> None:
     """Raise SettingsError if a server's files are unusable or include the CA's private key."""
-    server = machine.server
+    server = target.server
     files = {key: file for key, file in server.referenced_files().items() if file.exists()}
     source = str(server.config)
-    if isinstance(machine, InstalledTarget):
+    if isinstance(target, InstalledTarget):
         secret = server.config.with_name("ca.key")
         for key, file in files.items():
             if secret.exists() and secret.read_bytes().strip() in file.read_bytes():
@@ -399,9 +399,9 @@ def _validate_files(machine: DeployTarget) -> None:
                     ],
                 )
         for key, file in server.referenced_files().items():
-            if file in machine.missing_files and not key.startswith("vendor_keys"):
+            if file in target.missing_files and not key.startswith("vendor_keys"):
                 raise SettingsError(source, [f"`{key}`: {file} does not exist"])
-            if file in machine.missing_files:
+            if file in target.missing_files:
                 print_message(
                     f"{file} does not exist: {server.name} will not grant seats from that vendor"
                 )

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
-from licraft.cli.common.plain_http import PlainHttp
+from licraft.cli.common.connection.plain_http import PlainHttp
 from licraft.client.faults import describe_connection_error
 from licraft.config.settings import MAX_SERVERS
 from licraft.errors import PoolUnavailable, TextError

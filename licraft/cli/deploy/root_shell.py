@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 import click
 
-from licraft.cli.common.errors import UNAVAILABLE
-from licraft.cli.common.messages import is_stderr_terminal
+from licraft.cli.common.terminal.errors import UNAVAILABLE
+from licraft.cli.common.terminal.messages import is_stderr_terminal
 
 _SSH = ("ssh", "-T", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15")
 _SSH_FAILED = 255

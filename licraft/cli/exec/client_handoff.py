@@ -12,9 +12,9 @@ from typing import Any
 
 import msgspec
 
-from licraft.cli.common.fast_http import FastResponse
-from licraft.cli.common.held_seat_messages import print_release_request, warn_time_limit
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.connection.fast_http import FastResponse
+from licraft.cli.common.parameters.options import PoolOptions
+from licraft.cli.common.views.held_seat_messages import print_release_request, warn_time_limit
 from licraft.cli.exec.supervisor import WATCHED_SIGNALS
 from licraft.client import AsyncClient, Client, Seat, Seats
 from licraft.client._argument_validation import SeatCallbacks
@@ -45,12 +45,12 @@ def create_client_with_identity(
     """
     client = Client(pool.urls, pool.token, verify=pool.ca)
 
-    async def set_identity(own: AsyncClient) -> None:
-        own.info = ClientInfo(**identity)
+    async def set_identity(async_client: AsyncClient) -> None:
+        async_client.info = ClientInfo(**identity)
         if unresponsive_url:
-            own._granter.already_sent_to.append(unresponsive_url)
+            async_client._requester.already_sent_to.append(unresponsive_url)
         if used_id:
-            own._granter.remember_id(used_id)
+            async_client._requester.remember_id(used_id)
 
     before = signal.pthread_sigmask(signal.SIG_BLOCK, WATCHED_SIGNALS)
     try:
@@ -88,20 +88,24 @@ def hand_off_checkout(
     """Have `client` renew the seats granted in `reply`, and replace them if they are lost."""
     granted = msgspec.json.decode(reply.body, type=Authorization)
 
-    async def start_renewing(own: AsyncClient) -> Seat:
-        hold = HeldCheckout(granted, reply.url, reply.sent_at, own._clock)
+    async def start_renewing(async_client: AsyncClient) -> Seat:
+        checkout = HeldCheckout(granted, reply.url, reply.sent_at, async_client._clock)
         reacquire_request = build_single_feature_request(
-            granted.feature, granted.count, grace_s, version, None, own.info, "grace"
+            granted.feature, granted.count, grace_s, version, None, async_client.info, "grace"
         )
-        own._routes.update_server_list(granted.servers, reply.url)
-        own._routes.prefer_server(reply.url)
-        seat = Seat(client, own._start_renewing(hold, reacquire_request, repeated=False))
+        async_client._server_selector.update_server_list(granted.servers, reply.url)
+        async_client._server_selector.prefer_server(reply.url)
+        seat = Seat(
+            client, async_client._start_renewing(checkout, reacquire_request, repeated=False)
+        )
         callbacks: SeatCallbacks = {
             "on_lost": lambda _: on_lost(),
             "on_asked": print_release_request,
             "on_ending": warn_time_limit,
         }
-        seat._register_callbacks(client._seats_with_callbacks, own._dispatch_callback, callbacks)
+        seat._register_callbacks(
+            client._seats_with_callbacks, async_client._dispatch_callback, callbacks
+        )
         return seat
 
     return Seats(client, [client._run_blocking(start_renewing)])

@@ -6,11 +6,19 @@ import re
 
 import click
 
-from licraft.cli.common.errors import report_checkout_failure
-from licraft.cli.common.feature_arguments import call_with_feature_counts, validate_alternatives
-from licraft.cli.common.options import PoolOptions, alternatives_option, pool_options, seat_options
-from licraft.cli.common.param_types import CountParam, DurationParam
-from licraft.cli.common.repeated_options import WrapperCommand, check_repeated_options
+from licraft.cli.common.parameters.feature_arguments import (
+    call_with_feature_counts,
+    validate_alternatives,
+)
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    alternatives_option,
+    pool_options,
+    seat_options,
+)
+from licraft.cli.common.parameters.param_types import CountParam, DurationParam
+from licraft.cli.common.parameters.repeated_options import WrapperCommand, check_repeated_options
+from licraft.cli.common.terminal.errors import report_checkout_failure
 from licraft.cli.exec.runner import DEFAULT_GRACE_S, run_with_seats
 from licraft.errors import ClientError
 from licraft.util.exit_statuses import DENIED

@@ -10,8 +10,12 @@ from __future__ import annotations
 import os
 import sys
 
-from licraft.cli.common.connection_settings import PoolOptions, resolve_server_urls, resolve_token
-from licraft.cli.common.messages import tolerate_unencodable_output
+from licraft.cli.common.connection.connection_settings import (
+    PoolOptions,
+    resolve_server_urls,
+    resolve_token,
+)
+from licraft.cli.common.terminal.messages import tolerate_unencodable_output
 from licraft.cli.exec.runner import run_with_seats
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
@@ -38,7 +42,7 @@ def try_fast_exec(args: Sequence[str]) -> None:
             PoolOptions(resolve_server_urls(()), False, None, resolve_token(None)), **job
         )
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # Bugs are re-raised.
-        from licraft.cli.common.errors import exit_with_error
+        from licraft.cli.common.terminal.errors import exit_with_error
 
         exit_with_error(error)
     sys.exit(status)

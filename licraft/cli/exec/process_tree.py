@@ -16,7 +16,7 @@ import sys
 import time
 from collections.abc import Iterable, Iterator
 
-from licraft.cli.common.messages import print_message
+from licraft.cli.common.terminal.messages import print_message
 
 PROCESS_POLL_INTERVAL_S = 1.0
 """The longest interval between two checks of the processes."""

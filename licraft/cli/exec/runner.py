@@ -13,14 +13,14 @@ import threading
 import time
 from contextlib import contextmanager, suppress
 
-from licraft.cli.common.held_seat_messages import (
+from licraft.cli.common.terminal.messages import print_message
+from licraft.cli.common.views.held_seat_messages import (
     SEAT_POLL_INTERVAL_S,
     describe_checkout,
     exit_on_signals,
     format_checkout_json,
     report_lost_seat,
 )
-from licraft.cli.common.messages import print_message
 from licraft.cli.exec import supervisor
 from licraft.cli.exec.process_tree import ProcessTree
 from licraft.cli.exec.seats import ExecSeats
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from typing import Self
 
-    from licraft.cli.common.connection_settings import PoolOptions
+    from licraft.cli.common.connection.connection_settings import PoolOptions
     from licraft.client import Seat
 
 DEFAULT_GRACE_S = 10.0
@@ -125,9 +125,9 @@ class _SupervisedCommand:
 
     def __init__(self, command: Sequence[str], mask: set[int], as_json: bool) -> None:
         self._as_json = as_json
-        self._processes = ProcessTree()
+        self._process_tree = ProcessTree()
         self._supervisor_pid, self._control_pipe = supervisor.fork_supervisor(command, mask)
-        self._processes.root = self._supervisor_pid
+        self._process_tree.root = self._supervisor_pid
         self._grace_s = 0.0
         self._started = False
 
@@ -154,13 +154,13 @@ class _SupervisedCommand:
         report_at = math.inf
         while (status := self._poll_exit_status()) is None:
             invalid = seats.invalid_seat
-            if invalid and (invalid.lost or not self._processes.tracks_descendants):
+            if invalid and (invalid.lost or not self._process_tree.tracks_descendants):
                 report_lost_seat(invalid, self._as_json, "; terminating the command")
                 self._terminate()
                 return DENIED
             if invalid:
                 # Repeat every time: a scheduler or a user may have resumed the command.
-                self._processes.suspend()
+                self._process_tree.suspend()
                 if not stopped_for:
                     report_at = time.monotonic() + REPORT_SUSPENSION_AFTER_S
                 elif time.monotonic() > report_at:
@@ -174,7 +174,7 @@ class _SupervisedCommand:
                     f"{_describe_expiry(stopped_for)}; resuming the command with "
                     f"{describe_checkout(stopped_for)}"
                 )
-                self._processes.resume()
+                self._process_tree.resume()
             stopped_for = invalid
             info = signal.sigtimedwait(
                 WATCHED_SIGNALS,
@@ -190,12 +190,12 @@ class _SupervisedCommand:
 
     def _poll_exit_status(self) -> int | None:
         """Return the command's exit status, or None while it or any descendant is running."""
-        found, _ = self._processes.reap_children()
+        found, _ = self._process_tree.reap_children()
         if found is None:
             return None
         status = os.waitstatus_to_exitcode(found)
         if status < 0:  # The supervisor was killed, and the command with it.
-            self._processes.terminate(self._grace_s)
+            self._process_tree.terminate(self._grace_s)
         return status if status >= 0 else 128 - status
 
     def _terminate(self) -> None:

@@ -11,13 +11,13 @@ from __future__ import annotations
 import os
 from types import SimpleNamespace
 
-from licraft.cli.common.fast_http import (
+from licraft.cli.common.connection.fast_http import (
     RESPONSE_TIMEOUT_S,
     FastResponse,
     new_client_identity,
     send_request,
 )
-from licraft.cli.common.held_seat_messages import warn_license_expiry
+from licraft.cli.common.views.held_seat_messages import warn_license_expiry
 from licraft.offline.storage_directory import has_offline_seats
 from licraft.util.boottime import boottime
 from licraft.util.job_environment import find_booking_name
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import Any, Self
 
-    from licraft.cli.common.connection_settings import PoolOptions
+    from licraft.cli.common.connection.connection_settings import PoolOptions
     from licraft.client import Client, Seat, Seats
 
 HANDOFF_AFTER_S = 0.9

@@ -25,7 +25,7 @@ import signal
 import sys
 import time
 
-from licraft.cli.common.messages import print_message
+from licraft.cli.common.terminal.messages import print_message
 from licraft.cli.exec.process_tree import (
     PROCESS_POLL_INTERVAL_S,
     ProcessTree,
@@ -185,14 +185,15 @@ def supervise_command(
     os.set_inheritable(control_fd, False)
     os.set_blocking(control_fd, False)
     _set_parent_death_signal(signal.SIGCONT)
-    tree, signals = ProcessTree(), _SignalClassifier()
-    tree.root = os.fork() or _exec_in_child(command, mask)
+    process_tree, signals = ProcessTree(), _SignalClassifier()
+    process_tree.root = os.fork() or _exec_in_child(command, mask)
     for number in signal.sigpending() & FORWARDED_SIGNALS:
-        tree.signal_command(number)  # The process group was signaled before the command existed.
+        # The process group was signaled before the command existed.
+        process_tree.signal_command(number)
     status, name_at, paused = None, math.inf, False
     asked: tuple[int, bool] | None = None
     while True:
-        found, any_left = tree.reap_children()
+        found, any_left = process_tree.reap_children()
         if found is not None:
             status, name_at = (
                 os.waitstatus_to_exitcode(found),
@@ -201,21 +202,22 @@ def supervise_command(
         if status is not None and (policy.leave_daemons or not any_left):
             return status if status >= 0 else 128 - status
         if found is not None and asked is not None:
-            _forward_signal(*asked, tree)  # Without `licraft exec`, a container would exit here.
-        if _handle_control_input(tree, policy, control_fd, signals):
+            # Without `licraft exec`, a container would exit here.
+            _forward_signal(*asked, process_tree)
+        if _handle_control_input(process_tree, policy, control_fd, signals):
             return 1
         # While `licraft exec` is suspended it cannot renew the seats, so suspend the command too.
         if is_stopped(os.getppid()) is not paused:
             paused = not paused
-            tree.suspend() if paused else tree.resume()
+            process_tree.suspend() if paused else process_tree.resume()
         if time.monotonic() > name_at:
             name_at = math.inf
             print_message(
                 "the command has exited; its seats are still held for "
-                f"{', '.join(tree.describe_processes())}"
+                f"{', '.join(process_tree.describe_processes())}"
             )
         for number, to_group in signals.pop_classified_signals():
-            _forward_signal(number, to_group, tree)
+            _forward_signal(number, to_group, process_tree)
             if number in TERMINATION_SIGNALS:
                 asked = number, to_group
         info = signal.sigtimedwait(
@@ -227,7 +229,10 @@ def supervise_command(
 
 
 def _handle_control_input(
-    tree: ProcessTree, policy: TerminationPolicy, control_fd: int, signals: _SignalClassifier
+    process_tree: ProcessTree,
+    policy: TerminationPolicy,
+    control_fd: int,
+    signals: _SignalClassifier,
 ) -> bool:
     """Read and handle the messages on the control pipe from `licraft exec`.
 
@@ -243,23 +248,23 @@ def _handle_control_input(
         return False
     if not words:
         print_message("the process holding the seats was killed; terminating the command")
-    tree.terminate(policy.grace_s if words else policy.last_grace_s)
+    process_tree.terminate(policy.grace_s if words else policy.last_grace_s)
     return True
 
 
-def _forward_signal(number: int, to_group: bool, tree: ProcessTree) -> None:
+def _forward_signal(number: int, to_group: bool, process_tree: ProcessTree) -> None:
     """Forward a signal to the command or, if the command has exited, to its descendants.
 
     `to_group` means that the signal was sent to the whole process group. Members of the group have
     then already received it, so it is forwarded only to processes outside the group.
     """
-    if tree.root is not None:
-        tree.signal_command(number, skip_own_group=to_group)
+    if process_tree.root is not None:
+        process_tree.signal_command(number, skip_own_group=to_group)
     elif number in (signal.SIGINT, signal.SIGQUIT):
         # Shells make their background jobs ignore Ctrl-C and the quit key.
-        tree.signal_all(signal.SIGTERM)
+        process_tree.signal_all(signal.SIGTERM)
     else:
-        tree.signal_all(number, skip_own_group=to_group)
+        process_tree.signal_all(number, skip_own_group=to_group)
 
 
 def _exec_in_child(command: Sequence[str], mask: Iterable[int]) -> NoReturn:

@@ -79,11 +79,11 @@ def derive_handles(id: str) -> tuple[int, int]:
     return 1 + first % (_HANDLES - 1), _HANDLES + second % _HANDLES
 
 
-def format_license_date(when: date | None) -> str:
+def format_license_date(moment: date | None) -> str:
     """Format a license date such as `31-dec-2027`. None means that the license is permanent."""
-    if when is None:
+    if moment is None:
         return "permanent(no expiration date)"
-    return f"{when.day}-{_MONTHS[when.month - 1]}-{when.year}"
+    return f"{moment.day}-{_MONTHS[moment.month - 1]}-{moment.year}"
 
 
 def parse_api_date(text: str | None) -> date | None:
@@ -91,14 +91,14 @@ def parse_api_date(text: str | None) -> date | None:
     return date.fromisoformat(text) if text else None
 
 
-def format_report_time(when: datetime) -> str:
+def format_report_time(moment: datetime) -> str:
     """Format the time of a report, for example `Fri 12/18/2026 09:30`."""
-    return f"{_DAYS[when.weekday()]} {when.month}/{when.day}/{when.year} {when:%H:%M}"
+    return f"{_DAYS[moment.weekday()]} {moment.month}/{moment.day}/{moment.year} {moment:%H:%M}"
 
 
-def format_start_time(when: datetime) -> str:
+def format_start_time(moment: datetime) -> str:
     """Format the start time of a checkout, for example `Fri 12/18 9:02`."""
-    return f"{_DAYS[when.weekday()]} {when.month}/{when.day} {when.hour}:{when:%M}"
+    return f"{_DAYS[moment.weekday()]} {moment.month}/{moment.day} {moment.hour}:{moment:%M}"
 
 
 def _strip_accents(text: str) -> str:

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import click
 
 from licraft import __version__
-from licraft.cli.common.errors import DENIED
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import DENIED
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import connect_with_leader
 from licraft.cli.flexnet import formatting
 from licraft.cli.flexnet.output import write_lines
@@ -50,19 +50,19 @@ def lmcksum(pool: PoolOptions, places: tuple[str, ...]) -> int:
 def lmdiag(pool: PoolOptions, places: tuple[str, ...], feature: str | None) -> int:
     """Show whether a seat of FEATURE, or of each feature, could be checked out now."""
     with connect_with_leader(resolve_flexnet_servers(pool, places)) as (client, view):
-        figures = LmstatSnapshot.fetch(client, view, feature)
-        checks = [client.check(seats.feature) for seats in figures.features]
-    master = build_server_system(view, figures.license).master
+        snapshot = LmstatSnapshot.fetch(client, view, feature)
+        checks = [client.check(seats.feature) for seats in snapshot.features]
+    master = build_server_system(view, snapshot.license).master
 
     def lines() -> Iterator[str]:
         yield format_banner("lmdiag")
         for seats, shown, check in zip(
-            figures.features, figures.feature_sections(), checks, strict=True
+            snapshot.features, snapshot.feature_sections(), checks, strict=True
         ):
             fault = "" if check.granted else check.detail
             yield from format_lmdiag(shown, master, formatting.parse_api_date(seats.starts), fault)
             yield ""
-        if not figures.features:
+        if not snapshot.features:
             yield f"{feature or 'any feature'}: No such feature exists. (-5,222)"
 
     return write_lines(lines())
@@ -88,8 +88,8 @@ def lmremove(
 ) -> int:
     """Revoke a checkout that lmstat lists (administrator)."""
     with connect_with_leader(resolve_flexnet_servers(pool, places)) as (client, view):
-        figures = LmstatSnapshot.fetch(client, view, feature)
-        checkouts = figures.checkouts.get(feature, [])
+        snapshot = LmstatSnapshot.fetch(client, view, feature)
+        checkouts = snapshot.checkouts.get(feature, [])
         if by_handle:
             found = [
                 each

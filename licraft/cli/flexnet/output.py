@@ -6,8 +6,8 @@ import os
 import sys
 from collections.abc import Iterable
 
-from licraft.cli.common.errors import OK
-from licraft.cli.common.output import print_message
+from licraft.cli.common.terminal.errors import OK
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import describe_error
 from licraft.cli.flexnet.report import NO_DATA, REFUSED
 from licraft.cli.flexnet.server_option import LicensePathError

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.unattended_connections import with_machine_token
 from licraft.errors import LicraftError, TextError
 from licraft.util.text_input import read_text

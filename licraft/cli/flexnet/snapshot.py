@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from licraft import __version__
 from licraft.cli.common.checkout_paging import fetch_checkouts
-from licraft.cli.common.site_seats import count_seats_in_other_pools, count_total_seats
+from licraft.cli.common.views.site_seats import count_seats_in_other_pools, count_total_seats
 from licraft.cli.flexnet import formatting
 from licraft.cli.flexnet.report import (
     REFUSED,
@@ -280,10 +280,10 @@ def _list_checkouts(
 
     Also return the names of the servers whose checkouts could not all be listed.
     """
-    listed = fetch_checkouts(client, features, feature)
-    unlisted = {name for name, as_of in listed.as_of.items() if as_of is None}
-    unlisted.update(query.server for query in listed.truncated if query.server)
-    return listed.checkouts, frozenset(unlisted)
+    pager = fetch_checkouts(client, features, feature)
+    unlisted = {name for name, as_of in pager.as_of.items() if as_of is None}
+    unlisted.update(query.server for query in pager.truncated if query.server)
+    return pager.checkouts, frozenset(unlisted)
 
 
 def _group_checkouts_by_feature(

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.errors import OK, UNAVAILABLE
-from licraft.cli.common.options import read_token
-from licraft.cli.common.output import print_message
-from licraft.cli.common.param_types import CountParam, DurationParam
+from licraft.cli.common.parameters.options import read_token
+from licraft.cli.common.parameters.param_types import CountParam, DurationParam
+from licraft.cli.common.terminal.errors import OK, UNAVAILABLE
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.kubernetes.desired import read_desired_pool
 from licraft.cli.kubernetes.pods import StatefulSet
 from licraft.cli.kubernetes.scale_down import ScaleDown

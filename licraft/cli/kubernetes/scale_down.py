@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from licraft.cli.common.output import print_message
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.kubernetes.pods import (
     POLL_S,
     PodStatus,

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from threading import Thread
 
-from licraft.cli.common.options import read_token
+from licraft.cli.common.parameters.options import read_token
 from licraft.cli.kubernetes.desired import DesiredPool, read_desired_pool
 from licraft.cli.kubernetes.pods import (
     POLL_S,

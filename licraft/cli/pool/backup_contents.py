@@ -9,14 +9,14 @@ from pathlib import Path
 
 from msgspec import Struct, json
 
-from licraft.cli.common.errors import CommandError
+from licraft.cli.common.terminal.errors import CommandError
 from licraft.core.backup_parts import decode_backup as decode_saved
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.restore import is_restorable
 from licraft.provisioning.backup_archive import BackupArchive, read_archive, read_usage_chunks
 from licraft.provisioning.directory_backup import POOL_SECRET_FILE, DirectoryBackup
-from licraft.reports.log_events import UsageLogReader
+from licraft.reports.log.log_events import UsageLogReader
 from licraft.schema.pool import SavedPool
 from licraft.server.consensus.pool_key import PoolKey
 
@@ -100,7 +100,7 @@ def read_backup(file: Path) -> Backup:
 def first_usage_time(file: Path) -> datetime | None:
     """Return the time of the first event in a backup's usage log, or None if it is empty."""
     with closing(read_usage_chunks(file)) as parts:
-        return next((line.time for part in parts for line in UsageLogReader().decode(part)), None)
+        return next((event.time for part in parts for event in UsageLogReader().decode(part)), None)
 
 
 def public_pool_keys(directory: DirectoryBackup) -> set[str]:

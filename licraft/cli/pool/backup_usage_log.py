@@ -13,10 +13,10 @@ from datetime import UTC, datetime, timedelta
 
 from msgspec import json
 
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.report.usage_logs import first_and_last_event_times, stream_response_body
 from licraft.errors import PoolUnavailable
-from licraft.reports.log_events import UsageLogReader
+from licraft.reports.log.log_events import UsageLogReader
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.server.usage.log_files import FILE_BYTES
@@ -76,11 +76,11 @@ def append_closing_events(log: Iterable[bytes], ends: dict[str, PoolEvent]) -> I
         last = block[block.rfind(b"\n", 0, -1) + 1 :]
         if not ends or any(time < recent for time in first_and_last_event_times(last)):
             continue
-        for line in UsageLogReader().decode(block):
-            if line.kind in _END_EVENT_KINDS:
-                ended.add(line.checkout)
-            elif line.kind == "granted":
-                ended.discard(line.checkout)
+        for event in UsageLogReader().decode(block):
+            if event.kind in _END_EVENT_KINDS:
+                ended.add(event.checkout)
+            elif event.kind == "granted":
+                ended.discard(event.checkout)
     for end in sorted(ends.values(), key=lambda end: end.time):
         if end.checkout not in ended:
             yield json.encode(end) + b"\n"

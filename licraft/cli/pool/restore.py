@@ -16,19 +16,24 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from licraft.cli.common.connection_settings import CA_FILE_NAMES
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.next_steps import (
+from licraft.cli.common.connection.connection_settings import CA_FILE_NAMES
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.next_steps import (
     NextStep,
     licraft_shell_command,
     print_next_steps,
     quote_path,
     steps_to_start_servers,
 )
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import format_age, join_names, print_message, sanitize_for_terminal
-from licraft.cli.common.param_types import DurationParam
-from licraft.cli.common.site_summary import describe_parent
+from licraft.cli.common.terminal.output import (
+    format_age,
+    join_names,
+    print_message,
+    sanitize_for_terminal,
+)
+from licraft.cli.common.views.site_summary import describe_parent
 from licraft.cli.pool.backup_contents import Backup, first_usage_time, public_pool_keys, read_backup
 from licraft.cli.pool.backup_usage_log import LONG_AGO
 from licraft.cli.report.usage_logs import fetch_longest_log
@@ -79,24 +84,24 @@ def restore_directory(
     backup: Backup,
     file: Path,
     directory: Path,
-    folder: DirectoryBackup,
+    directory_backup: DirectoryBackup,
     surviving: Path | None,
     ttl_s: float | None,
 ) -> None:
     """Write the restored pool's files to `directory` and print the next steps."""
-    if folder.is_from_pod:
-        _unpack_pod_backup(backup, folder, directory)
+    if directory_backup.is_from_pod:
+        _unpack_pod_backup(backup, directory_backup, directory)
         return
     if surviving is None:
         _warn_of_existing_pool_directory(backup, directory)
-    elif changed := find_changed_files(backup.directory.files, folder.files):
+    elif changed := find_changed_files(backup.directory.files, directory_backup.files):
         print_message(f"taking the newer {join_names(changed)} from {surviving}")
-    servers = _restored_servers(backup, folder, directory)
+    servers = _restored_servers(backup, directory_backup, directory)
     if not servers:
         raise CommandError(
             f"{file} does not contain the configuration of any of the pool's servers"
         )
-    left_out = write_folder(folder, directory, servers)
+    left_out = write_folder(directory_backup, directory, servers)
     click.echo(
         f"wrote the pool `{backup.state.pool}` into {directory}: "
         f"{format_count(len(servers), 'server')}"
@@ -108,7 +113,7 @@ def restore_directory(
         for s in servers
         for api in [parse_server_url(s.api)]
     ]
-    configured = folder.load_servers(directory).values()
+    configured = directory_backup.load_servers(directory).values()
     url = next(filter(None, (each.settings.public_url for each in configured)), servers[0].api)
     command = f"{licraft_shell_command()} pool restore {shlex.quote(str(file))} --server {url}"
     if surviving is not None:
@@ -118,16 +123,16 @@ def restore_directory(
     last = ("When all servers are running, restore their state:", [command])
     print_next_steps(
         [
-            *_manual_restore_steps(folder, directory),
+            *_manual_restore_steps(directory_backup, directory),
             *steps_to_start_servers(directory, planned),
             last,
         ]
     )
 
 
-def _unpack_pod_backup(backup: Backup, folder: DirectoryBackup, directory: Path) -> None:
+def _unpack_pod_backup(backup: Backup, directory_backup: DirectoryBackup, directory: Path) -> None:
     """Write a pod's files to `directory`, and print how to install the Helm chart with them."""
-    named = next(iter(folder.named.values()), {})
+    named = next(iter(directory_backup.named.values()), {})
     keys = {
         "admin.token": "tokens.admin",
         "client.token": "tokens.client",
@@ -136,7 +141,7 @@ def _unpack_pod_backup(backup: Backup, folder: DirectoryBackup, directory: Path)
     }
     if missing := [name for name, key in keys.items() if not named.get(key)]:
         raise CommandError(f"the backup is missing {join_names(missing)}: use your own Secrets")
-    unpack_files(folder.files, directory)
+    unpack_files(directory_backup.files, directory)
     pool, secret = backup.state.pool, "restored-credentials"
     click.echo(f"wrote the files of the Kubernetes pool `{pool}` into {directory}")
     paths = {name: directory / named[key] for name, key in keys.items()}
@@ -192,14 +197,17 @@ def _warn_of_existing_pool_directory(backup: Backup, directory: Path) -> None:
 
 
 def _restored_servers(
-    backup: Backup, folder: DirectoryBackup, directory: Path
+    backup: Backup, directory_backup: DirectoryBackup, directory: Path
 ) -> list[ListedServer]:
     """Return the servers of the restored pool: those in the backup, plus any added since."""
-    known, saved = folder.load_servers(directory), backup.directory.load_servers(directory)
+    known, saved = (
+        directory_backup.load_servers(directory),
+        backup.directory.load_servers(directory),
+    )
     members = {
         server.name: ListedServer(server.name, server.api, server.peer)
         for server in backup.state.servers.values()
-        if server.name in known or f"{server.name}.yaml" in folder.files
+        if server.name in known or f"{server.name}.yaml" in directory_backup.files
     }
     for name, server in known.items():
         own = server.settings.own_server_entry
@@ -211,20 +219,20 @@ def _restored_servers(
     return list(members.values())
 
 
-def _manual_restore_steps(folder: DirectoryBackup, directory: Path) -> Iterator[NextStep]:
+def _manual_restore_steps(backup: DirectoryBackup, directory: Path) -> Iterator[NextStep]:
     """Yield the restore steps that the administrator must perform by hand.
 
     These steps affect files outside the restored pool directory, `directory`.
     """
     copies = [
         shlex.join(["install", "-D", "-m", f"{copy.stat().st_mode & 0o777:o}", str(copy), str(to)])
-        for copy, to in dict.fromkeys(find_misplaced_files(folder, directory))
+        for copy, to in dict.fromkeys(find_misplaced_files(backup, directory))
     ]
     if copies:
         yield "Restore the files that the configurations refer to outside that directory:", copies
     stale = {
         str(found)
-        for server in folder.load_servers(directory).values()
+        for server in backup.load_servers(directory).values()
         for found in (server.settings.license_file, server.settings.data_dir / "journal")
         if found is not None and os.path.exists(found)
     }
@@ -298,21 +306,24 @@ def restore(
     if now and ttl_s is not None:
         raise click.UsageError("--now skips the wait that --ttl extends: give only one of them")
     backup = read_backup(file)
-    folder = merge_existing_pool_files(backup, surviving) if surviving else backup.directory
+    directory_backup = (
+        merge_existing_pool_files(backup, surviving) if surviving else backup.directory
+    )
     _warn_of_unrestored_changes(backup, older_files=surviving is None)
     if directory is not None:
-        restore_directory(backup, file, directory, folder, surviving, ttl_s)
+        restore_directory(backup, file, directory, directory_backup, surviving, ttl_s)
         return
-    _use_backup_credentials(pool, folder)
+    _use_backup_credentials(pool, directory_backup)
     with pool.create_client() as client:
-        seen, index = _wait_for_servers(pool, client), 0
-        if not seen.license.sequence:
-            if seen.pool_key != backup.state.pool_key and backup.state.pool_key in public_pool_keys(
-                folder
+        pool_view, index = _wait_for_servers(pool, client), 0
+        if not pool_view.license.sequence:
+            if (
+                pool_view.pool_key != backup.state.pool_key
+                and backup.state.pool_key in public_pool_keys(directory_backup)
             ):
                 advice = (
                     "uninstall the chart, delete its volumes, and run this command with --into"
-                    if folder.is_from_pod
+                    if directory_backup.is_from_pod
                     else "stop the servers, empty their data_dir, copy that file to them, and "
                     "start them again"
                 )
@@ -322,18 +333,20 @@ def restore(
                 )
             # The parent keeps the seats of a site's lost servers until their lease ends.
             wait_s = (
-                0.0 if now or backup.is_site else _announce_seat_expiry_wait(backup, seen, ttl_s)
+                0.0
+                if now or backup.is_site
+                else _announce_seat_expiry_wait(backup, pool_view, ttl_s)
             )
             index = _restore_pool_state(client, backup, wait_s)
-        elif not _is_only_usage_log_missing(pool, client, seen, backup, file):
-            has = "a lease" if seen.site else "a license"
+        elif not _is_only_usage_log_missing(pool, client, pool_view, backup, file):
+            has = "a lease" if pool_view.site else "a license"
             raise CommandError(
                 f"cannot restore: this pool already has {has}, so its seats may be in use. To"
                 " restore again, stop all servers, empty their data_dir, and start them without a"
                 " license file"
             )
         codes = client.license(index).codes
-    _restore_usage_log(pool, seen, file)
+    _restore_usage_log(pool, pool_view, file)
     saved = backup.saved
     pool.print_result(
         {"pool": saved.pool, "time": saved.time},
@@ -395,16 +408,16 @@ def _warn_of_unrestored_changes(backup: Backup, *, older_files: bool) -> None:
         print_message(f"- named administrators{names}: add them again with `licraft admin add`")
 
 
-def _use_backup_credentials(pool: PoolOptions, folder: DirectoryBackup) -> None:
+def _use_backup_credentials(pool: PoolOptions, backup: DirectoryBackup) -> None:
     """Use the backup's admin token if none was given, and trust the backup's CA certificates."""
-    named = [keys.get("tokens.admin", "") for keys in folder.named.values()]
-    for name in filter(folder.get_content, ["admin.token", *named]):
-        data = folder.get_content(name)
+    named = [keys.get("tokens.admin", "") for keys in backup.named.values()]
+    for name in filter(backup.get_content, ["admin.token", *named]):
+        data = backup.get_content(name)
         pool.token = pool.token or next(
             iter(parse_access_tokens(decode_text(data, name, len(data)), name)), None
         )
-    for name in filter(folder.get_content, CA_FILE_NAMES):
-        pool.trust_ca(folder.get_content(name))
+    for name in filter(backup.get_content, CA_FILE_NAMES):
+        pool.trust_ca(backup.get_content(name))
 
 
 def _wait_for_servers(pool: PoolOptions, client: Client) -> PoolView:
@@ -443,7 +456,7 @@ def _reject_server_with_old_data(server: PoolOptions) -> None:
             )
 
 
-def _announce_seat_expiry_wait(backup: Backup, seen: PoolView, given_s: float | None) -> float:
+def _announce_seat_expiry_wait(backup: Backup, pool_view: PoolView, given_s: float | None) -> float:
     """Print how long the restore must wait until the lost servers' checkouts have expired.
 
     Until then, clients may still be using those seats, so no new seats may be granted. Return the
@@ -451,7 +464,7 @@ def _announce_seat_expiry_wait(backup: Backup, seen: PoolView, given_s: float | 
     """
     known = {
         "the backup": backup.state.longest_ttl_s,
-        "the new servers": max(seen.ttl, seen.former_ttl),
+        "the new servers": max(pool_view.ttl, pool_view.former_ttl),
         "--ttl": given_s or 0.0,
     }
     source = max(known, key=known.__getitem__)
@@ -493,7 +506,7 @@ def _retry_request(request: Callable[[], _T]) -> _T:
 
 
 def _is_only_usage_log_missing(
-    pool: PoolOptions, client: Client, seen: PoolView, backup: Backup, file: Path
+    pool: PoolOptions, client: Client, pool_view: PoolView, backup: Backup, file: Path
 ) -> bool:
     """Return whether an interrupted restore has only the usage log left to upload.
 
@@ -503,21 +516,21 @@ def _is_only_usage_log_missing(
     if not saved_begin or not backup.was_used_to_restore(decode_backup(client.saved().state)):
         return False
     begins = (
-        fetch_longest_log(pool.for_server(seen, server.name), LONG_AGO).begin
-        for server in seen.servers
+        fetch_longest_log(pool.for_server(pool_view, server.name), LONG_AGO).begin
+        for server in pool_view.servers
     )
     return any(begin > max(backup.time, saved_begin) for begin in begins)
 
 
-def _restore_usage_log(pool: PoolOptions, seen: PoolView, file: Path) -> None:
+def _restore_usage_log(pool: PoolOptions, pool_view: PoolView, file: Path) -> None:
     """Upload the usage log to all servers in parallel.
 
     Each server stores the log once its last chunk has arrived.
     """
     with ExitStack() as stack:
         clients = [
-            stack.enter_context(pool.for_server(seen, server.name).create_client())
-            for server in seen.servers
+            stack.enter_context(pool.for_server(pool_view, server.name).create_client())
+            for server in pool_view.servers
         ]
         threads = stack.enter_context(ThreadPoolExecutor(len(clients)))
         try:

@@ -10,9 +10,9 @@ from pathlib import Path
 import click
 from msgspec import json
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message, sanitize_for_terminal
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.pool.backup_contents import (
     Backup,
     BackupManifest,
@@ -78,7 +78,7 @@ def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
     pool.load_defaults_from_directory(directory)
     with pool.create_client() as client:
         seen = client.pool()
-    folder, warnings = back_up_directory(directory, is_site=bool(seen.site))
+    directory_backup, warnings = back_up_directory(directory, is_site=bool(seen.site))
     with pool.pinned_to_one_server(seen).create_client() as client:
         saved = client.saved()
         license, policy = client.license().text, client.policy().text
@@ -88,10 +88,10 @@ def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
         "license.yaml": license.encode(),
         "policy.yaml": policy.encode(),
         "manifest.json": json.encode(
-            BackupManifest(str(directory.absolute()), folder.named, people)
+            BackupManifest(str(directory.absolute()), directory_backup.named, people)
         ),
     }
-    archive = BackupArchive(folder.files, state)
+    archive = BackupArchive(directory_backup.files, state)
     backup = _verify_backup(archive, directory)
     if seen.leader is None:
         warnings.append(f"{seen.server} has no leader, so its state may be out of date")

@@ -7,9 +7,9 @@ from typing import Any, get_args
 
 import click
 
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message, sanitize_for_terminal
-from licraft.cli.common.param_types import DurationParam
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.schema.pool import MAX_TTL_S, PoolView, Topic
 from licraft.util.value_parsing import format_duration
 
@@ -117,14 +117,14 @@ def _split_list_option(text: str | None) -> list[Any] | None:
     return None if text is None else text.replace(",", " ").split()
 
 
-def _describe_settings(seen: PoolView) -> Iterator[str]:
+def _describe_settings(pool_view: PoolView) -> Iterator[str]:
     """Yield one line of text for each pool setting that is in use."""
-    shown = f", shown as {seen.shown_as}," if seen.shown_as else ""
-    yield f"the pool {seen.pool}{shown} has a ttl of {format_duration(seen.ttl)}"
-    if seen.contact:
-        yield f"contact: {seen.contact}"
-    for feature, contact in sorted(seen.contacts.items()):
+    shown = f", shown as {pool_view.shown_as}," if pool_view.shown_as else ""
+    yield f"the pool {pool_view.pool}{shown} has a ttl of {format_duration(pool_view.ttl)}"
+    if pool_view.contact:
+        yield f"contact: {pool_view.contact}"
+    for feature, contact in sorted(pool_view.contacts.items()):
         yield f"contact for {feature}: {contact}"
-    if seen.public:
-        names = "with the holders' names" if seen.public_names else "without names"
+    if pool_view.public:
+        names = "with the holders' names" if pool_view.public_names else "without names"
         yield f"seat counts are public, {names}"

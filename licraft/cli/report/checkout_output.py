@@ -12,9 +12,14 @@ from datetime import datetime
 import click
 import msgspec
 
-from licraft.cli.common.output import Columns, format_table_lines, lay_out_columns, print_table
-from licraft.reports.checkout_rows import CheckoutReport, CheckoutRow
-from licraft.reports.csv_report import format_csv_row
+from licraft.cli.common.terminal.output import (
+    Columns,
+    format_table_lines,
+    lay_out_columns,
+    print_table,
+)
+from licraft.reports.model.checkout_rows import CheckoutReport, CheckoutRow
+from licraft.reports.rendering.csv_report import format_csv_row
 from licraft.util.headings import name_heading
 from licraft.util.value_parsing import format_duration
 

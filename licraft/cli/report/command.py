@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.feature_parameter import feature_parameter
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.feature_parameter import feature_parameter
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.time_options import DateOrTimeParam, DayParam, PartialDateTime
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import (
     Columns,
     format_table_lines,
     lay_out_columns,
@@ -24,7 +25,6 @@ from licraft.cli.common.output import (
     print_table,
     sanitize_for_terminal,
 )
-from licraft.cli.common.time_options import DateOrTimeParam, DayParam, PartialDateTime
 from licraft.cli.report.statement import statement
 from licraft.errors import UnknownFeature
 from licraft.util.headings import name_heading
@@ -32,8 +32,8 @@ from licraft.util.user_host_matching import canonical_host_names, canonical_user
 
 if TYPE_CHECKING:
     from licraft.cli.report.user_groups import UserGroups
-    from licraft.reports.group_usage import GroupingKey
-    from licraft.reports.usage_model import FeatureUsage, MonthUsageRow, UsageReport, UsageRow
+    from licraft.reports.analysis.group_usage import GroupingKey
+    from licraft.reports.model.usage_model import FeatureUsage, MonthUsageRow, UsageReport, UsageRow
     from licraft.schema.usage_report import NamedUsage, ProductUsage
 
     _ProductRow = tuple[str, ProductUsage]
@@ -91,7 +91,7 @@ _csv_option = click.option("--csv", "as_csv", is_flag=True, help="Print CSV, for
 @click.group()
 def report() -> None:
     """Report past usage and how many seats you need."""
-    from licraft.reports.log_summary import SINGLE_THREADED_NUMPY
+    from licraft.reports.log.log_summary import SINGLE_THREADED_NUMPY
 
     os.environ.update(SINGLE_THREADED_NUMPY)
 
@@ -168,31 +168,42 @@ def usage(
 
     members = UserGroups(groups, fetch_ldap_members) if groups else None
     names = _grouping_key(by, members)
-    found = _build_usage_report(pool, folders, first, last, feature or "", by or "", names, site)
-    if names and by != "site" and found.shares and not any(share.name for share in found.shares):
-        found.notes.append(
+    usage_report = _build_usage_report(
+        pool, folders, first, last, feature or "", by or "", names, site
+    )
+    if (
+        names
+        and by != "site"
+        and usage_report.shares
+        and not any(row.name for row in usage_report.shares)
+    ):
+        usage_report.notes.append(
             f"{groups} matches no user in the usage log: add a line `user: group` for each user"
             if groups
             else f"no breakdown by {by}: clients sent no names, or the servers have "
             "`usage_names: false`"
         )
-    if by == "product" and not any(use.products for use in found.features):
-        found.notes.append("no breakdown by product: nothing was paid with units in this period")
+    if by == "product" and not any(
+        feature_usage.products for feature_usage in usage_report.features
+    ):
+        usage_report.notes.append(
+            "no breakdown by product: nothing was paid with units in this period"
+        )
     if members:
-        found.notes.extend(members.collect_warnings())
+        usage_report.notes.extend(members.collect_warnings())
     if pool.as_json:
-        print_json(found)
+        print_json(usage_report)
     elif as_csv:
-        from licraft.reports.csv_report import render_usage_csv
+        from licraft.reports.rendering.csv_report import render_usage_csv
 
-        click.echo(render_usage_csv(found).encode(), nl=False)
+        click.echo(render_usage_csv(usage_report).encode(), nl=False)
     elif as_html:
-        from licraft.reports.html_report import render_usage_html
+        from licraft.reports.rendering.html_report import render_usage_html
 
-        click.echo(render_usage_html(found).encode(), nl=False)
+        click.echo(render_usage_html(usage_report).encode(), nl=False)
     else:
-        _print_usage_report(found)
-    for note in found.notes:
+        _print_usage_report(usage_report)
+    for note in usage_report.notes:
         print_message(note)
 
 
@@ -272,7 +283,7 @@ def checkouts(
 
 def _build_usage_report(
     pool: PoolOptions,
-    folders: tuple[Path, ...],
+    directories: tuple[Path, ...],
     first: date | None,
     last: date | None,
     feature: str,
@@ -291,26 +302,26 @@ def _build_usage_report(
         replay_logs,
         run_with_progress,
     )
-    from licraft.reports.log_events import UsageLogReader
-    from licraft.reports.periods import (
+    from licraft.reports.log.log_events import UsageLogReader
+    from licraft.reports.model.periods import (
         ReportPeriod,
         default_first_day,
         floor_to_hour,
         period_end,
         start_of_day,
     )
-    from licraft.reports.site_usage import describe_leased_seats, describe_missing_usage
+    from licraft.reports.model.site_usage import describe_leased_seats, describe_missing_usage
     from licraft.reports.usage_report_builder import UsageReportBuilder
 
     now = datetime.now().astimezone()
-    if folders:
-        logs = load_logs_from_directories(folders)
+    if directories:
+        logs = load_logs_from_directories(directories)
         now = min(now, logs.end.astimezone())
     end = period_end(last, now)
     begin = start_of_day(first or default_first_day(end, by))
     if begin >= end:
         raise click.UsageError(f"--from {begin:%Y-%m-%d}: expected a day before {end:%Y-%m-%d}")
-    if not folders:
+    if not directories:
         logs = fetch_logs_from_pool(pool, begin)
     logs = logs.select_site(site)
     begun = floor_to_hour(logs.begin)
@@ -320,7 +331,9 @@ def _build_usage_report(
     if feature in logs.paid_with:
         feature, product = "", feature
     unify_names = _NAME_NORMALIZERS.get(by)
-    usage = UsageReportBuilder(period, feature, name_of, logs.held, unify_names, product)
+    usage = UsageReportBuilder(
+        period, feature, name_of, logs.current_checkouts, unify_names, product
+    )
     for name, payers in logs.paid_with.items():  # Nobody may have used a product yet.
         for counted in payers:
             usage.tables.products[counted].add(name)
@@ -333,8 +346,8 @@ def _build_usage_report(
     )
     if usage.is_feature_a_product:
         del logs  # Close that download: a server sends only two at a time.
-        return _build_usage_report(pool, folders, first, last, "", by, name_of, site, feature)
-    found = usage.build_report(
+        return _build_usage_report(pool, directories, first, last, "", by, name_of, site, feature)
+    usage_report = usage.build_report(
         by,
         logs.seats,
         lines.damaged,
@@ -342,14 +355,14 @@ def _build_usage_report(
         has_license=logs.has_license,
         named_users=logs.named_users,
     )
-    found.notes += describe_missing_usage(logs.sites, period)
+    usage_report.notes += describe_missing_usage(logs.sites, period)
     if logs.parent:
-        found.notes.append(describe_leased_seats(logs.parent))
+        usage_report.notes.append(describe_leased_seats(logs.parent))
     if by == "site" and not (logs.sites or site):
-        found.notes.append("no breakdown by site: this pool has no sites")
-    if feature and not found.features:
+        usage_report.notes.append("no breakdown by site: this pool has no sites")
+    if feature and not usage_report.features:
         raise UnknownFeature(f"{feature}: nobody has used it, and the pool does not have it")
-    return found
+    return usage_report
 
 
 def _grouping_key(by: str | None, groups: UserGroups | None) -> GroupingKey | None:
@@ -361,66 +374,78 @@ def _grouping_key(by: str | None, groups: UserGroups | None) -> GroupingKey | No
     return lambda who: groups.group_of(who.user)
 
 
-def _print_usage_report(found: UsageReport) -> None:
-    from licraft.reports.recommendations import list_advice
-    from licraft.reports.usage_model import (
+def _print_usage_report(usage_report: UsageReport) -> None:
+    from licraft.reports.model.recommendations import list_advice
+    from licraft.reports.model.usage_model import (
         MonthUsageRow,
         describe_unit_rows,
         list_products,
         optional_hour_columns,
     )
 
-    begin, end = (datetime.fromisoformat(time) for time in (found.begin, found.end))
+    begin, end = (datetime.fromisoformat(time) for time in (usage_report.begin, usage_report.end))
     click.echo(f"Usage from {begin:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M}")
     click.echo()
     print_table(
-        _name_headings({**USAGE_COLUMNS, **optional_hour_columns(found.features)}, found),
-        found.features,
-        tuple(_name_headings(dict.fromkeys(("WAITED", "SEAT-HOURS", "MEAN", "REQUESTS")), found)),
+        _name_headings(
+            {**USAGE_COLUMNS, **optional_hour_columns(usage_report.features)}, usage_report
+        ),
+        usage_report.features,
+        tuple(
+            _name_headings(
+                dict.fromkeys(("WAITED", "SEAT-HOURS", "MEAN", "REQUESTS")), usage_report
+            )
+        ),
     )
-    if footnote := describe_unit_rows(found.features):
+    if footnote := describe_unit_rows(usage_report.features):
         click.echo(f"\n{sanitize_for_terminal(footnote)}")
-    if named := {use.feature: use.named_users for use in found.features if use.named_users}:
+    if named := {
+        feature_usage.feature: feature_usage.named_users
+        for feature_usage in usage_report.features
+        if feature_usage.named_users
+    }:
         click.echo()
         _print_named_users(named)
-    if products := list_products(found.features):
+    if products := list_products(usage_report.features):
         click.echo()
         _print_products(products)
-    if advised := list_advice(found.features):
+    if advised := list_advice(usage_report.features):
         click.echo()
         for name, advice in advised:
             click.echo(sanitize_for_terminal(f"{name}: {advice}"))
-    if len(found.features) == 1:
-        _print_feature_usage(found.features[0])
-    if found.by == "month":
+    if len(usage_report.features) == 1:
+        _print_feature_usage(usage_report.features[0])
+    if usage_report.by == "month":
         click.echo()
-        months = [share for share in found.shares if isinstance(share, MonthUsageRow)]
-        print_table(_add_product_column(_name_headings(MONTH_COLUMNS, found), months), months)
-    elif found.by not in ("", "product"):
+        months = [row for row in usage_report.shares if isinstance(row, MonthUsageRow)]
+        print_table(
+            _add_product_column(_name_headings(MONTH_COLUMNS, usage_report), months), months
+        )
+    elif usage_report.by not in ("", "product"):
         click.echo()
-        _print_breakdown(found)
+        _print_breakdown(usage_report)
 
 
-def _name_headings(columns: Mapping[str, _Column], found: UsageReport) -> dict[str, _Column]:
-    in_units = [use.in_units for use in found.features]
+def _name_headings(columns: Mapping[str, _Column], usage_report: UsageReport) -> dict[str, _Column]:
+    in_units = [feature_usage.in_units for feature_usage in usage_report.features]
     return {name_heading(name, in_units): column for name, column in columns.items()}
 
 
-def _print_named_users(named: Mapping[str, NamedUsage]) -> None:
-    from licraft.reports.usage_model import NAMED_USER_COLUMNS
+def _print_named_users(named_usage: Mapping[str, NamedUsage]) -> None:
+    from licraft.reports.model.usage_model import NAMED_USER_COLUMNS
 
     def read_feature(get: Callable[[NamedUsage], int | None]) -> Callable[[str], int | None]:
-        return lambda feature: get(named[feature])
+        return lambda feature: get(named_usage[feature])
 
     columns: Columns[str] = {
         "FEATURE": str,
         **{name.upper(): read_feature(get) for name, get in NAMED_USER_COLUMNS.items()},
     }
-    print_table(columns, list(named))
+    print_table(columns, list(named_usage))
 
 
 def _print_products(products: list[tuple[str, ProductUsage]]) -> None:
-    from licraft.reports.usage_model import DIRECT_USE, PRODUCT_COLUMNS
+    from licraft.reports.model.usage_model import DIRECT_USE, PRODUCT_COLUMNS
 
     def read_product(get: Callable[[ProductUsage], float]) -> Callable[[_ProductRow], float]:
         return lambda row: get(row[1])
@@ -441,38 +466,41 @@ def _add_product_column(columns: Columns[_Row], rows: list[_Row]) -> Columns[_Ro
     return {**dict(items[:2]), "PRODUCT": lambda row: row.product or "-", **dict(items[2:])}
 
 
-def _print_feature_usage(use: FeatureUsage) -> None:
+def _print_feature_usage(feature_usage: FeatureUsage) -> None:
     """Print one feature's seat recommendation, denial reasons and usage by hour of the week."""
-    from licraft.reports.recommendations import format_denial_counts, format_recommendation
+    from licraft.reports.model.recommendations import format_denial_counts, format_recommendation
 
-    if not use.advice:
+    if not feature_usage.advice:
         click.echo()
-        click.echo(sanitize_for_terminal(format_recommendation(use)))
-    if denied := format_denial_counts(use):
+        click.echo(sanitize_for_terminal(format_recommendation(feature_usage)))
+    if denied := format_denial_counts(feature_usage):
         click.echo(sanitize_for_terminal(f"Denied: {denied}"))
-    if most := max(use.week):
+    if maximum := max(feature_usage.week):
         click.echo()
         click.echo(
-            f"{'Units' if use.in_units else 'Seats'} in use on average, in tenths of {most:g}"
+            f"{'Units' if feature_usage.in_units else 'Seats'} in use on average, in "
+            f"tenths of {maximum:g}"
         )
         click.echo("     0     6     12    18")
         for day, name in enumerate(("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")):
-            tenths = (round(mean * 10 / most) for mean in use.week[day * 24 : day * 24 + 24])
+            tenths = (
+                round(mean * 10 / maximum) for mean in feature_usage.week[day * 24 : day * 24 + 24]
+            )
             click.echo(f"{name}  " + "".join("#" if n == 10 else str(n or ".") for n in tenths))
 
 
-def _print_breakdown(found: UsageReport) -> None:
+def _print_breakdown(usage_report: UsageReport) -> None:
     """Print the usage in a `by` breakdown. A long table is plain even on a terminal."""
-    by, shares = found.by, found.shares
+    by, shares = usage_report.by, usage_report.shares
     columns: Columns[UsageRow] = {
         "FEATURE": attrgetter("feature"),
-        by.upper(): lambda share: share.name or "-",
+        by.upper(): lambda row: row.name or "-",
         "PEAK": attrgetter("peak"),
         "SEAT-HOURS": attrgetter("seat_hours"),
         "REQUESTS": attrgetter("requests"),
         "DENIED": attrgetter("denied"),
     }
-    columns = _add_product_column(_name_headings(columns, found), shares)
+    columns = _add_product_column(_name_headings(columns, usage_report), shares)
     if len(shares) <= _MAX_COLORED_ROWS:
         print_table(columns, shares)
     else:

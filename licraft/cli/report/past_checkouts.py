@@ -10,9 +10,9 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.options import PoolOptions
-from licraft.cli.common.time_options import PartialDateTime
+from licraft.cli.common.parameters.options import PoolOptions
+from licraft.cli.common.parameters.time_options import PartialDateTime
+from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.report.usage_logs import (
     UsageLogs,
     fetch_logs_from_pool,
@@ -21,17 +21,17 @@ from licraft.cli.report.usage_logs import (
     run_with_progress,
 )
 from licraft.errors import UnknownFeature
-from licraft.reports.checkout_rows import CheckoutReport
 from licraft.reports.checkouts import CheckoutHistory
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import (
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.model.checkout_rows import CheckoutReport
+from licraft.reports.model.periods import (
     EARLIEST_DATE,
     ReportPeriod,
     default_first_day,
     period_end,
     start_of_day,
 )
-from licraft.reports.site_usage import describe_missing_usage
+from licraft.reports.model.site_usage import describe_missing_usage
 
 _SECOND = timedelta(seconds=1)
 _LOOK_BACK = timedelta(days=7)
@@ -132,7 +132,7 @@ def _build_checkout_report(
         raise CommandError(
             f"the usage log begins at {_format_local_time(logs.begin)}: give a later time"
         )
-    history = CheckoutHistory(period, selection.feature, selection.user, logs.held)
+    history = CheckoutHistory(period, selection.feature, selection.user, logs.current_checkouts)
     lines = UsageLogReader()
 
     def is_enough() -> bool:

@@ -11,9 +11,9 @@ from urllib.parse import urlencode
 
 import click
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_json, print_message
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import print_json, print_message
 from licraft.errors import Denied, PoolUnavailable
 from licraft.util.atomic_files import write_atomically
 
@@ -50,7 +50,7 @@ def statement(
     licraft report statement statements --token-file admin.token
     licraft report statement statements --month 2026-11 --feature cad
     """
-    from licraft.cli.common.statements import print_statement
+    from licraft.cli.common.views.statements import print_statement
     from licraft.licensing.statements import format_statement_file, read_statements
     from licraft.schema.usage_statement import MONTH_PATTERN, add_months
 
@@ -94,7 +94,7 @@ def _list_statement_files(directory: Path, pool: str) -> dict[str, Path]:
 
 
 def _read_own(path: Path, view: PoolView) -> VerifiedStatement:
-    from licraft.cli.common.statements import read_statement_file
+    from licraft.cli.common.views.statements import read_statement_file
 
     found = read_statement_file(path)[0]
     if found.statement.pool_key != view.pool_key:

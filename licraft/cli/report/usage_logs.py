@@ -14,14 +14,14 @@ from urllib.parse import urlencode
 import msgspec
 
 from licraft.cli.common.checkout_paging import fetch_checkouts
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.messages import is_stderr_terminal
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.parameters.options import PoolOptions
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.messages import is_stderr_terminal
 from licraft.errors import Denied, InvalidRequest, LicraftError, PoolUnavailable
-from licraft.reports.log_events import CurrentCheckouts, UsageLogReader
-from licraft.reports.log_summary import LogPart
-from licraft.reports.periods import ReportPeriod
-from licraft.reports.site_usage import list_first_events
+from licraft.reports.log.log_events import CurrentCheckouts, UsageLogReader
+from licraft.reports.log.log_summary import LogPart
+from licraft.reports.model.periods import ReportPeriod
+from licraft.reports.model.site_usage import list_first_events
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.named_users import NamedUserCounts
 from licraft.schema.usage_report import OWN_USAGE, SiteUsageLog, UsageLogFile
@@ -50,10 +50,10 @@ _TAIL_LINES = 100
 class UsageLogs:
     """The usage logs of one pool, with its current checkouts and seat counts.
 
-    `begin` and `end` delimit the time that the logs cover. `held` contains the pool's open
-    checkouts. `seats` has the seats in service and `licensed` the licensed seats, both by feature.
-    If there is only one log, `parts` may hold the same lines as `logs`, with summaries. `paid_with`
-    has the counted features of each product in the license.
+    `begin` and `end` delimit the time that the logs cover. `current_checkouts` contains the pool's
+    open checkouts. `seats` has the seats in service and `licensed` the licensed seats, both by
+    feature. If there is only one log, `parts` may hold the same lines as `logs`, with summaries.
+    `paid_with` has the counted features of each product in the license.
 
     A parent also has the logs of its `sites`, which `read_site` reads by name. A site has the name
     of its `parent`. `has_license` is false if the logs are only those of one site.
@@ -62,7 +62,7 @@ class UsageLogs:
     begin: datetime
     end: datetime
     logs: list[Iterable[bytes]]
-    held: CurrentCheckouts | None = None
+    current_checkouts: CurrentCheckouts | None = None
     seats: Mapping[str, int] | None = None
     licensed: Mapping[str, int] | None = None
     parts: Iterable[LogPart] | None = None
@@ -83,7 +83,9 @@ class UsageLogs:
             known = ", ".join(site.site for site in self.sites[:_MAX_SITES_NAMED]) or "no sites"
             more = ", ..." if self.sites[_MAX_SITES_NAMED:] else ""
             raise CommandError(f"--site {name}: no such site; this pool has {known}{more}")
-        return replace(self, logs=[], parts=(), held=None, sites=sites, has_license=False)
+        return replace(
+            self, logs=[], parts=(), current_checkouts=None, sites=sites, has_license=False
+        )
 
 
 def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
@@ -139,10 +141,10 @@ def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     with pool.create_client() as client:
         view, features = client.pool(), client.features()
         found, offline = fetch_checkouts(client, features), _fetch_offline_checkouts(client)
-    listed = AuthorizationList(found.checkouts, bool(found.truncated), found.as_of)
+    listing = AuthorizationList(found.checkouts, bool(found.truncated), found.as_of)
     seats = {feature.feature: feature.deployed for feature in features}
     licensed = {feature.feature: feature.entitled for feature in features}
-    held = collect_held_checkouts(listed, offline)
+    current_checkouts = collect_held_checkouts(listing, offline)
     paid_with: dict[str, list[str]] = {}
     for feature in features:
         for product in feature.products or ():
@@ -151,7 +153,12 @@ def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     logs = replace(logs, parent=view.parent or "", has_license=not view.parent)
     named = {each.feature: each.named_users for each in features if each.named_users}
     return replace(
-        logs, named_users=named, held=held, seats=seats, licensed=licensed, paid_with=paid_with
+        logs,
+        named_users=named,
+        current_checkouts=current_checkouts,
+        seats=seats,
+        licensed=licensed,
+        paid_with=paid_with,
     )
 
 
@@ -190,7 +197,7 @@ def replay_logs(
     logs: UsageLogs, period: ReportPeriod, builder: CompanyReportBuilder, reader: UsageLogReader
 ) -> Iterator[float]:
     """Pass the logs to `builder` step by step, and yield the Unix time that each step reaches."""
-    from licraft.reports.log_replay import replay_events, replay_log
+    from licraft.reports.log.log_replay import replay_events, replay_log
     from licraft.server.usage.site_replay import replay_sites
 
     if logs.parts is not None:
@@ -295,7 +302,7 @@ def stream_response_body(pool: PoolOptions, url: str, path: str) -> Iterator[byt
     """
     from http.client import HTTPException
 
-    from licraft.cli.common.plain_http import PlainHttp
+    from licraft.cli.common.connection.plain_http import PlainHttp
     from licraft.client.transport import tls_context
 
     http = PlainHttp(lambda: tls_context(pool.verify), _CONNECT_TIMEOUT_S, _RESPONSE_TIMEOUT_S)

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 import click
 from msgspec import structs
 
-from licraft.cli.common.confirmation import confirm_if_interactive, yes_option
-from licraft.cli.common.errors import DENIED, CommandError
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_json, print_message, sanitize_for_terminal
-from licraft.cli.common.param_types import DurationParam
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.errors import DENIED, CommandError
+from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
 from licraft.cli.server.listing import list_servers
 from licraft.errors import PoolUnavailable
 from licraft.schema.config_reload import failed_steps
@@ -59,7 +59,7 @@ def reload_server(pool: PoolOptions, name: str) -> None:
 
 
 if TYPE_CHECKING:
-    from licraft.cli.common.next_steps import NextStep
+    from licraft.cli.common.terminal.next_steps import NextStep
     from licraft.client import Client
     from licraft.provisioning.pool_files import PlannedServer
 
@@ -101,7 +101,11 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path, witness: bo
     \b
     licraft server add delta 10.0.0.4:7700:7800 --dir pool --server http://10.0.0.1:7700
     """
-    from licraft.cli.common.next_steps import licraft_shell_command, print_next_steps, quote_path
+    from licraft.cli.common.terminal.next_steps import (
+        licraft_shell_command,
+        print_next_steps,
+        quote_path,
+    )
     from licraft.provisioning.external_certificates import list_external_settings
     from licraft.provisioning.pool_files import ListedServer, parse_server, write_joining_server
 
@@ -320,14 +324,14 @@ def lead(pool: PoolOptions, name: str) -> None:
     pool.print_result(answer, f"{answer.leader} is the leader, in term {answer.term}")
 
 
-def _wait_for_generation(client: Client, seen: PoolView, name: str, *, quiet: bool) -> int:
+def _wait_for_generation(client: Client, pool_view: PoolView, name: str, *, quiet: bool) -> int:
     """Return the generation that adding `name` results in, after any removal of it has finished."""
-    known = next((server for server in seen.servers if server.name == name), None)
+    known = next((server for server in pool_view.servers if server.name == name), None)
     if known is None:
-        return seen.removed.get(name, 0) + 1
+        return pool_view.removed.get(name, 0) + 1
     if known.state != "removing":
         return known.generation
-    removal = ServerAnswer(name, known.state, seen.applied_index)
+    removal = ServerAnswer(name, known.state, pool_view.applied_index)
     _wait_for_server_change(client, removal, lambda s: s.state != "removing", quiet=quiet)
     return known.generation + 1
 
@@ -380,12 +384,12 @@ def _wait_for_server_change(
         time.sleep(min(_POLL_S, max(0.0, deadline_s - time.monotonic())))
 
 
-def _describe_removal_wait(name: str, seen: PoolView) -> str:
+def _describe_removal_wait(name: str, pool_view: PoolView) -> str:
     """Return a message that explains how long removing a server takes, and why."""
-    wait = format_duration(max(seen.ttl, seen.former_ttl))
-    source = "the ttl before its last change" if seen.former_ttl else "the pool's ttl"
+    wait = format_duration(max(pool_view.ttl, pool_view.former_ttl))
+    source = "the ttl before its last change" if pool_view.former_ttl else "the pool's ttl"
     # Servers of the first releases do not report their ttl.
-    duration = f"up to about {wait} ({source})" if seen.ttl else source
+    duration = f"up to about {wait} ({source})" if pool_view.ttl else source
     return (
         f"waiting for {duration}: clients"
         f" that got seats from {name} may use them that long without a heartbeat."
@@ -425,7 +429,7 @@ def _steps_to_supply_certificates(
     directory: Path, planned: PlannedServer, external: Sequence[str]
 ) -> Iterator[NextStep]:
     """Yield a step for each certificate of a new server that must come from another CA."""
-    from licraft.cli.common.next_steps import licraft_shell_command, quote_path
+    from licraft.cli.common.terminal.next_steps import licraft_shell_command, quote_path
 
     config = quote_path(directory, f"{planned.name}.yaml")
     for setting, stem, usage in (
@@ -441,10 +445,10 @@ def _steps_to_supply_certificates(
 
 
 def _steps_after_add(
-    directory: Path, planned: PlannedServer, list_command: str, others: Sequence[str]
+    directory: Path, planned: PlannedServer, list_command: str, other_servers: Sequence[str]
 ) -> Iterator[NextStep]:
     """Yield the steps left for the administrator after the pool has accepted a new server."""
-    from licraft.cli.common.next_steps import (
+    from licraft.cli.common.terminal.next_steps import (
         licraft_shell_command,
         quote_path,
         steps_to_start_servers,
@@ -460,7 +464,8 @@ def _steps_after_add(
     if is_loopback(planned.host):
         return  # The other servers are on this machine and read their files in place.
     yield (
-        f"Deploy the updated files, which now list {planned.name}, to {', '.join(others)}.\n   A "
+        f"Deploy the updated files, which now list {planned.name}, to "
+        f"{', '.join(other_servers)}.\n   A "
         "server that is currently down may need the new address to rejoin the pool:",
         [f"{licraft_shell_command()} deploy --dir {quote_path(directory, '')}"],
     )

@@ -5,10 +5,10 @@ from __future__ import annotations
 import click
 
 from licraft.alerts.pool_alerts import servers_for_display
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import Columns, print_json, print_table
-from licraft.cli.common.pool_summary import NO_LIMIT
-from licraft.cli.common.watch import watch_option
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.watch import watch_option
+from licraft.cli.common.terminal.output import Columns, print_json, print_table
+from licraft.cli.common.views.pool_summary import NO_LIMIT
 from licraft.schema.servers import ServerView
 
 SERVER_COLUMNS: Columns[ServerView] = {

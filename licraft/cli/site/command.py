@@ -12,11 +12,16 @@ from urllib.parse import urlsplit
 import click
 from msgspec.structs import replace
 
-from licraft.cli.common.confirmation import require_confirmation, yes_option
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import format_seats, join_names, print_message, wrap_to_terminal
-from licraft.cli.common.site_summary import describe_site, format_local_time
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import (
+    format_seats,
+    join_names,
+    print_message,
+    wrap_to_terminal,
+)
+from licraft.cli.common.views.site_summary import describe_site, format_local_time
 from licraft.cli.site.announcements import list_site_exceptions
 from licraft.cli.site.join import join
 from licraft.cli.site.leave import leave
@@ -121,8 +126,8 @@ def _make_output_private() -> None:
             os.fchmod(sys.stdout.fileno(), 0o600)
 
 
-def _limits_of(found: SiteView) -> dict[str, SiteLimitsBody]:
-    return found.limits | {"": found.defaults}
+def _limits_of(site_view: SiteView) -> dict[str, SiteLimitsBody]:
+    return site_view.limits | {"": site_view.defaults}
 
 
 @site.command("set")
@@ -222,24 +227,24 @@ def write_off(pool: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
         )
 
 
-def _includes_withheld(found: SiteView, earlier: bool) -> bool:
-    return bool(found.withheld_until) and not (earlier and found.state == "unreported")
+def _includes_withheld(site_view: SiteView, earlier: bool) -> bool:
+    return bool(site_view.withheld_until) and not (earlier and site_view.state == "unreported")
 
 
-def _describe_risk(found: SiteView, earlier: bool) -> str:
+def _describe_risk(site_view: SiteView, earlier: bool) -> str:
     """Say what a write-off frees and risks. Raise CommandError if there is nothing to free."""
-    seats, ends = [], [found.withheld_until]
-    for each in found.features:
+    seats, ends = [], [site_view.withheld_until]
+    for each in site_view.features:
         if count := each.earlier + (0 if earlier else each.leased):
             seats.append(f"{count} {each.feature}")
             ends += [each.earlier_until, None if earlier else each.until]
-    if _includes_withheld(found, earlier):
+    if _includes_withheld(site_view, earlier):
         seats.append("the seats withheld since the restore")
-    whose = f"the earlier pool of {found.name}" if earlier else found.name
+    whose = f"the earlier pool of {site_view.name}" if earlier else site_view.name
     if not seats:
         raise CommandError(f"nothing to write off: {whose} holds no seats")
     until = format_local_time(max(filter(None, ends), default=None))
-    running = "is connected, so" if found.state == "connected" and not earlier else ""
+    running = "is connected, so" if site_view.state == "connected" and not earlier else ""
     return (
         f"this frees {join_names(seats)}, as far as the vendor allows. "
         + (f"But {whose} {running}" if running else f"If {whose} is still running,")

@@ -9,10 +9,15 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import join_names, print_json, print_message, wrap_to_terminal
-from licraft.cli.common.param_types import DurationParam
-from licraft.cli.common.site_summary import describe_parent
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.output import (
+    join_names,
+    print_json,
+    print_message,
+    wrap_to_terminal,
+)
+from licraft.cli.common.views.site_summary import describe_parent
 from licraft.cli.site.site_file import read_ca_certificates, read_site_file
 from licraft.client import Client, server_urls
 from licraft.client.proxy import resolve_proxy
@@ -146,21 +151,21 @@ def poll_parent(
 
 def explain_missing_lease(link: ParentView) -> str:
     """Say why the parent has not given the site a lease, and what to do."""
-    why = link.error or f"no response from {join_names(link.urls, 3)}"
-    if CHECKING_SITE in why:
-        return f"no lease yet: {why}. `licraft status` shows the result within half a minute"
+    reason = link.error or f"no response from {join_names(link.urls, 3)}"
+    if CHECKING_SITE in reason:
+        return f"no lease yet: {reason}. `licraft status` shows the result within half a minute"
     if link.state == "superseded":
         return (
-            f"the parent refuses this site: {why}. If this is another office, join with a file of "
-            "its own. To take the other pool's place, run `licraft site join FILE --replace`"
+            f"the parent refuses this site: {reason}. If this is another office, join with a file "
+            "of its own. To take the other pool's place, run `licraft site join FILE --replace`"
         )
     if link.state in _REFUSED:
         return (
-            f"the parent refuses this site: {why}. Get a new file with `licraft site add "
+            f"the parent refuses this site: {reason}. Get a new file with `licraft site add "
             f"{link.site}` at the parent, and join with that"
         )
     return (
-        f"no lease from the parent yet: {why}. The site keeps trying, and `licraft status` shows "
-        "the result. To correct the connection, run `licraft site join` with --parent, "
+        f"no lease from the parent yet: {reason}. The site keeps trying, and `licraft status` "
+        "shows the result. To correct the connection, run `licraft site join` with --parent, "
         "--parent-ca or --proxy"
     )

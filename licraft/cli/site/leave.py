@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from licraft.cli.common.confirmation import require_confirmation, yes_option
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message, wrap_to_terminal
-from licraft.cli.common.param_types import DurationParam
-from licraft.cli.common.site_summary import describe_parent
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
+from licraft.cli.common.terminal.output import print_message, wrap_to_terminal
+from licraft.cli.common.views.site_summary import describe_parent
 from licraft.cli.site.join import poll_parent
 from licraft.util.exit_statuses import OK, UNAVAILABLE
 

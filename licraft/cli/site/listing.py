@@ -6,8 +6,9 @@ from collections.abc import Sequence
 
 import click
 
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import (
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.watch import watch_option
+from licraft.cli.common.terminal.output import (
     Columns,
     join_names,
     print_json,
@@ -15,13 +16,12 @@ from licraft.cli.common.output import (
     print_table,
     wrap_to_terminal,
 )
-from licraft.cli.common.site_summary import (
+from licraft.cli.common.views.site_summary import (
     describe_parent,
     describe_site,
     format_leased_seats,
     format_local_time,
 )
-from licraft.cli.common.watch import watch_option
 from licraft.core.site_records.sites import DEFAULT_LEASE_S
 from licraft.schema.site_status import (
     ParentView,

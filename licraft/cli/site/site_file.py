@@ -15,8 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.input_files import display_path, read_delivered_text
+from licraft.cli.common.parameters.input_files import display_path, read_delivered_text
+from licraft.cli.common.terminal.errors import CommandError
 from licraft.schema.sites import SiteFile
 from licraft.util.outgoing_tls import create_outgoing_context
 from licraft.util.text_input import extract_pem, read_pem
@@ -59,8 +59,8 @@ def read_site_file(path: str) -> SiteFile:
         raise CommandError(f"{name} {_explain_missing_block(text)}")
     try:
         return msgspec.json.decode(_unpack(blocks.pop()) if blocks else text, type=SiteFile)
-    except msgspec.ValidationError as fault:
-        raise CommandError(f"{name} is not a valid site file: {fault}") from None
+    except msgspec.ValidationError as error:
+        raise CommandError(f"{name} is not a valid site file: {error}") from None
     except (ValueError, zlib.error, msgspec.DecodeError, RecursionError):
         raise CommandError(f"{name} is damaged: {_COPY_AGAIN}") from None
 

@@ -55,11 +55,11 @@ class BookingUpdate(NamedTuple):
 
 
 def plan_booking_updates(
-    booking: BookingView, job: SlurmJob, wanted: dict[str, int], now_s: float
+    booking: BookingView, job: SlurmJob, wanted_seats: dict[str, int], now_s: float
 ) -> Iterator[BookingUpdate]:
     """Yield the updates that bring a seat booking in line with its Slurm job.
 
-    `wanted` has the seat counts that the job currently requests, by feature.
+    `wanted_seats` has the seat counts that the job currently requests, by feature.
     """
     id, user = booking.id, booking.client.user
     whose = ["--user", user or ""]
@@ -81,7 +81,7 @@ def plan_booking_updates(
             lambda client: client.change_booking(id, None, until, user=user),
         )
     booked = {each.name: each.count for each in booking.features}
-    seats = dict.fromkeys(booked, 0) | (wanted or booked)
+    seats = dict.fromkeys(booked, 0) | (wanted_seats or booked)
     if is_running and (seats != booked or _needs_confirmation(booking, now_s)):
         yield BookingUpdate(
             id,
@@ -180,7 +180,7 @@ class BookingSync:
         job = find_job(name)
         if job is None or not self._fits(job) or not (user := find_job_user(name)):
             return
-        wanted, lasts_s = self._count_wanted_seats(job), job.left_s + _OVERRUN_MARGIN_S
+        wanted, duration_s = self._count_wanted_seats(job), job.left_s + _OVERRUN_MARGIN_S
         for feature in wanted:
             held = self._client.authorizations(feature, user).authorizations
             if not all(is_step_checkout(each.id) for each in held):
@@ -190,8 +190,8 @@ class BookingSync:
         make = ["licraft", "booking", "make", name, *_format_seats(wanted)]
         yield BookingUpdate(
             name,
-            [*make, "--for", f"{lasts_s:.0f}s", "--user", user],
-            lambda client: client.book(name, wanted, lasts_s, user=user),
+            [*make, "--for", f"{duration_s:.0f}s", "--user", user],
+            lambda client: client.book(name, wanted, duration_s, user=user),
         )
 
 

@@ -23,15 +23,15 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from licraft.cli.common.errors import DENIED, OK
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message
-from licraft.cli.common.site_seats import count_seats_in_other_pools, count_total_seats
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import DENIED, OK
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import (
     connect_with_leader,
     describe_error,
     with_machine_token,
 )
+from licraft.cli.common.views.site_seats import count_seats_in_other_pools, count_total_seats
 from licraft.cli.slurm.booking_sync import BookingSync
 from licraft.cli.slurm.products import count_payable_seats, list_names, map_license_names
 from licraft.cli.slurm.slurm_tools import SlurmError, run_slurm_command
@@ -133,25 +133,25 @@ def _compute_product_resource(product: ProductView, units: DesiredResource) -> D
 
 
 def plan_resource_updates(
-    wanted: Mapping[str, DesiredResource],
-    known: Mapping[str, CurrentResource],
+    desired: Mapping[str, DesiredResource],
+    existing: Mapping[str, CurrentResource],
     label: str,
     cluster: str,
     force_refresh: bool = True,
 ) -> Iterator[list[str]]:
     """Yield the `sacctmgr` commands that update the licenses in Slurm's database.
 
-    `known` has the licenses that Slurm has now, and `wanted` has the values that they should have.
-    With `force_refresh`, the number of seats in use is set even if it is unchanged, so that Slurm
-    recalculates the seats used outside its own jobs.
+    `existing` has the licenses that Slurm has now, and `desired` has the values that they should
+    have. With `force_refresh`, the number of seats in use is set even if it is unchanged, so that
+    Slurm recalculates the seats used outside its own jobs.
 
     Adding a license takes two calls: the first creates the license, and the second assigns it to
     the cluster. The assignment must be given either as a seat count or as a percentage, and Slurm
     shows which form it expects only after the license exists.
     """
-    for name, resource in wanted.items():
+    for name, resource in desired.items():
         own = [f"name={name}", f"server={label}"]
-        before = known.get(name)
+        before = existing.get(name)
         if before is None:
             if resource.seats:
                 values = [f"count={resource.seats}", f"lastconsumed={resource.in_use}"]
@@ -186,26 +186,29 @@ def parse_resources(text: str) -> dict[str, CurrentResource]:
     return found
 
 
-def _run_sacctmgr_show(what: str, *words: str) -> str:
-    return run_slurm_command([SACCTMGR, "--noheader", "--parsable2", "show", what, *words])
+def _run_sacctmgr_show(description: str, *words: str) -> str:
+    return run_slurm_command([SACCTMGR, "--noheader", "--parsable2", "show", description, *words])
 
 
 def _choose_cluster(
-    named: str | None, wanted: Mapping[str, DesiredResource], known: Mapping[str, CurrentResource]
+    named: str | None,
+    desired: Mapping[str, DesiredResource],
+    existing: Mapping[str, CurrentResource],
 ) -> str:
     """Return the cluster that receives new licenses: the one given by --cluster, or Slurm's only
     cluster.
     """
-    lacking = any(
-        each.seats and not (name in known and known[name].shared) for name, each in wanted.items()
+    missing = any(
+        each.seats and not (name in existing and existing[name].shared)
+        for name, each in desired.items()
     )
-    if not lacking and not any(each.is_absolute for each in known.values()):
+    if not missing and not any(each.is_absolute for each in existing.values()):
         return named or ""
     clusters = _run_sacctmgr_show("cluster", "format=cluster").split()
     names = ", ".join(clusters) or "no cluster"
-    if lacking and named and named not in clusters:
+    if missing and named and named not in clusters:
         raise SlurmError(f"Slurm has {names}, but no cluster named {named}")
-    if lacking and not named and len(clusters) != 1:
+    if missing and not named and len(clusters) != 1:
         raise SlurmError(
             f"Slurm has {names}: use --cluster to choose the cluster that gets the seats"
         )

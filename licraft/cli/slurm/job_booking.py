@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.errors import DENIED, OK
-from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import print_message
-from licraft.cli.common.param_types import DurationParam
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.errors import DENIED, OK
+from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import describe_error, with_machine_token
 from licraft.cli.slurm.products import map_license_names
 from licraft.cli.slurm.slurm_tools import SlurmError, run_slurm_command
@@ -155,9 +155,9 @@ class _CurrentJob:
             return True
         return not any(re.fullmatch(r"0\|\d\||\d\|0\|", each) for each in flags)
 
-    def _query_squeue(self, what: str, number: str = "") -> list[str]:
+    def _query_squeue(self, description: str, number: str = "") -> list[str]:
         found = run_slurm_command(
-            ["squeue", "--noheader", f"--jobs={number or self.number}", what]
+            ["squeue", "--noheader", f"--jobs={number or self.number}", description]
         ).split()
         if not found:
             raise SlurmError("squeue does not list the job")
@@ -235,14 +235,14 @@ def slurm_job(pool: PoolOptions, label: str, cluster: str | None, wait: float) -
 
 
 def _book_job_seats(
-    client: Client, name: str, job: _CurrentJob, asked: dict[str, int], wait_s: float
+    client: Client, name: str, job: _CurrentJob, requested_seats: dict[str, int], wait_s: float
 ) -> None:
     """Book the job's seats, or update a booking left by an earlier run of the job.
 
     Requested features that the pool does not have are skipped.
     """
     features = map_license_names(client.features())
-    wanted = {features[name]: count for name, count in asked.items() if name in features}
+    wanted = {features[name]: count for name, count in requested_seats.items() if name in features}
     if not wanted:
         return
     limit_s = job.time_limit_s()

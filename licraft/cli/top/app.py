@@ -9,8 +9,8 @@ import termios
 import threading
 import time
 
-from licraft.cli.common.errors import OK
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.parameters.options import PoolOptions
+from licraft.cli.common.terminal.errors import OK
 from licraft.cli.top.polling import fetch_initial_state, poll_pool, stream_events
 from licraft.cli.top.pool_state import ObservedPool
 from licraft.cli.top.render import render_screen, visible_row_keys

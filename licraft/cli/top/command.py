@@ -8,8 +8,8 @@ import sys
 
 import click
 
-from licraft.cli.common.errors import OK
-from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.terminal.errors import OK
 from licraft.cli.status import print_status
 
 

@@ -33,12 +33,12 @@ async def poll_pool(
     observed: ObservedPool,
     ui: UiState,
     opened: asyncio.Event,
-    changed: Callable[[], None],
+    on_change: Callable[[], None],
 ) -> None:
     """Poll the pool's status forever.
 
     While the user is viewing one feature, that feature's holders and queue are polled too. Set the
-    event `opened` to trigger an immediate poll. The callback `changed` is called whenever the
+    event `opened` to trigger an immediate poll. The callback `on_change` is called whenever the
     screen may need a redraw.
     """
     while True:
@@ -46,20 +46,20 @@ async def poll_pool(
         opened.clear()
         try:
             if feature := ui.feature:
-                found = await client.authorizations(feature, limit=MAX_HOLDERS)
+                listing = await client.authorizations(feature, limit=MAX_HOLDERS)
                 queue = await _fetch_queue(client, feature)
                 observed.holders, observed.queue, observed.holders_feature = (
-                    found.authorizations,
+                    listing.authorizations,
                     queue,
                     feature,
                 )
-                changed()
+                on_change()
             observed.pool, observed.features = await client.pool(), await client.features()
             observed.outage_message = ""
         except ClientError as error:
             now = time.strftime("%H:%M:%S")
             observed.outage_message = observed.outage_message or f"No response since {now}: {error}"
-        changed()
+        on_change()
         rest_s = max(_POLL_INTERVAL_S, _IDLE_FACTOR * (time.monotonic() - begun_s))
         with suppress(TimeoutError):
             async with asyncio.timeout(rest_s):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
-from licraft.cli.common.pool_summary import (
+from licraft.cli.common.views.pool_summary import (
     count_needed_seats,
     count_used_seats,
 )

@@ -10,7 +10,7 @@ from rich.cells import set_cell_size
 from rich.text import Text
 
 from licraft.alerts.pool_alerts import collect_alerts
-from licraft.cli.common.output import (
+from licraft.cli.common.terminal.output import (
     Columns,
     fit_columns,
     format_age,
@@ -19,7 +19,7 @@ from licraft.cli.common.output import (
     lay_out_columns,
     sanitize_for_terminal,
 )
-from licraft.cli.common.pool_summary import (
+from licraft.cli.common.views.pool_summary import (
     count_blocked_requests,
     count_needed_seats,
     count_reserved_seats,
@@ -28,8 +28,8 @@ from licraft.cli.common.pool_summary import (
     format_pool_summary,
     format_use,
 )
-from licraft.cli.common.queue_messages import format_queue_position, format_wait_reason
-from licraft.cli.common.seat_counts import format_available, format_limit
+from licraft.cli.common.views.queue_messages import format_queue_position, format_wait_reason
+from licraft.cli.common.views.seat_counts import format_available, format_limit
 from licraft.cli.features import FEATURE_COLUMNS, PRODUCT_COLUMNS, list_omitted_site_columns
 from licraft.cli.top.pool_state import SORT_ORDERS, ObservedPool
 from licraft.cli.top.ui_state import UiState
@@ -165,7 +165,7 @@ def _summarize_feature(name: str, observed: ObservedPool) -> str:
 
 
 def _render_feature_table(
-    observed: ObservedPool, ui: UiState, columns: int, room: int
+    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
 ) -> list[Text]:
     denied = observed.count_recent_denials()
     omitted = list_omitted_site_columns(observed.features)
@@ -198,7 +198,7 @@ def _render_feature_table(
     found = visible_features(observed, ui)
     chosen = ui.selected_row([feature.feature for feature in found])
     return _render_table(
-        table, found, lambda f: f.feature == chosen, _feature_color, optional, columns, room
+        table, found, lambda f: f.feature == chosen, _feature_color, optional, columns, max_rows
     )
 
 
@@ -215,7 +215,7 @@ def _summarize_products(feature: FeatureView, ui: UiState) -> str:
 
 
 def _render_product_table(
-    observed: ObservedPool, ui: UiState, columns: int, room: int
+    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
 ) -> list[Text]:
     """Render the prices that the viewed feature has a part in, followed by a blank line.
 
@@ -227,12 +227,12 @@ def _render_product_table(
         if feature.feature == ui.feature
         for product in (*(feature.products or []), *(feature.prices or []))
     ]
-    if not found or room < 3:
+    if not found or max_rows < 3:
         return []
     found.sort(key=lambda p: (ui.search.lower() not in p.name.lower(), -p.units))
     optional = ("STATUS", "EXPIRES", "LEVEL", "CAP", "PAID WITH")
     table = _render_table(
-        PRODUCT_COLUMNS, found, lambda _: False, lambda _: "", optional, columns, room - 1
+        PRODUCT_COLUMNS, found, lambda _: False, lambda _: "", optional, columns, max_rows - 1
     )
     return [*table, Text()]
 
@@ -251,7 +251,7 @@ def _select_count_columns(
 
 
 def _render_holder_table(
-    observed: ObservedPool, ui: UiState, columns: int, room: int
+    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
 ) -> list[Text]:
     table: Columns[AuthorizationView] = {
         "USER": lambda holder: holder.client.user,
@@ -268,14 +268,18 @@ def _render_holder_table(
     if observed.holders_feature != ui.feature:
         return []  # The holders have not been fetched yet.
     if not found:
-        return [Text("No holders match the search" if ui.search else "Nobody holds a seat")][:room]
+        return [Text("No holders match the search" if ui.search else "Nobody holds a seat")][
+            :max_rows
+        ]
     chosen = ui.selected_row([holder.id for holder in found])
     return _render_table(
-        table, found, lambda h: h.id == chosen, lambda _: "", optional, columns, room
+        table, found, lambda h: h.id == chosen, lambda _: "", optional, columns, max_rows
     )
 
 
-def _render_queue_table(observed: ObservedPool, ui: UiState, columns: int, room: int) -> list[Text]:
+def _render_queue_table(
+    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
+) -> list[Text]:
     """Render the table of requests that are waiting for the selected feature.
 
     The table follows a blank line. It lists the requests that match the user's search, as many as
@@ -291,12 +295,14 @@ def _render_queue_table(observed: ObservedPool, ui: UiState, columns: int, room:
     }
     # A request for a product may also stand in the queues of the features that can pay for it.
     found = [r for r in observed.queue if r.feature == ui.feature and _matches_search(r, ui)]
-    if observed.holders_feature != ui.feature or not found or room < 3:
+    if observed.holders_feature != ui.feature or not found or max_rows < 3:
         return []
     optional = ("HOST", "SEATS", "WAITING")
     return [
         Text(),
-        *_render_table(table, found, lambda _: False, lambda _: "", optional, columns, room - 1),
+        *_render_table(
+            table, found, lambda _: False, lambda _: "", optional, columns, max_rows - 1
+        ),
     ]
 
 
@@ -346,13 +352,13 @@ def _render_table(
     return lines[: max(0, max_lines)]
 
 
-def _render_events(observed: ObservedPool, ui: UiState, room: int) -> list[Text]:
+def _render_events(observed: ObservedPool, ui: UiState, max_rows: int) -> list[Text]:
     """Render a heading and the most recent events, newest first."""
-    if room < 2:
+    if max_rows < 2:
         return []
     found: list[PoolEvent] = []
     for event in reversed(observed.denials if ui.denials_only else observed.events):
-        if len(found) == room - 1:
+        if len(found) == max_rows - 1:
             break
         if event.is_about(ui.feature):
             found.append(event)
@@ -403,9 +409,10 @@ def describe_event(event: PoolEvent, unit: str = SEAT) -> str:
         case EventKind.REPRICED:
             return f"{who} now holds {what}"
         case EventKind.WAITING:
-            place = QueuePosition(event.place, event.reason)
+            position = QueuePosition(event.place, event.reason)
             return (
-                f"{who} is waiting for {what}{f': {format_queue_position(place)}' if place else ''}"
+                f"{who} is waiting for "
+                f"{what}{f': {format_queue_position(position)}' if position else ''}"
             )
         case EventKind.DENIED:
             return f"{who} was denied {what}{for_s}: {event.help or event.text}"

@@ -63,35 +63,35 @@ class QuotaKind(IntEnum):
 
 
 class Quota(NamedTuple):
-    """A limit of `most` seats, of which others use `used`. A claim needs `needed` of its `room`."""
+    """A `limit` on seats, of which others use `used`. A claim takes `needed` of its `headroom`."""
 
     kind: QuotaKind
     key: str
-    most: int
+    limit: int
     used: int
-    room: int
+    headroom: int
     needed: int
 
     @property
     def is_short(self) -> bool:
         """Whether the claim does not fit."""
-        return self.needed > self.room
+        return self.needed > self.headroom
 
 
-def make_quota(kind: QuotaKind, key: str, most: int, used: int, needed: int) -> Quota:
+def make_quota(kind: QuotaKind, key: str, limit: int, used: int, needed: int) -> Quota:
     """Return a quota whose room is simply what others do not use."""
-    return Quota(kind, key, most, used, most - used, needed)
+    return Quota(kind, key, limit, used, limit - used, needed)
 
 
 def find_shortage(
     state: PoolState,
     claim: TakeRight,
-    others: QuotaState | None = None,
+    other_claims: QuotaState | None = None,
     seats: FeatureSeats | None = None,
 ) -> Quota | None:
     """Return the first quota that has no room for a claim, or None if the claim fits."""
-    for quota in iter_quotas(state, claim, others, seats):
-        if quota.needed > quota.room:
+    for quota in iter_quotas(state, claim, other_claims, seats):
+        if quota.needed > quota.headroom:
             return quota
     return None
 
@@ -99,54 +99,59 @@ def find_shortage(
 def iter_quotas(
     state: PoolState,
     claim: TakeRight,
-    others: QuotaState | None = None,
+    other_claims: QuotaState | None = None,
     seats: FeatureSeats | None = None,
 ) -> Iterator[Quota]:
     """Yield every quota that a claim must fit.
 
-    By default, `others` counts all current claims but the replaced one, and `seats` are today's.
+    By default, `other_claims` counts all current claims but the replaced one, and `seats` are
+    today's.
     """
     seats = seats or state.table.features[claim.feature]
-    if others is None:
-        others, booked = count_others(state, claim), state.kept.get(claim.instead_of)
+    if other_claims is None:
+        other_claims, booked = count_others(state, claim), state.pool_held.get(claim.instead_of)
         if booked is not None and booked.purpose is HoldPurpose.BOOKING:
             yield from _iter_booking_quotas(state, seats, booked, claim)
     if claim.product is not None:
-        yield from _iter_product_quotas(others, claim, claim.product)
-    for key, most in claim.limits:
-        yield make_quota(QuotaKind.LIMIT, key, most, others.counts.get(key, 0), claim.count)
+        yield from _iter_product_quotas(other_claims, claim, claim.product)
+    for key, limit in claim.limits:
+        yield make_quota(QuotaKind.LIMIT, key, limit, other_claims.counts.get(key, 0), claim.count)
     if claim.reserved:
-        yield _reservation_quota(others, seats.deployed, claim, state.version)
+        yield _reservation_quota(other_claims, seats.deployed, claim, state.version)
     if claim.version is not None:
-        yield from _iter_version_quotas(others, seats, claim, state.version)
+        yield from _iter_version_quotas(other_claims, seats, claim, state.version)
     if claim.proofs is not None:
-        proved = others.count_proofs(claim.feature, claim.foreign)
+        proved = other_claims.count_proofs(claim.feature, claim.foreign)
         yield make_quota(QuotaKind.PROOFS, "", claim.proofs, proved, claim.count)
     if claim.terms is not None:
-        free = list_free_terms(state, others, seats, claim)
-        room = count_choosable_seats(free, proved=claim.proofs is not None)
+        free = list_free_terms(state, other_claims, seats, claim)
+        headroom = count_choosable_seats(free, proved=claim.proofs is not None)
         # The claim lists only the terms that have a free seat, so `most` is their sum.
-        yield Quota(QuotaKind.TERMS, "", sum(count for _, count in free), 0, room, claim.count)
+        yield Quota(QuotaKind.TERMS, "", sum(count for _, count in free), 0, headroom, claim.count)
 
 
 def list_free_terms(
-    state: PoolState, others: QuotaState, seats: FeatureSeats, claim: TakeRight
+    state: PoolState, other_claims: QuotaState, seats: FeatureSeats, claim: TakeRight
 ) -> list[tuple[str, int]]:
     """Return the free seats under each of the license terms that a claim may get."""
     proved = (
-        None if claim.proofs is None else others.count_proved_terms(claim.feature, claim.foreign)
+        None
+        if claim.proofs is None
+        else other_claims.count_proved_terms(claim.feature, claim.foreign)
     )
-    free = free_seats_within_limits(claim.terms or (), others.terms.get(claim.feature, {}), proved)
+    free = free_seats_within_limits(
+        claim.terms or (), other_claims.terms.get(claim.feature, {}), proved
+    )
     if proved is None or len(seats.versions) < 2 or state.version < SINCE:
         return free
     # A proof is good for its code's version, whose seats programs without a proof may be using.
     found, taken = [], 0
     for key, count in free:
         shown = replace(claim, version=parse_terms(key).version, newer=())
-        quotas = _iter_version_quotas(others, seats, shown, state.version)
-        room = min((each.room for each in quotas if each.most), default=claim.count)
-        usable = count if room >= claim.count else max(0, min(count, room - taken))
-        taken += usable if room < claim.count else 0
+        quotas = _iter_version_quotas(other_claims, seats, shown, state.version)
+        headroom = min((each.headroom for each in quotas if each.limit), default=claim.count)
+        usable = count if headroom >= claim.count else max(0, min(count, headroom - taken))
+        taken += usable if headroom < claim.count else 0
         found.append((key, usable))
     return found
 
@@ -166,27 +171,27 @@ def find_proved_version(state: PoolState, feature: str, terms: SeatsByTerms) -> 
 def count_others(state: PoolState, claim: TakeRight) -> QuotaState:
     """Return the counters that concern a claim, without the claims that it replaces."""
     if not claim.instead_of:
-        return state.rights
+        return state.quotas
     limits, product = claim.limits + claim.reserved + claim.newer, claim.product
     if product is not None:
         limits += product.limits + product.reserved
-    others = state.rights.copy_counters(
+    other_claims = state.quotas.copy_counters(
         claim.feature, (key for key, _ in limits), product.claim.feature if product else ""
     )
     for id in {claim.instead_of, *claim.also_instead_of}:
         if (old := find_replaced_claim(state, id)) is not None:
-            others.adjust_counters(old, -1)
-    return others
+            other_claims.adjust_counters(old, -1)
+    return other_claims
 
 
 def find_replaced_claim(state: PoolState, id: str) -> QuotaClaim | None:
     """Return the part of the claim `id` that becomes free for a claim that replaces it."""
-    claim, booked = state.rights.held.get(id), state.kept.get(id)
+    claim, booked = state.quotas.claims.get(id), state.pool_held.get(id)
     if claim is not None and claim.group:  # Its units stay with its group.
         return QuotaClaim((), claim.feature, 0, product=claim.product)
     if claim is None or booked is None or not booked.lent:
         return claim
-    steps = [(step, state.rights.held.get(step_id)) for step_id, step in booked.lent.items()]
+    steps = [(step, state.quotas.claims.get(step_id)) for step_id, step in booked.lent.items()]
     product = claim.product
     if product is not None:
         covered = (step.product for step, own in steps if not (own and own.product))
@@ -197,9 +202,9 @@ def find_replaced_claim(state: PoolState, id: str) -> QuotaClaim | None:
 
 def count_booked_terms(state: PoolState, booked: PoolHeldSeats) -> int:
     """Return how many booked seats have their license terms from the booking, not from a step."""
-    held = state.rights.held
+    claims = state.quotas.claims
     lent = booked.lent.items() if state.version >= SINCE else ()
-    return booked.count - sum(step.count for id, step in lent if id in held and held[id].terms)
+    return booked.count - sum(step.count for id, step in lent if id in claims and claims[id].terms)
 
 
 # The quotas of each kind
@@ -212,47 +217,49 @@ def _iter_booking_quotas(
     if seats.excess_seats and (step.count or state.version < SINCE):
         in_use = seats.deployed
         if state.version >= SINCE:
-            in_use -= count_idle_held_seats(state.kept, HoldPurpose.BOOKING)[step.feature]
+            in_use -= count_idle_held_seats(state.pool_held, HoldPurpose.BOOKING)[step.feature]
         yield make_quota(QuotaKind.SEATS, id, seats.desired_seats_in_service, in_use, step.count)
     needed = step.product.claim.seats if step.product and booked.product else step.count
     quota = make_quota(QuotaKind.BOOKING, id, booked.requested_count, booked.used_by_steps, needed)
     # An earlier step with the same ID may still be returning its seats.
-    yield quota._replace(room=-1) if step.id in booked.lent else quota
+    yield quota._replace(headroom=-1) if step.id in booked.lent else quota
     if booked.product is not None:
         spent = booked.count - booked.idle_count
         yield make_quota(QuotaKind.BOOKED_UNITS, id, booked.count, spent, step.count)
 
 
 def _iter_product_quotas(
-    others: QuotaState, claim: TakeRight, demand: ProductDemand
+    other_claims: QuotaState, claim: TakeRight, demand: ProductDemand
 ) -> Iterator[Quota]:
     new = demand.claim
-    for key, most in demand.limits:
-        yield make_quota(QuotaKind.PRODUCT_LIMIT, key, most, others.counts.get(key, 0), new.seats)
+    for key, limit in demand.limits:
+        yield make_quota(
+            QuotaKind.PRODUCT_LIMIT, key, limit, other_claims.counts.get(key, 0), new.seats
+        )
     if (cap := demand.cap) is not None:
-        used = others.count_capped_seats(claim.feature, demand)
+        used = other_claims.count_capped_seats(claim.feature, demand)
         yield make_quota(QuotaKind.CAP, f"{new.feature}/cap {new.terms}", cap, used, new.seats)
         if demand.reserved and new.keys:
-            idle = others.idle_reserved_seats(cap, max(0, cap - used), demand.reserved)
+            idle = other_claims.idle_reserved_seats(cap, max(0, cap - used), demand.reserved)
             used += sum(seats for key, seats in idle.items() if key not in new.keys)
             yield make_quota(QuotaKind.RESERVED_CAP, new.keys[-1], cap, used, new.seats)
-    if new.group in others.groups:
-        members = others.list_members(new.group, claim.instead_of)
+    if new.group in other_claims.groups:
+        members = other_claims.list_members(new.group, claim.instead_of)
         key = f"{new.feature}/group {new.group}"
         if len(members) >= MAX_GROUP_MEMBERS:
             yield make_quota(QuotaKind.MEMBERS, key, MAX_GROUP_MEMBERS, MAX_GROUP_MEMBERS, 1)
         elif new.add_up and (left := seats_left_in_table(new, members.values())) is not None:
-            most = new.add_up[-1][0]
-            yield make_quota(QuotaKind.TABLE, key, most, most - left, new.seats)
+            limit = new.add_up[-1][0]
+            yield make_quota(QuotaKind.TABLE, key, limit, limit - left, new.seats)
 
 
 def _reservation_quota(
-    others: QuotaState, in_service: int, claim: TakeRight, state_version: int
+    other_claims: QuotaState, in_service: int, claim: TakeRight, state_version: int
 ) -> Quota:
     """A group can always use its own reservation, and competes for the unreserved seats."""
     unreserved, beyond, own_idle, key = in_service, 0, list[int](), ""
     for key, seats in claim.reserved:
-        reserved, used = min(seats, unreserved), others.counts.get(key, 0)
+        reserved, used = min(seats, unreserved), other_claims.counts.get(key, 0)
         unreserved -= reserved
         beyond += max(0, used - reserved)
         if key in claim.keys:
@@ -260,14 +267,18 @@ def _reservation_quota(
     if beyond <= unreserved:
         # A claim normally has one reservation. With several, it counts against each of them.
         totals = enumerate(accumulate(sorted(max(0, idle) for idle in own_idle)), 1)
-        room = min(((unreserved - beyond + idle) // n for n, idle in totals), default=claim.count)
+        headroom = min(
+            ((unreserved - beyond + idle) // n for n, idle in totals), default=claim.count
+        )
     else:
-        room = min(own_idle, default=claim.count) if state_version >= 3 else -1
-    return Quota(QuotaKind.RESERVED, key, in_service, others.counts.get(key, 0), room, claim.count)
+        headroom = min(own_idle, default=claim.count) if state_version >= 3 else -1
+    return Quota(
+        QuotaKind.RESERVED, key, in_service, other_claims.counts.get(key, 0), headroom, claim.count
+    )
 
 
 def _iter_version_quotas(
-    others: QuotaState, seats: FeatureSeats, claim: TakeRight, state_version: int
+    other_claims: QuotaState, seats: FeatureSeats, claim: TakeRight, state_version: int
 ) -> Iterator[Quota]:
     """Programs that need a version or later may hold only the seats for those versions.
 
@@ -279,7 +290,7 @@ def _iter_version_quotas(
             QuotaKind.VERSION,
             str(place),
             sum(count for _, count in versions[place:]),
-            others.count_newer_version_seats(claim.feature, versions, place),
+            other_claims.count_newer_version_seats(claim.feature, versions, place),
             claim.count,
         )
         for place in range(count_too_old_versions(versions, claim.version or ""), 0, -1)
@@ -287,14 +298,14 @@ def _iter_version_quotas(
     yield from quotas
     if not (quotas and claim.newer):
         return
-    left, for_others, own_idle = quotas[0].most, 0, list[int]()
+    left, for_others, own_idle = quotas[0].limit, 0, list[int]()
     for key, count in claim.newer:
         reserved = min(count, left) if state_version >= 3 else count
         left -= reserved
-        idle = reserved - others.counts.get(key, 0)
+        idle = reserved - other_claims.counts.get(key, 0)
         if key not in claim.keys:
             for_others += max(0, idle)
         elif state_version >= 3:
             own_idle.append(idle)
-    room = max([min(each.room for each in quotas) - for_others, *own_idle])
-    yield Quota(QuotaKind.RESERVED_VERSION, "", quotas[0].most, for_others, room, claim.count)
+    headroom = max([min(each.headroom for each in quotas) - for_others, *own_idle])
+    yield Quota(QuotaKind.RESERVED_VERSION, "", quotas[0].limit, for_others, headroom, claim.count)

@@ -54,23 +54,23 @@ _DAY_S = 86_400
 
 
 def judge_period(
-    state: PoolState, id: str, kept: PoolHeldSeats, until_s: int, limits: HoldLimits
+    state: PoolState, id: str, held_seats: PoolHeldSeats, until_s: int, limits: HoldLimits
 ) -> int | Quota:
-    """Return until when, up to `until_s`, the pool may hold `kept`, or the quota that forbids it.
+    """Return until when, up to `until_s`, the pool may hold the seats, or the forbidding quota.
 
     If the pool already holds `id`, the time is an extension. A booking is not shortened for later
     days, because each of its steps is judged when it starts.
     """
-    if kept.feature not in state.table.features:
-        return make_quota(QuotaKind.SEATS, "", 0, 0, kept.count)
-    holding = _Holding(state, id, kept, limits)
-    since_s = state.kept[id].until_s if id in state.kept else 0
-    if (shortage := check_offline_limit(state, kept, limits, since_s)) is not None:
+    if held_seats.feature not in state.table.features:
+        return make_quota(QuotaKind.SEATS, "", 0, 0, held_seats.count)
+    holding = _Holding(state, id, held_seats, limits)
+    since_s = state.pool_held[id].until_s if id in state.pool_held else 0
+    if (shortage := check_offline_limit(state, held_seats, limits, since_s)) is not None:
         return shortage
     if since_s and (shortage := holding.find_shortage(state.pool_day, since_s)) is not None:
         return shortage
     days = future_change_dates(holding.codes, state.pool_day)
-    for number, day in enumerate(days if kept.purpose is HoldPurpose.OFFLINE else ()):
+    for number, day in enumerate(days if held_seats.purpose is HoldPurpose.OFFLINE else ()):
         from_s = max(since_s, start_of_day_s(state, day))
         if from_s >= until_s:
             break
@@ -87,34 +87,34 @@ def judge_booking_change(state: PoolState, change: ChangeBooking) -> tuple[str, 
         return None
     for name, before in booking.features.items():
         id, seats = booked_seats_id(change.job, name), dict(change.features).get(name, before)
-        kept = state.kept[id]
+        holding = state.pool_held[id]
         if seats < before:
-            product = kept.product and kept.product._replace(seats=seats)
-            count = change.reduced_units.get(name, kept.count) if product else seats
-            kept = replace(kept, count=count, product=product)
-        verdict = judge_period(state, id, kept, change.until_s or 0, HoldLimits())
+            product = holding.product and holding.product._replace(seats=seats)
+            count = change.reduced_units.get(name, holding.count) if product else seats
+            holding = replace(holding, count=count, product=product)
+        verdict = judge_period(state, id, holding, change.until_s or 0, HoldLimits())
         if seats and isinstance(verdict, Quota):
             return name, verdict
     return None
 
 
 def check_offline_limit(
-    state: PoolState, kept: PoolHeldSeats, limits: HoldLimits, since_s: int = 0
+    state: PoolState, holding: PoolHeldSeats, limits: HoldLimits, since_s: int = 0
 ) -> Quota | None:
     """Return the policy's limit on a group's offline seats, if it has no room after `since_s`."""
     if limits.most is None:
         return None
-    group = [k for k in state.kept.values() if k.group == kept.group]
+    group = [k for k in state.pool_held.values() if k.group == holding.group]
     group = [k for k in group if k.until_s > since_s] if since_s else group
     if limits.counts_product:
-        alike = (k for k in group if k.requested_feature == kept.requested_feature)
+        alike = (k for k in group if k.requested_feature == holding.requested_feature)
         used, needed = (
             sum(k.requested_count for k in alike if not k.written_off),
-            kept.requested_count,
+            holding.requested_count,
         )
     else:
-        used, needed = sum(k.count for k in group if k.feature == kept.feature), kept.count
-    quota = make_quota(QuotaKind.OFFLINE_LIMIT, kept.group, limits.most, used, needed)
+        used, needed = sum(k.count for k in group if k.feature == holding.feature), holding.count
+    quota = make_quota(QuotaKind.OFFLINE_LIMIT, holding.group, limits.most, used, needed)
     return quota if quota.is_short else None
 
 
@@ -125,14 +125,14 @@ def start_of_day_s(state: PoolState, day: date) -> int:
 
 def list_claims_on(state: PoolState, id: str, day: date) -> list[QuotaClaim]:
     """Return what pool-held seats will claim on `day`, when a lease may have other classes."""
-    kept = state.kept[id]
-    site = state.sites.get(kept.about) if kept.purpose is HoldPurpose.SITE else None
+    holding = state.pool_held[id]
+    site = state.sites.get(holding.held_for) if holding.purpose is HoldPurpose.SITE else None
     lease = site.leases.get(id) if site else None
     if lease and lease.succession and lease.succession.day <= day:
-        return [make_lease_claim(*each) for each in lease.succession.split(kept.count).items()]
+        return [make_lease_claim(*each) for each in lease.succession.split(holding.count).items()]
     claim, product = (
-        state.rights.held.get(id) or QuotaClaim((), kept.feature, kept.count),
-        kept.product,
+        state.quotas.claims.get(id) or QuotaClaim((), holding.feature, holding.count),
+        holding.product,
     )
     if product is not None and claim.product is None:
         claim = replace(claim, product=ProductClaim(*product[:2], product.terms))
@@ -155,17 +155,19 @@ class _Supply:
 class _Holding:
     """Offline or booked seats, whose claim is judged by the license of one day after another."""
 
-    def __init__(self, state: PoolState, id: str, kept: PoolHeldSeats, limits: HoldLimits) -> None:
-        self._state, self._id, self._kept, self._limits = state, id, kept, limits
-        self._seats = state.table.features[kept.feature]
-        claim = state.rights.held.get(id) or QuotaClaim((), kept.feature, kept.count)
-        self._claim = claim.shrunk_to(kept.count)
-        if kept.purpose is HoldPurpose.BOOKING:  # Any code will do, because each step is judged.
+    def __init__(
+        self, state: PoolState, id: str, holding: PoolHeldSeats, limits: HoldLimits
+    ) -> None:
+        self._state, self._id, self._holding, self._limits = state, id, holding, limits
+        self._seats = state.table.features[holding.feature]
+        claim = state.quotas.claims.get(id) or QuotaClaim((), holding.feature, holding.count)
+        self._claim = claim.shrunk_to(holding.count)
+        if holding.purpose is HoldPurpose.BOOKING:  # Any code will do, because each step is judged.
             self._claim = replace(self._claim, version=None, terms=())
         self.codes = tuple(
             code
             for code in state.license.codes
-            if code.feature == (kept.requested_feature if code.price else kept.feature)
+            if code.feature == (holding.requested_feature if code.price else holding.feature)
         )
         today = self._supply_on(state.pool_day)
         self._terms_today = {
@@ -181,14 +183,14 @@ class _Holding:
         """
         supply, is_today = self._supply_on(day), day == self._state.pool_day
         codes = [code for code in supply.licensed if not code.price and self._is_useful(code)]
-        if (total := self._total_quota(codes, since_s, is_today)).is_short and self._kept.count:
+        if (total := self._total_quota(codes, since_s, is_today)).is_short and self._holding.count:
             return total
         # Even a free product needs valid units, and for a proof, units of the same signer.
         if all(code.price for code in supply.provable or supply.licensed):
             return make_quota(QuotaKind.SEATS, "", 0, 0, 1)
-        seats = FeatureSeats(self._kept.feature, versions=seats_by_version(codes))
+        seats = FeatureSeats(self._holding.feature, versions=seats_by_version(codes))
         for sold in (
-            (supply.licensed, supply.provable) if self._kept.product else (supply.licensed,)
+            (supply.licensed, supply.provable) if self._holding.product else (supply.licensed,)
         ):
             claim = None if sold is None else self._build_claim(sold, is_today)
             if isinstance(claim, Quota):
@@ -197,18 +199,18 @@ class _Holding:
             has_totals = is_today or not self._state.sites
             if claim is None or (has_totals and self._fits_beside_all(claim, seats, supply)):
                 continue
-            others = self._count_lasting_claims(since_s, day)
-            if (shortage := self._judge(claim, others, seats, supply)) is not None:
+            other_claims = self._count_lasting_claims(since_s, day)
+            if (shortage := self._judge(claim, other_claims, seats, supply)) is not None:
                 return shortage
         return None
 
     def has_place(self, day: date, since_s: int) -> bool:
         """Return whether the holder will still be a named user on `day`, if that is required."""
-        supply, feature = self._supply_on(day), self._kept.feature
+        supply, feature = self._supply_on(day), self._holding.feature
         classes, provable = map(named_places.list_classes, (supply.licensed, supply.provable or ()))
         today = self._state.named_users.get(feature, NamedUserList())
         request = self._limits.place or PlaceRequest(
-            feature, user_key(self._kept.client.user, self._state.version)
+            feature, user_key(self._holding.client.user, self._state.version)
         )
         if not classes or (classes, provable) == (today.classes, request.provable):
             return True
@@ -246,15 +248,15 @@ class _Holding:
 
     def _build_claim(self, codes: list[LicenseCode], is_today: bool) -> TakeRight | Quota:
         """Return the holding's claim under `codes`, or the price that it has not paid."""
-        kept, own, demand = self._kept, self._claim, None
+        holding, own, demand = self._holding, self._claim, None
         limits = dict(self._limits.policy if is_today else ())
-        if (product := kept.product) is not None:
+        if (product := holding.product) is not None:
             prices = merge_price_codes(codes)
-            price = find_current_price(prices, kept.feature, product)
+            price = find_current_price(prices, holding.feature, product)
             cost = price.price.units_for(product.seats) if price else None
-            is_offline = kept.purpose is HoldPurpose.OFFLINE
-            if price is None or (is_offline and (cost is None or cost > kept.count)):
-                return make_quota(QuotaKind.PRICE, "", kept.count, 0, cost or 0)
+            is_offline = holding.purpose is HoldPurpose.OFFLINE
+            if price is None or (is_offline and (cost is None or cost > holding.count)):
+                return make_quota(QuotaKind.PRICE, "", holding.count, 0, cost or 0)
             demand = ProductDemand(
                 ProductClaim(product.feature, product.seats, price.key),
                 _select_limits(limits, own.product.keys if own.product else ()),
@@ -262,47 +264,48 @@ class _Holding:
                 other_terms=tuple(each.key for each in prices if each is not price),
             )
         return TakeRight(
-            *("", self._id, kept.feature, kept.count, 0, own.keys),
-            limits=_select_limits(limits, own.keys if kept.count else ()),
+            *("", self._id, holding.feature, holding.count, 0, own.keys),
+            limits=_select_limits(limits, own.keys if holding.count else ()),
             reserved=(),
-            version=own.version if kept.count else None,
+            version=own.version if holding.count else None,
             product=demand,
         )
 
     def _judge(
-        self, claim: TakeRight, others: QuotaState, seats: FeatureSeats, supply: _Supply
+        self, claim: TakeRight, other_claims: QuotaState, seats: FeatureSeats, supply: _Supply
     ) -> Quota | None:
         """Apply the rule to the claim, and then to its seats under each of its license terms."""
         feature, provable = claim.feature, _count_by_terms(supply.provable or ())
         proofs = None if supply.provable is None else sum(count for _, count in provable)
         foreign = self._list_foreign_seats(supply)
         claim = replace(claim, proofs=proofs if claim.count else None, foreign=foreign)
-        shortage = find_shortage(self._state, claim, others, seats)
+        shortage = find_shortage(self._state, claim, other_claims, seats)
         # A code that somebody else has signed may have superseded the provable ones.
         licensed = tuple((dict(provable) | dict(_count_by_terms(supply.licensed))).items())
         for key, count in self._claim.terms:
             offered = licensed if proofs is None else provable
             demand = TermsDemand(self._list_successors(key, offered), licensed, provable, "")
             terms = demand.limits(
-                others.terms.get(feature, {}), others.count_proved_terms(feature, foreign)
+                other_claims.terms.get(feature, {}),
+                other_claims.count_proved_terms(feature, foreign),
             )
             part = TakeRight(
                 "", "", feature, count, 0, (), (), (), proofs=proofs, terms=terms, foreign=foreign
             )
-            shortage = shortage or find_shortage(self._state, part, others, seats)
+            shortage = shortage or find_shortage(self._state, part, other_claims, seats)
             counted = ((key, count),)
-            others.adjust_counters(
+            other_claims.adjust_counters(
                 QuotaClaim((), feature, 0, terms=counted, proved_terms=counted), 1
             )
         return shortage
 
     def _list_foreign_seats(self, supply: _Supply) -> SeatsByTerms:
         """Return the proofs of other keys than the holding's, as far as they have own codes."""
-        own, vendor = set(supply.provable or ()), self._kept.vendor
+        own, vendor = set(supply.provable or ()), self._holding.vendor
         if not (vendor and own and own.issubset(supply.licensed)):
             return ()
         sold = dict(_count_by_terms([c for c in supply.licensed if c.pool_key and c not in own]))
-        signed = self._state.rights.signed_terms.get(self._kept.feature, {})
+        signed = self._state.quotas.signed_terms.get(self._holding.feature, {})
         return tuple(
             (key, sold.get(key.partition(" ")[2], 0))
             for key in signed
@@ -323,48 +326,48 @@ class _Holding:
     # What others hold. There may be 100,000 of them, so running totals are tried first.
 
     def _total_quota(self, codes: list[LicenseCode], since_s: int, is_today: bool) -> Quota:
-        seats, count, stored = self._seats, self._kept.count, self._state.kept.get(self._id)
+        seats, count, stored = self._seats, self._holding.count, self._state.pool_held.get(self._id)
         overdraft = min(seats.overdraft, sum(code.overdraft for code in codes))
-        most = max(0, sum(code.count for code in codes) + overdraft - seats.retired)
-        held = seats.commuters - seats.leveled
+        maximum = max(0, sum(code.count for code in codes) + overdraft - seats.retired)
+        held = seats.pool_held - seats.leveled
         if is_today:
             # Unused seats leave service at once while there is an excess, so the rest are in use.
-            most, running = seats.desired_seats_in_service, seats.deployed - held
+            maximum, running = seats.desired_seats_in_service, seats.deployed - held
             running -= stored.count - stored.idle_count if stored else 0
         else:
             running = 0
         used = running + held - (stored.idle_count if stored else 0)
-        if used + count > most >= count:
+        if used + count > maximum >= count:
             used = running + sum(each.idle_count for _, each in self._iter_lasting(since_s))
-        return make_quota(QuotaKind.SEATS, "", most, used, count)
+        return make_quota(QuotaKind.SEATS, "", maximum, used, count)
 
     def _fits_beside_all(self, claim: TakeRight, seats: FeatureSeats, supply: _Supply) -> bool:
-        product, stored = claim.product, self._state.kept.get(self._id)
+        product, stored = claim.product, self._state.pool_held.get(self._id)
         has_new_cap = (
             product and product.cap and product.claim.feature not in self._seats.capped_products
         )
         if has_new_cap or (stored and stored.lent):
             return False  # The running totals do not tell what the others hold.
-        others = count_others(self._state, replace(claim, instead_of=self._id))
-        return self._judge(claim, others, seats, supply) is None
+        other_claims = count_others(self._state, replace(claim, instead_of=self._id))
+        return self._judge(claim, other_claims, seats, supply) is None
 
     def _count_lasting_claims(self, since_s: int, day: date) -> QuotaState:
-        state, others = self._state, QuotaState()
+        state, other_claims = self._state, QuotaState()
         for id, _ in self._iter_lasting(since_s):
             for claim in list_claims_on(state, id, day):
-                others.adjust_counters(claim, 1)
-        for id, claim in state.rights.held.items() if day == state.pool_day else ():
-            if id not in state.kept:
-                others.adjust_counters(claim, 1)
-        return others
+                other_claims.adjust_counters(claim, 1)
+        for id, claim in state.quotas.claims.items() if day == state.pool_day else ():
+            if id not in state.pool_held:
+                other_claims.adjust_counters(claim, 1)
+        return other_claims
 
     def _iter_lasting(self, since_s: int) -> Iterator[tuple[str, PoolHeldSeats]]:
         job = job_of_checkout(self._id)  # All seats of a booking are extended together.
-        for id, kept in self._state.kept.items():
+        for id, holding in self._state.pool_held.items():
             is_sibling = job and job_of_checkout(id) == job
-            is_lasting = (kept.until_s > since_s or is_sibling) and not kept.written_off
-            if is_lasting and kept.feature == self._kept.feature and id != self._id:
-                yield id, kept
+            is_lasting = (holding.until_s > since_s or is_sibling) and not holding.written_off
+            if is_lasting and holding.feature == self._holding.feature and id != self._id:
+                yield id, holding
 
 
 def _select_limits(limits: dict[str, int], keys: tuple[str, ...]) -> tuple[tuple[str, int], ...]:

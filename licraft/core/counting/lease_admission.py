@@ -42,60 +42,72 @@ def list_held_seats(state: PoolState, site: Site, instance: str) -> dict[str, He
     """Return the seats that the parent keeps for one instance of a site, by feature."""
     found: dict[str, HeldSeats] = {}
     for id, lease in site.leases.items():
-        if lease.instance == instance and id in state.kept:
-            found.setdefault(lease.seat_class.feature, {})[lease.seat_class] = state.kept[id].count
+        if lease.instance == instance and id in state.pool_held:
+            found.setdefault(lease.seat_class.feature, {})[lease.seat_class] = state.pool_held[
+                id
+            ].count
     return found
 
 
-def count_other_claims(state: PoolState, feature: str, held: HeldSeats) -> QuotaState:
+def count_other_claims(state: PoolState, feature: str, held_seats: HeldSeats) -> QuotaState:
     """Return a copy of a feature's counters without the seats that one site holds."""
-    others = state.rights.copy_counters(feature, (), "")
-    for seat_class, count in held.items():
-        others.adjust_counters(make_lease_claim(seat_class, count), -1)
-    return others
+    other_claims = state.quotas.copy_counters(feature, (), "")
+    for seat_class, count in held_seats.items():
+        other_claims.adjust_counters(make_lease_claim(seat_class, count), -1)
+    return other_claims
 
 
 class LeaseRoom:
-    """The room that the claims in `others` leave in the classes of one feature that are `sold`."""
+    """The headroom that `other_claims` leave in the classes of one feature that are `sold`."""
 
-    def __init__(self, state: PoolState, sold: Sequence[ClassSeats], others: QuotaState) -> None:
-        self._state, self._others = state, others
+    def __init__(
+        self, state: PoolState, sold: Sequence[ClassSeats], other_claims: QuotaState
+    ) -> None:
+        self._state, self._other_claims = state, other_claims
         self._sold = sorted(sold, key=lambda each: _reach(each.seat_class))
         self._versions = _count_by_version(self._sold)
 
-    def count(self, own: SeatClass) -> int:
+    def count(self, seat_class: SeatClass) -> int:
         """Return the most seats of a class that a claim can have."""
         licensed, provable, foreign = Counter[str](), Counter[str](), Counter[str]()
         # Seats under codes that are gone are charged to the first terms that have room.
-        for each in sorted(self._sold, key=lambda each: each.seat_class.terms == own.terms):
+        for each in sorted(self._sold, key=lambda each: each.seat_class.terms == seat_class.terms):
             its = each.seat_class
             licensed[its.terms] += each.count
-            if own.is_bound and its.is_bound and its.signer == own.signer:
+            if seat_class.is_bound and its.is_bound and its.signer == seat_class.signer:
                 provable[its.terms] += each.count
-            elif own.is_bound and its.signer:
+            elif seat_class.is_bound and its.signer:
                 foreign[signed_terms_key(its.signer, its.terms)] += each.count
-        feature, others, beside = own.feature, self._others, tuple(foreign.items())
-        demand = TermsDemand((own.terms,), tuple(licensed.items()), tuple(provable.items()), "")
-        proved = others.count_proved_terms(feature, beside)
+        feature, other_claims, beside = (
+            seat_class.feature,
+            self._other_claims,
+            tuple(foreign.items()),
+        )
+        demand = TermsDemand(
+            (seat_class.terms,), tuple(licensed.items()), tuple(provable.items()), ""
+        )
+        proved = other_claims.count_proved_terms(feature, beside)
         claim = TakeRight(
             *("", "", feature, 1, 0, (), (), ()),
-            version=parse_terms(own.terms).version,
-            proofs=provable.total() if own.is_bound else None,
-            terms=demand.limits(others.terms.get(feature, {}), proved),
+            version=parse_terms(seat_class.terms).version,
+            proofs=provable.total() if seat_class.is_bound else None,
+            terms=demand.limits(other_claims.terms.get(feature, {}), proved),
             foreign=beside,
         )
         seats = FeatureSeats(feature, versions=self._versions)
-        rooms = (quota.room for quota in iter_quotas(self._state, claim, others, seats))
-        return max(0, min(sum(each.count for each in self._sold if each.seat_class == own), *rooms))
+        rooms = (quota.headroom for quota in iter_quotas(self._state, claim, other_claims, seats))
+        return max(
+            0, min(sum(each.count for each in self._sold if each.seat_class == seat_class), *rooms)
+        )
 
-    def add(self, own: SeatClass, count: int) -> None:
+    def add(self, seat_class: SeatClass, count: int) -> None:
         """Count seats toward the claims that later ones must fit beside."""
-        self._others.adjust_counters(make_lease_claim(own, count), 1)
+        self._other_claims.adjust_counters(make_lease_claim(seat_class, count), 1)
 
-    def take(self, own: SeatClass, count: int) -> int:
+    def take(self, seat_class: SeatClass, count: int) -> int:
         """Add as many of `count` seats as fit, and return that number."""
-        count = min(count, self.count(own)) if count > 0 else 0
-        self.add(own, count)
+        count = min(count, self.count(seat_class)) if count > 0 else 0
+        self.add(seat_class, count)
         return count
 
 
@@ -112,31 +124,33 @@ def _count_by_version(oldest_first: Sequence[ClassSeats]) -> SeatsByVersion:
 
 
 def admit_offer(
-    state: PoolState, sold: Sequence[ClassSeats], held: HeldSeats, offer: Mapping[str, int]
+    state: PoolState, sold: Sequence[ClassSeats], held_seats: HeldSeats, offer: Mapping[str, int]
 ) -> Counter[str]:
-    """Return the part of an offer, by class ID, that fits in place of the `held` seats."""
+    """Return the part of an offer, by class ID, that fits in place of `held_seats`."""
     classes = [each.seat_class for each in sold if each.seat_class.id in offer]
     if len(sold) < 2 or not classes:  # The allocation table protects the total.
         return +Counter({each.id: offer[each.id] for each in classes})
-    room = LeaseRoom(state, sold, count_other_claims(state, classes[0].feature, held))
-    return +Counter({each.id: room.take(each, offer[each.id]) for each in classes})
+    lease_room = LeaseRoom(state, sold, count_other_claims(state, classes[0].feature, held_seats))
+    return +Counter({each.id: lease_room.take(each, offer[each.id]) for each in classes})
 
 
 def move_to_sold_classes(
-    state: PoolState, sold: Sequence[ClassSeats], held: HeldSeats
+    state: PoolState, sold: Sequence[ClassSeats], held_seats: HeldSeats
 ) -> HeldSeats:
     """Move the seats whose codes are gone to other classes. Those that find no room stay."""
     if len(sold) == 1:
-        return {sold[0].seat_class: sum(held.values())}
-    gone = held.keys() - {each.seat_class for each in sold}
+        return {sold[0].seat_class: sum(held_seats.values())}
+    gone = held_seats.keys() - {each.seat_class for each in sold}
     if not (sold and gone and has_complete_counters(state, sold[0].seat_class.feature)):
-        return held
-    staying = {old: count for old, count in held.items() if old in gone}
-    room = LeaseRoom(state, sold, count_other_claims(state, sold[0].seat_class.feature, staying))
-    moved = Counter(held)
+        return held_seats
+    staying = {old: count for old, count in held_seats.items() if old in gone}
+    lease_room = LeaseRoom(
+        state, sold, count_other_claims(state, sold[0].seat_class.feature, staying)
+    )
+    moved = Counter(held_seats)
     for old in most_demanding_first(gone):
         for new in list_successors(old, sold):
-            count = room.take(new, moved[old])
+            count = lease_room.take(new, moved[old])
             moved.update({old: -count, new: count})
     return +moved
 
@@ -149,7 +163,7 @@ def has_complete_counters(state: PoolState, feature: str) -> bool:
 
 def is_recounting(seats: FeatureSeats) -> bool:
     """Return whether checkouts from before a license change may be missing from the counters."""
-    return seats.recounts_terms or seats.uncounted is not None
+    return seats.recounts_terms or seats.recount_version is not None
 
 
 def most_demanding_first(classes: Iterable[SeatClass]) -> list[SeatClass]:
@@ -175,11 +189,13 @@ def list_successors(old: SeatClass, sold: Sequence[ClassSeats]) -> list[SeatClas
 
 
 def count_rotated_proofs(
-    state: PoolState, own: SeatClass, signed: Sequence[ClassSeats], held: HeldSeats
+    state: PoolState, seat_class: SeatClass, signed: Sequence[ClassSeats], held_seats: HeldSeats
 ) -> int:
     """Return how many seats a site may prove under a class that another key has superseded.
 
     `signed` is all that the earlier key has sold. Every proof elsewhere counts against it.
     """
-    others = replace(count_other_claims(state, own.feature, held), terms={}, versions={})
-    return LeaseRoom(state, signed, others).count(own)
+    other_claims = replace(
+        count_other_claims(state, seat_class.feature, held_seats), terms={}, versions={}
+    )
+    return LeaseRoom(state, signed, other_claims).count(seat_class)

@@ -45,21 +45,21 @@ class _Day:
         self.classes = {each.seat_class for each in supply.classes}
         self._left = sum(each.count for each in supply.classes) - seats.retired
         self._left -= max(0, supply.overdraft - seats.overdraft)
-        others, start_s = QuotaState(), start_of_day_s(state, supply.day)
+        other_claims, start_s = QuotaState(), start_of_day_s(state, supply.day)
         terms = {each.terms for each in self.classes}
-        for id, kept in holdings.items():
-            for claim in list_claims_on(state, id, supply.day) if kept.free_s > start_s else ():
+        for id, holding in holdings.items():
+            for claim in list_claims_on(state, id, supply.day) if holding.free_s > start_s else ():
                 # A site that was promised nothing has no use for the seats of an expired code.
-                if kept.purpose is HoldPurpose.OFFLINE or terms.issuperset(dict(claim.terms)):
-                    others.adjust_counters(claim, 1)
+                if holding.purpose is HoldPurpose.OFFLINE or terms.issuperset(dict(claim.terms)):
+                    other_claims.adjust_counters(claim, 1)
                     self._left -= claim.count
-        self._room = LeaseRoom(state, supply.classes, others)
+        self._lease_room = LeaseRoom(state, supply.classes, other_claims)
 
-    def count_room(self, own: SeatClass) -> int:
-        return max(0, min(self._left, self._room.count(own)))
+    def count_room(self, seat_class: SeatClass) -> int:
+        return max(0, min(self._left, self._lease_room.count(seat_class)))
 
-    def add(self, own: SeatClass, count: int) -> None:
-        self._room.add(own, count)
+    def add(self, seat_class: SeatClass, count: int) -> None:
+        self._lease_room.add(seat_class, count)
         self._left -= count
 
 
@@ -74,38 +74,38 @@ class SuccessionPlanner:
     @cached_property
     def _others(self) -> dict[str, dict[str, PoolHeldSeats]]:
         found: dict[str, dict[str, PoolHeldSeats]] = {}
-        for id, kept in self._state.kept.items():
-            if kept.purpose is not HoldPurpose.BOOKING and not id.startswith(self._prefix):
-                found.setdefault(kept.feature, {})[id] = kept
+        for id, holding in self._state.pool_held.items():
+            if holding.purpose is not HoldPurpose.BOOKING and not id.startswith(self._prefix):
+                found.setdefault(holding.feature, {})[id] = holding
         return found
 
-    def find_promise(self, own: SeatClass) -> Succession | None:
+    def find_promise(self, seat_class: SeatClass) -> Succession | None:
         """Return the succession in the last answer."""
-        lease = self._leases.get(self._prefix + own.id)
+        lease = self._leases.get(self._prefix + seat_class.id)
         return lease.succession if lease else None
 
     def plan(
-        self, feature: str, held: HeldSeats, supplies: Sequence[DaySupply]
+        self, feature: str, held_seats: HeldSeats, supplies: Sequence[DaySupply]
     ) -> dict[str, Succession]:
         """Return, by class ID, a succession for the seats that do not fit on all these days."""
         state, others = self._state, self._others.get(feature, {})
         days = [_Day(state, feature, supply, others) for supply in supplies]
         ending = {
             old: rest
-            for old in most_demanding_first(held)
-            if (rest := _keep_while_room(old, held[old], days))
+            for old in most_demanding_first(held_seats)
+            if (rest := _keep_while_room(old, held_seats[old], days))
         }
         # The site may miss this answer, so whatever it has been promised comes first.
         taken = {old: Counter[SeatClass]() for old in ending}
         for old, rest in ending.items():
             for each in self._list_promised(old, rest[0].supply):
-                count = min(each.count, held[old] - taken[old].total())
+                count = min(each.count, held_seats[old] - taken[old].total())
                 taken[old][each.seat_class] += _take(each.seat_class, count, rest)
         # A restored parent does not know what the lost one has promised to other sites.
         for old, rest in () if state.table.features[feature].withheld else ending.items():
             successors = list_successors(old, rest[0].supply.classes)
             for new in sorted(successors, key=lambda each: each not in days[-1].classes):
-                taken[old][new] += _take(new, held[old] - taken[old].total(), rest)
+                taken[old][new] += _take(new, held_seats[old] - taken[old].total(), rest)
         return {old.id: _describe(rest[0].supply.day, taken[old]) for old, rest in ending.items()}
 
     def _list_promised(self, old: SeatClass, supply: DaySupply) -> list[ClassSeats]:
@@ -113,21 +113,21 @@ class SuccessionPlanner:
         return [each for each in (promise.seats if promise else ()) if each.seat_class in sold]
 
 
-def _keep_while_room(own: SeatClass, count: int, days: list[_Day]) -> list[_Day]:
+def _keep_while_room(seat_class: SeatClass, count: int, days: list[_Day]) -> list[_Day]:
     """Add seats to one day after another. Return the days from the first that has no room."""
     for number, day in enumerate(days):
-        if day.count_room(own) < count:
+        if day.count_room(seat_class) < count:
             return days[number:]
-        day.add(own, count)
+        day.add(seat_class, count)
     return []
 
 
-def _take(own: SeatClass, count: int, days: list[_Day]) -> int:
+def _take(seat_class: SeatClass, count: int, days: list[_Day]) -> int:
     """Add as many seats as fit on all days on which their class is sold, and return the number."""
-    valid = [day for day in days if own in day.classes] if count else []
-    count = min([count, *(day.count_room(own) for day in valid)])
+    valid = [day for day in days if seat_class in day.classes] if count else []
+    count = min([count, *(day.count_room(seat_class) for day in valid)])
     for day in valid:
-        day.add(own, count)
+        day.add(seat_class, count)
     return count
 
 

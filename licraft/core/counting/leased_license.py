@@ -33,15 +33,15 @@ def advance_lease(lease: FeatureLease, day: date) -> FeatureLease:
         return lease
     due = {id: each for id, each in lease.later.items() if each.day <= day}
     seats = Counter({id: count for id, count in lease.seats.items() if id not in due})
-    kept = Counter(lease.kept)
+    holding = Counter(lease.kept)
     for id, succession in due.items():
         for new, count in succession.split(lease.seats.get(id, 0)).items():
             seats[new.id] += count
         for new, count in succession.split(lease.kept.get(id, 0)).items():
-            kept[id] -= count
-            kept[new.id] += count
+            holding[id] -= count
+            holding[new.id] += count
     later = {id: each for id, each in lease.later.items() if id not in due}
-    return replace(lease, seats=dict(+seats), kept=dict(+kept), later=later)
+    return replace(lease, seats=dict(+seats), kept=dict(+holding), later=later)
 
 
 def count_code_seats(
@@ -91,9 +91,9 @@ def count_covering_seats(terms: str, bound: Iterable[tuple[str, int]]) -> int:
     return sum(count for _, count in [each for each in fitting if each[0] == terms] or fitting)
 
 
-def count_claimed_seats(rights: QuotaState, feature: str, terms: Mapping[str, str]) -> Counter[str]:
+def count_claimed_seats(quotas: QuotaState, feature: str, terms: Mapping[str, str]) -> Counter[str]:
     """Return the seats that are known to be in use in each class. `terms` is by class ID."""
-    held, signed = rights.terms.get(feature, {}), _count_signed_seats(rights, feature)
+    held, signed = quotas.terms.get(feature, {}), _count_signed_seats(quotas, feature)
     alike = Counter(terms.values())
     return +Counter(
         {
@@ -103,17 +103,17 @@ def count_claimed_seats(rights: QuotaState, feature: str, terms: Mapping[str, st
     )
 
 
-def _count_signed_seats(rights: QuotaState, feature: str) -> dict[str, int]:
-    signed = rights.signed_terms.get(feature, {})
+def _count_signed_seats(quotas: QuotaState, feature: str) -> dict[str, int]:
+    signed = quotas.signed_terms.get(feature, {})
     return {make_class_id(feature, *key.split(" ", 1)): count for key, count in signed.items()}
 
 
 def count_uncovered_proofs(
-    rights: QuotaState, feature: str, bound: Mapping[str, Mapping[str, int]]
+    quotas: QuotaState, feature: str, bound: Mapping[str, Mapping[str, int]]
 ) -> int:
     """Count each vendor key's proofs beyond its `bound` seats, which are by terms and class ID."""
-    known, uncovered = _count_signed_seats(rights, feature), 0
-    for terms, count in rights.proved_terms.get(feature, {}).items():
+    known, uncovered = _count_signed_seats(quotas, feature), 0
+    for terms, count in quotas.proved_terms.get(feature, {}).items():
         classes = bound.get(terms, {})
         unknown = count - sum(known.get(id, 0) for id in classes)
         uncovered += sum(max(0, known.get(id, 0) + unknown - n) for id, n in classes.items())

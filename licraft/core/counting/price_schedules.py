@@ -133,17 +133,18 @@ def _group_product_codes(license: LicenseFile) -> dict[str, tuple[LicenseCode, .
 
 
 def _compute_statuses(
-    own: tuple[LicenseCode, ...], pool: str, day: date, pool_key: str | None
+    own_codes: tuple[LicenseCode, ...], pool: str, day: date, pool_key: str | None
 ) -> list[CodeStatus]:
-    if len(own) == 1:  # The usual case. Every server is blocked while it checks 5,000 products.
-        return [own[0].status(pool, day, pool_key)]
-    return license_code_statuses(LicenseFile(None, 0, "", own), pool, day, pool_key)
+    # The usual case. Every server is blocked while it checks 5,000 products.
+    if len(own_codes) == 1:
+        return [own_codes[0].status(pool, day, pool_key)]
+    return license_code_statuses(LicenseFile(None, 0, "", own_codes), pool, day, pool_key)
 
 
 def _valid_price_codes(
-    own: tuple[LicenseCode, ...], pool: str, day: date, pool_key: str | None
+    own_codes: tuple[LicenseCode, ...], pool: str, day: date, pool_key: str | None
 ) -> PriceCodes:
-    statuses = zip(own, _compute_statuses(own, pool, day, pool_key), strict=True)
+    statuses = zip(own_codes, _compute_statuses(own_codes, pool, day, pool_key), strict=True)
     return tuple(
         (code, code.price) for code, status in statuses if code.price and status is CodeStatus.VALID
     )

@@ -25,7 +25,7 @@ class PoolHeldTotals:
 def sum_pool_held_seats(state: PoolState) -> PoolHeldTotals:
     """Add up the pool-held seats of all features. This looks at every one of them."""
     return PoolHeldTotals(
-        count_idle_held_seats(state.kept, HoldPurpose.BOOKING), sum_site_seats(state)
+        count_idle_held_seats(state.pool_held, HoldPurpose.BOOKING), sum_site_seats(state)
     )
 
 
@@ -38,22 +38,22 @@ def list_reported_use(state: PoolState, seats: FeatureSeats) -> dict[str, int]:
 
 
 def list_down_seats(
-    state: PoolState, seats: FeatureSeats, use: Mapping[str, int]
+    state: PoolState, seats: FeatureSeats, in_use_by_server: Mapping[str, int]
 ) -> dict[str, int]:
     """Return the seats that each down server may have granted after its last report."""
     return {
         name: unused
         for name, server in state.servers.items()
         if server.status is ServerStatus.DOWN and not server.reclaimed
-        if (unused := seats.allocations.get(name, 0) - use.get(name, 0)) > 0
+        if (unused := seats.allocations.get(name, 0) - in_use_by_server.get(name, 0)) > 0
     }
 
 
 def count_seats(
     state: PoolState,
     seats: FeatureSeats,
-    use: Mapping[str, int],
-    held: PoolHeldTotals | None = None,
+    in_use_by_server: Mapping[str, int],
+    pool_held: PoolHeldTotals | None = None,
     *,
     unit: str = SEAT,
     reservations: Sequence[tuple[str, int]] = (),
@@ -61,26 +61,33 @@ def count_seats(
     wanted: int = 0,
     has_lease: bool = True,
 ) -> SeatCounts:
-    """Count a feature's seats, given the `use` at each server.
+    """Count a feature's seats, given the seats in use at each server.
 
-    Without `held`, all seats that are `away` count as offline. That is enough for a denial, which
-    must not look at every booking and lease.
+    Without `pool_held`, all seats that are `away` count as offline. That is enough for a denial,
+    which must not look at every booking and lease.
     """
     name, total = seats.feature, None if seats.is_unlimited else seats.shown_in_service
-    counts = SeatCounts(unit=unit, total=total, online=sum(use.values()), leveled=seats.leveled)
+    counts = SeatCounts(
+        unit=unit, total=total, online=sum(in_use_by_server.values()), leveled=seats.leveled
+    )
     counts.lingering = lingering
-    if held is not None:
-        counts.booked = held.booked[name]
-        counts.at_sites, counts.in_use_at_sites = held.sites.leased[name], held.sites.in_use[name]
-    counts.offline = seats.commuters - seats.leveled - counts.booked - counts.at_sites
+    if pool_held is not None:
+        counts.booked = pool_held.booked[name]
+        counts.at_sites, counts.in_use_at_sites = (
+            pool_held.sites.leased[name],
+            pool_held.sites.in_use[name],
+        )
+    counts.offline = seats.pool_held - seats.leveled - counts.booked - counts.at_sites
     if reservations:
-        counts.reserved = sum(split_reserved_seats(state, seats, use, reservations).values())
+        counts.reserved = sum(
+            split_reserved_seats(state, seats, in_use_by_server, reservations).values()
+        )
     if (users := state.named_users.get(name)) is not None and users.limit:
         counts.places, counts.places_assigned = users.limit, users.taken
     return counts.add_up(
         is_valid=has_lease and seats.status is CodeStatus.VALID,
         is_over=seats.excess_seats > 0,
-        down=sum(list_down_seats(state, seats, use).values()),
+        down=sum(list_down_seats(state, seats, in_use_by_server).values()),
         wanted=wanted,
     )
 
@@ -88,9 +95,9 @@ def count_seats(
 def split_reserved_seats(
     state: PoolState,
     seats: FeatureSeats,
-    use: Mapping[str, int],
+    in_use_by_server: Mapping[str, int],
     reservations: Sequence[tuple[str, int]],
 ) -> dict[str, int]:
     """Return the unused seats of each policy reservation, by the name of its quota counter."""
-    unused = max(0, seats.deployed - seats.commuters - sum(use.values()))
-    return state.rights.idle_reserved_seats(seats.deployed, unused, reservations)
+    unused = max(0, seats.deployed - seats.pool_held - sum(in_use_by_server.values()))
+    return state.quotas.idle_reserved_seats(seats.deployed, unused, reservations)

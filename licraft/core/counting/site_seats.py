@@ -31,10 +31,10 @@ def sum_site_seats(state: PoolState) -> SiteTotals:
     totals = SiteTotals()
     for site in state.sites.values():
         for id, lease in site.leases.items():
-            if (kept := state.kept.get(id)) is not None:
-                totals.leased[kept.feature] += kept.count
+            if (holding := state.pool_held.get(id)) is not None:
+                totals.leased[holding.feature] += holding.count
                 if lease.instance == site.instance:
-                    totals.in_use[kept.feature] += min(lease.in_use, kept.count)
+                    totals.in_use[holding.feature] += min(lease.in_use, holding.count)
     return totals
 
 
@@ -44,10 +44,10 @@ def list_site_seats(
     """Return a site's seats by feature, or with `earlier` those of the pools that it replaced."""
     found: dict[str, SeatsAtSite] = {}
     for id, lease in site.leases.items():
-        kept = state.kept.get(id)
-        if kept is not None and (lease.instance in site.past_instances) == earlier:
-            seats = found.setdefault(kept.feature, SeatsAtSite())
-            seats.leased += kept.count
-            seats.in_use += min(lease.in_use, kept.count)
-            seats.until_s = max(seats.until_s, kept.until_s)
+        holding = state.pool_held.get(id)
+        if holding is not None and (lease.instance in site.past_instances) == earlier:
+            seats = found.setdefault(holding.feature, SeatsAtSite())
+            seats.leased += holding.count
+            seats.in_use += min(lease.in_use, holding.count)
+            seats.until_s = max(seats.until_s, holding.until_s)
     return found

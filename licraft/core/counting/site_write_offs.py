@@ -49,17 +49,17 @@ def count_protected_seats(state: PoolState, site: Site) -> dict[str, int]:
 
 def count_withheld_after_write_offs(state: PoolState, sites: Iterable[Site]) -> Counter[str]:
     """Return the protected seats that written-off sites may hold beyond their known leases."""
-    most, caps, known = Counter[str](), Counter[str](), Counter[str]()
+    maximum, caps, known = Counter[str](), Counter[str](), Counter[str]()
     codes = Counter(code.feature for code in state.license.codes if not code.price)
     for site in sites:
         for feature, count in (site.protected_seats or {}).items():
             cap = resolve_limits(site.restored_limits or {}, feature).cap
-            most[feature] = max(most[feature], count)
+            maximum[feature] = max(maximum[feature], count)
             caps[feature] += count if cap and codes[feature] > 1 and count == ALL_SEATS else cap
         for id, lease in site.leases.items():
-            if lease.instance == site.instance and not site.serial and id in state.kept:
-                known[lease.seat_class.feature] += state.kept[id].count
-    return (most & caps) - known
+            if lease.instance == site.instance and not site.serial and id in state.pool_held:
+                known[lease.seat_class.feature] += state.pool_held[id].count
+    return (maximum & caps) - known
 
 
 def is_report_believed(site: Site, feature: str) -> bool:
@@ -77,8 +77,8 @@ def remember_protected_prices(state: PoolState) -> None:
             name: end_s for name, end_s in site.protected_until_s.items() if end_s > state.time_s
         }
         for id in site.leases:
-            if (kept := state.kept.get(id)) is not None and kept.feature in features:
-                ends[kept.feature] = max(kept.free_s, ends.get(kept.feature, 0))
+            if (holding := state.pool_held.get(id)) is not None and holding.feature in features:
+                ends[holding.feature] = max(holding.free_s, ends.get(holding.feature, 0))
         site.protected_until_s = ends
 
 

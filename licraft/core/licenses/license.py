@@ -233,10 +233,10 @@ def unpack_license(license: LicenseFile) -> LicenseFile:
 class Entitlement:
     """The seats that all license codes of one feature grant together on a given day.
 
-    A license code may assign its seats to particular servers. `shares` gives the total assigned to
-    each server, with unassigned seats under an empty name. `distribution` gives the final number
-    per server, after the unassigned seats are split evenly. Both are empty if no code assigns
-    seats.
+    A license code may assign its seats to particular servers. `assigned_seats` gives the total
+    assigned to each server, with unassigned seats under an empty name. `distribution` gives the
+    final number per server, after the unassigned seats are split evenly. Both are empty if no code
+    assigns seats.
 
     `overdraft` is the number of seats that may be used beyond `count`. `versions` gives the seats
     licensed for each product version, including the overdraft.
@@ -255,7 +255,7 @@ class Entitlement:
     starts: date | None
     expires: date | None
     threshold: float | None
-    shares: tuple[tuple[str, int], ...]
+    assigned_seats: tuple[tuple[str, int], ...]
     distribution: tuple[tuple[str, int], ...]
     versions: SeatsByVersion = ()
     overdraft: int = 0
@@ -417,7 +417,7 @@ def _feature_entitlement(
     expires = _latest_date if status is CodeStatus.EXPIRED else _earliest_date
     is_unlimited = any(code.is_uncounted for code in valid)
     counted = [] if is_unlimited else valid
-    shares = _sum_distributions(counted)
+    assigned_seats = _sum_distributions(counted)
     versions = seats_by_version(valid) if state_version >= 2 else ()
     return Entitlement(
         feature=feature,
@@ -427,9 +427,9 @@ def _feature_entitlement(
         starts=_latest_date([code.starts for code in shown]),
         expires=expires([code.expires for code in shown]),
         threshold=next((c.threshold for c in shown if c.threshold is not None), None),
-        shares=tuple(sorted(shares.items())),
-        distribution=tuple(sorted(_split_unassigned_seats(shares, servers).items()))
-        if shares
+        assigned_seats=tuple(sorted(assigned_seats.items())),
+        distribution=tuple(sorted(_split_unassigned_seats(assigned_seats, servers).items()))
+        if assigned_seats
         else (),
         versions=versions,
         overdraft=sum([code.overdraft for code in counted]) if state_version >= 2 else 0,
@@ -456,7 +456,7 @@ def _single_code_entitlement(
         code.starts,
         code.expires,
         code.threshold,
-        shares=(),
+        assigned_seats=(),
         distribution=(),
         versions=((code.version or "", code.count + overdraft),) if counted else (),
         overdraft=overdraft,
@@ -489,13 +489,15 @@ def _sum_distributions(codes: list[LicenseCode]) -> dict[str, int]:
     return total
 
 
-def _split_unassigned_seats(shares: dict[str, int], servers: Sequence[str]) -> dict[str, int]:
+def _split_unassigned_seats(
+    assigned_seats: dict[str, int], servers: Sequence[str]
+) -> dict[str, int]:
     """Return the seats per server, splitting unassigned seats evenly among `servers`.
 
     In the input, unassigned seats are listed under an empty server name.
     """
-    even = split_seats_evenly(shares.get("", 0), servers) if "" in shares else {}
-    named = {server: seats for server, seats in shares.items() if server}
+    even = split_seats_evenly(assigned_seats.get("", 0), servers) if "" in assigned_seats else {}
+    named = {server: seats for server, seats in assigned_seats.items() if server}
     return {name: even.get(name, 0) + named.get(name, 0) for name in even | named}
 
 

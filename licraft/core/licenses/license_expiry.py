@@ -71,16 +71,16 @@ def seats_on_date(plan: SeatSchedule, day: date) -> int:
 class UpcomingExpiry:
     """An upcoming expiration: `seats` seats of a feature expire after the UTC date `day`.
 
-    `days` is the number of days left, and `notice` is the value in `EXPIRY_WARNING_DAYS` whose
-    warning is due. If a price code expires, `seats` is 0. `is_uncounted` means that the feature
-    stops being uncounted.
+    `days` is the number of days left, and `warning_days` is the value in `EXPIRY_WARNING_DAYS`
+    whose warning is due. If a price code expires, `seats` is 0. `is_uncounted` means that the
+    feature stops being uncounted.
     """
 
     feature: str
     day: date
     days: int
     seats: int
-    notice: int
+    warning_days: int
     is_uncounted: bool = False
 
 
@@ -186,7 +186,7 @@ def find_expired_features(
 
 def latest_start_date_of_new_codes(
     license: LicenseFile,
-    known: LicenseFile,
+    existing: LicenseFile,
     pool: str,
     today: date,
     until: date,
@@ -194,10 +194,10 @@ def latest_start_date_of_new_codes(
 ) -> date | None:
     """Return the latest future start date among newly added license codes, or None.
 
-    A code is new if it is in `license` but not in `known`. A start date is ignored if it is later
-    than `until`, or if any currently valid code expires before that start date.
+    A code is new if it is in `license` but not in `existing`. A start date is ignored if it is
+    later than `until`, or if any currently valid code expires before that start date.
     """
-    old = {code.code for code in known.codes}
+    old = {code.code for code in existing.codes}
     valid = [c for c in license.codes if c.status(pool, today, pool_key) is CodeStatus.VALID]
     until = min([until, *(code.expires for code in valid if code.expires)])
     starts = [

@@ -232,8 +232,8 @@ def free_seats_within_limits(
             key,
             min(
                 (
-                    most - counter.get(key, 0)
-                    for most, counter in ((most_held, held), (most_proved, proved))
+                    maximum - counter.get(key, 0)
+                    for maximum, counter in ((most_held, held), (most_proved, proved))
                     if counter is not None
                 ),
                 default=0,

@@ -115,13 +115,13 @@ def redistribute_places(names: NamedUserList) -> None:
     def is_full() -> bool:
         return 0 < names.limit <= len(placed) + names.second_places
 
-    for most in (1, len(names.classes)):  # Everyone's first place comes before any second one.
+    for maximum in (1, len(names.classes)):  # Everyone's first place comes before any second one.
         for name, user in current.items():
             if not (user.used or is_full()):
                 placed[name] = ()
             for place in user.used:
                 before = placed.get(name, ())
-                may_add = len(before) < most and not is_full()
+                may_add = len(before) < maximum and not is_full()
                 if may_add and (after := _reenter(names, before, place, must_fit=True)):
                     placed[name] = after
     for name in current:

@@ -130,9 +130,9 @@ class NamedUserList:
         return self.taken < self.limit
 
 
-def add_named_users(lists: dict[str, NamedUserList], more: dict[str, NamedUserList]) -> None:
+def add_named_users(lists: dict[str, NamedUserList], added: dict[str, NamedUserList]) -> None:
     """Add the users from one part of a backup to the lists from the earlier parts."""
-    for feature, names in more.items():
+    for feature, names in added.items():
         # Classes are assigned again when the license is installed.
         users = {name: replace(user, classes=()) for name, user in names.users.items()}
         lists.setdefault(feature, NamedUserList()).users |= users

@@ -959,7 +959,7 @@ class ReturnBooked(Command):
 
 @dataclass(frozen=True, slots=True)
 class Redistribute(Command):
-    """Move seats between servers so that each gets its configured share again.
+    """Move seats between servers so that each gets its target again.
 
     This is proposed after a stopped or drained server resumes granting seats.
     """

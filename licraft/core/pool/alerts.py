@@ -55,9 +55,9 @@ class TrackedAlert:
     """The log index at which it was raised. This distinguishes recurrences of the same alert."""
     since_s: int
     """When it was raised, on the pool clock."""
-    told: bool = False
+    is_notified: bool = False
     """Whether every channel has finished sending the notification that it was raised."""
-    over: bool = False
+    is_resolved: bool = False
     """Whether it is resolved."""
     details: AlertDetails | None = field(default=None, metadata=added_in_version(4))
     """None if it was raised before state version 4, when an alert consisted only of its text."""
@@ -69,4 +69,4 @@ class TrackedAlert:
     @property
     def needs_notification(self) -> bool:
         """Whether a channel, such as email, still has to send a notification for this alert."""
-        return self.over or not self.told
+        return self.is_resolved or not self.is_notified

@@ -38,13 +38,14 @@ def extract_backup(state: PoolState) -> PoolState:
     A batch job may have checked out some of the seats that it booked. Those checkouts do not
     survive the loss of the servers, so the copy shows the seats as booked but unused.
     """
-    kept = {
-        id: _copy_without_job_step_seats(each, state.version) for id, each in state.kept.items()
+    holding = {
+        id: _copy_without_job_step_seats(each, state.version)
+        for id, each in state.pool_held.items()
     }
-    away, rights = count_idle_held_seats(kept), QuotaState()
-    for id, right in state.rights.held.items():
-        if id in kept and right.is_for_license and not right.group:
-            rights.add_claim(id, replace(right.without_keys(), servers=("",)))
+    away, quotas = count_idle_held_seats(holding), QuotaState()
+    for id, claim in state.quotas.claims.items():
+        if id in holding and claim.is_for_license and not claim.group:
+            quotas.add_claim(id, replace(claim.without_keys(), servers=("",)))
     features = state.table.features.items()
     return PoolState(
         state.pool,
@@ -58,7 +59,7 @@ def extract_backup(state: PoolState) -> PoolState:
         version=state.version,
         audit=state.audit,
         pool_key=state.pool_key,
-        taken_off_s=state.taken_off_s,
+        set_back_s=state.set_back_s,
         jumps=state.jumps,
         restored=state.restored,
         ancestors=state.instances[-_MAX_ANCESTORS:] if state.version >= 4 else (),
@@ -88,32 +89,32 @@ def extract_backup(state: PoolState) -> PoolState:
         uplink=state.uplink and Uplink(state.uplink.connection),
         site_membership=SiteMembership(usage_since_s=state.site_membership.usage_since_s),
         site_gaps=state.site_gaps,
-        rights=rights,
-        kept=kept,
+        quotas=quotas,
+        pool_held=holding,
         bookings={
-            job: Booking(dict(b.features), b.client, b.from_s, b.lasts_s, b.until_s, b.index)
+            job: Booking(dict(b.features), b.client, b.from_s, b.duration_s, b.until_s, b.index)
             for job, b in state.bookings.items()
         },
     )
 
 
-def _copy_without_job_step_seats(kept: PoolHeldSeats, state_version: int) -> PoolHeldSeats:
+def _copy_without_job_step_seats(holding: PoolHeldSeats, state_version: int) -> PoolHeldSeats:
     # Up to 100,000 of these calls block the server, and `replace` is five times slower.
     return PoolHeldSeats(
-        kept.purpose,
-        kept.feature,
-        kept.count,
-        kept.client,
-        kept.until_s,
-        kept.free_s,
-        kept.about,
-        kept.group,
+        holding.purpose,
+        holding.feature,
+        holding.count,
+        holding.client,
+        holding.until_s,
+        holding.free_s,
+        holding.held_for,
+        holding.group,
         {},
-        kept.written_off,
-        kept.since_s,
-        kept.vendor if state_version >= 5 else "",
-        kept.product,
-        kept.no_write_off,
+        holding.written_off,
+        holding.since_s,
+        holding.vendor if state_version >= 5 else "",
+        holding.product,
+        holding.no_write_off,
     )
 
 
@@ -128,7 +129,7 @@ def copy_feature_settings(seats: FeatureSeats, away: int) -> FeatureSeats:
         seats.feature,
         retired=seats.retired + sum(seats.retiring.values()),
         deployed=away,
-        commuters=away,
+        pool_held=away,
         target=dict(seats.target) if own and seats.target is not None else None,
         status=seats.status,
         version=seats.version,
@@ -142,7 +143,7 @@ def copy_feature_settings(seats: FeatureSeats, away: int) -> FeatureSeats:
 def are_pool_held_seats_consistent(state: PoolState) -> bool:
     """Return whether a backup's offline and booked seats are consistent.
 
-    Each entry in `state.kept` must be a valid offline checkout or match a booking.
+    Each entry in `state.pool_held` must be a valid offline checkout or match a booking.
     """
     booked = {
         booked_seats_id(job, feature): feature
@@ -151,11 +152,13 @@ def are_pool_held_seats_consistent(state: PoolState) -> bool:
         for feature in booking.features
     }
     found = {
-        id: k.requested_feature for id, k in state.kept.items() if k.purpose is HoldPurpose.BOOKING
+        id: k.requested_feature
+        for id, k in state.pool_held.items()
+        if k.purpose is HoldPurpose.BOOKING
     }
     return (
         found == booked
-        and len(state.kept) <= MAX_POOL_HELD
-        and not any(is_step_checkout(id) for id in state.kept.keys() - found.keys())
-        and all(kept.count >= 0 for kept in state.kept.values())
+        and len(state.pool_held) <= MAX_POOL_HELD
+        and not any(is_step_checkout(id) for id in state.pool_held.keys() - found.keys())
+        and all(holding.count >= 0 for holding in state.pool_held.values())
     )

@@ -65,28 +65,28 @@ def _check_allocations(state: PoolState, seats: FeatureSeats) -> Iterator[str]:
 
 
 def _check_pool_held_seats(state: PoolState) -> Iterator[str]:
-    """Check each feature's total of offline and booked seats against `state.kept`.
+    """Check each feature's total of offline and booked seats against `state.pool_held`.
 
-    `state.kept` lists the individual offline checkouts and booked seats.
+    `state.pool_held` lists the individual offline checkouts and booked seats.
     """
-    kept = count_idle_held_seats(state.kept)
+    holding = count_idle_held_seats(state.pool_held)
     for feature, seats in state.table.features.items():
-        count = kept.pop(feature, 0)
-        if count != seats.commuters - seats.leveled:
-            yield f"{feature}: {seats.commuters - seats.leveled} seats are kept, for {count}"
-    for feature, count in kept.items():
+        count = holding.pop(feature, 0)
+        if count != seats.pool_held - seats.leveled:
+            yield f"{feature}: {seats.pool_held - seats.leveled} seats are kept, for {count}"
+    for feature, count in holding.items():
         if count:
             yield f"{feature}: {count} seats are kept, and there are none"
 
 
 def _check_level_groups(state: PoolState) -> Iterator[str]:
     """Check that the pool holds each group's charge, and that its members' claims add up to it."""
-    rights, charged = state.rights, Counter[str]()
-    for name, group in rights.groups.items():
+    quotas, charged = state.quotas, Counter[str]()
+    for name, group in quotas.groups.items():
         charged[group.feature] += group.units
-        if not group.members or tuple(rights.list_members(name)) != group.members:
+        if not group.members or tuple(quotas.list_members(name)) != group.members:
             yield f"group {name}: its members {group.members} do not all have a claim"
-        elif (claimed := sum(rights.held[id].count for id in group.members)) != group.units:
+        elif (claimed := sum(quotas.claims[id].count for id in group.members)) != group.units:
             yield f"group {name}: holds {group.units} units, and its members claim {claimed}"
     leveled = Counter({name: seats.leveled for name, seats in state.table.features.items()})
     if charged != leveled:
@@ -102,7 +102,7 @@ def _check_checkout_move_history(state: PoolState, server: ServerState) -> Itera
     name = server.name
     if server.moved_index > state.index:
         yield f"{name}: moved at {server.moved_index}, after log index {state.index}"
-    for id, (to, index) in server.gone.items():
+    for id, (to, index) in server.moved_checkouts.items():
         new = state.servers.get(to)
         if to == name or not 0 < index <= state.index:
             yield f"{name}: {id} gone to {to} at {index}, by log index {state.index}"
@@ -113,5 +113,5 @@ def _check_checkout_move_history(state: PoolState, server: ServerState) -> Itera
                 yield f"{name}: {id} gone to {to}, which was never a server of the pool"
         elif new.moved_index < index:
             yield f"{name}: {id} gone to {to} at {index}, where the last came at {new.moved_index}"
-        elif id in new.gone and new.gone[id][1] < index:
+        elif id in new.moved_checkouts and new.moved_checkouts[id][1] < index:
             yield f"{name}: {id} gone to {to} at {index}, and on from there before"

@@ -39,20 +39,20 @@ class PolicyFile:
         """
         named: dict[bytes, tuple[int, int]] = {}
         patterns: list[tuple[int, str, int]] = []
-        for place, (name, most) in enumerate(self.overdraft):
+        for place, (name, maximum) in enumerate(self.overdraft):
             if "*" in name:
-                patterns.append((place, name, most))
+                patterns.append((place, name, maximum))
             else:
-                named.setdefault(name.encode().lower(), (place, most))
+                named.setdefault(name.encode().lower(), (place, maximum))
         nowhere = len(self.overdraft), MAX_SEATS
 
         def most_of(feature: str) -> int:
             first, found = named.get(feature.encode().lower(), nowhere)
-            for place, name, most in patterns:
+            for place, name, maximum in patterns:
                 if place > first:
                     break
                 if _matches_feature(name, feature):
-                    return most
+                    return maximum
             return found
 
         return most_of

@@ -80,9 +80,9 @@ class ServerState:
     results: tuple[CommandOutcome, ...] = ()
     """The outcomes of that entry, which are returned again if it is retried."""
     removing: bool = False
-    knows: int = 1
+    max_state_version: int = 1
     """The newest state version that the server could read when it came up."""
-    gone: dict[str, tuple[str, int]] = field(default_factory=dict)
+    moved_checkouts: dict[str, tuple[str, int]] = field(default_factory=dict)
     """The checkouts that moved to another server, with the destination and log index of each.
 
     An entry is retained for as long as a client may use a token from before the move.
@@ -93,7 +93,7 @@ class ServerState:
     """Whether an administrator has drained the server. This persists while it is down."""
     license_conflict: str = ""
     """The SHA-256 of a different license file that it has with the pool's sequence number."""
-    real_s: int = field(default=0, metadata=added_in_version(4))
+    raw_wall_s: int = field(default=0, metadata=added_in_version(4))
     """The raw wall clock as last reported, even if the pool clock distrusts it; 0 if unknown."""
     slow_disk: bool = field(default=False, metadata=added_in_version(4))
     """Whether the server's disk is slow, as last reported."""
@@ -204,7 +204,7 @@ class PoolState:
     table: AllocationTable = field(default_factory=AllocationTable)
     license: LicenseFile = NO_LICENSE
     clock_s: int = 0
-    """The pool clock before `taken_off_s` is subtracted, in seconds since 1970. Never decreases."""
+    """The pool clock before `set_back_s` is subtracted, in seconds since 1970. Never decreases."""
     preferred_leader: str = ""
     """The leader that an administrator chose, or "" for the first server in priority order."""
     members_index: int = 0
@@ -222,17 +222,17 @@ class PoolState:
     audit: AuditTail = field(default_factory=AuditTail)
     pool_key: str = ""
     """The public key derived from `secret`, in base64url."""
-    taken_off_s: int = field(default=0, metadata=added_in_version(2))
+    set_back_s: int = field(default=0, metadata=added_in_version(2))
     """The total number of seconds by which administrators have set the pool clock back."""
     jumps: tuple[tuple[int, int], ...] = field(default=(), metadata=added_in_version(2))
     """Recent forward jumps of `clock_s`, each as (size in seconds, clock value after the jump)."""
     policy: PolicyFile = field(default=NO_POLICY, metadata=added_in_version(2))
-    rights: QuotaState = field(default_factory=QuotaState, metadata=added_in_version(2))
-    kept: dict[str, PoolHeldSeats] = field(default_factory=dict, metadata=added_in_version(2))
+    quotas: QuotaState = field(default_factory=QuotaState, metadata=added_in_version(2))
+    pool_held: dict[str, PoolHeldSeats] = field(default_factory=dict, metadata=added_in_version(2))
     """The pool-held seats (see `core.seats.pool_held_seats`), by the ID of the original checkout.
     """
     bookings: dict[str, Booking] = field(default_factory=dict, metadata=added_in_version(2))
-    """Bookings by job. Their seats are in `kept`, under
+    """Bookings by job. Their seats are in `pool_held`, under
     `core.seats.pool_held_seats.booked_seats_id`.
     """
     waiting: WaitQueueState = field(default_factory=WaitQueueState, metadata=added_in_version(2))
@@ -240,7 +240,9 @@ class PoolState:
     """If the pool was restored from a backup: the time of the backup and the time of the
     restore.
     """
-    notices: dict[str, TrackedAlert] = field(default_factory=dict, metadata=added_in_version(3))
+    tracked_alerts: dict[str, TrackedAlert] = field(
+        default_factory=dict, metadata=added_in_version(3)
+    )
     """The alerts that notifications are sent for, by a key that is stable while the alert lasts."""
     shown_as: str = field(default="", metadata=added_in_version(3))
     """The pool's display name, if it differs from `pool`."""
@@ -327,7 +329,7 @@ class PoolState:
     @property
     def time_s(self) -> int:
         """The current time on the pool clock, in seconds since 1970."""
-        return self.clock_s - self.taken_off_s
+        return self.clock_s - self.set_back_s
 
     @property
     def median_wall_clock_s(self) -> int:
@@ -336,7 +338,9 @@ class PoolState:
         Timestamps use this time, because the pool clock can lag behind for hours after an outage.
         Decisions never depend on it.
         """
-        times = sorted(s.real_s for s in self.servers.values() if s.is_active and s.real_s > 0)
+        times = sorted(
+            s.raw_wall_s for s in self.servers.values() if s.is_active and s.raw_wall_s > 0
+        )
         return times[(len(times) - 1) // 2] if times else self.time_s
 
     @property
@@ -382,7 +386,7 @@ class PoolState:
         """Return the ID of the booked seats that a job step has checked out from, or ""."""
         job = job_of_checkout(step)
         for feature in self.bookings[job].features if job in self.bookings else ():
-            booked = self.kept.get(id := booked_seats_id(job, feature))
+            booked = self.pool_held.get(id := booked_seats_id(job, feature))
             if booked is not None and step in booked.lent:
                 return id
         return ""

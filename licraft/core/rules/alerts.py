@@ -20,34 +20,34 @@ DETAILS_SINCE = 4
 @rule_for(NoteTrouble)
 def record_alerts(state: PoolState, command: NoteTrouble, events: list[Event]) -> CommandOutcome:
     """Record raised and resolved alerts, and the notifications that were sent."""
-    notices = state.notices
+    tracked_alerts = state.tracked_alerts
     if state.version < DETAILS_SINCE:  # A snapshot would lose the newer fields.
         command = NoteTrouble(command.server, command.begun, command.over, command.told)
     details = {each.key: each for each in command.details}
     for key, text in command.begun:
-        if key in notices or len(notices) < MAX_TRACKED_ALERTS:
-            notices[key] = TrackedAlert(
+        if key in tracked_alerts or len(tracked_alerts) < MAX_TRACKED_ALERTS:
+            tracked_alerts[key] = TrackedAlert(
                 text, state.index, state.time_s, details=details.get(key), changed_s=command.time_s
             )
     for key in command.over:
-        if (notice := notices.get(key)) is not None and not notice.over:
-            notice.over, notice.changed_s, notice.progress = True, command.time_s, {}
+        if (tracked := tracked_alerts.get(key)) is not None and not tracked.is_resolved:
+            tracked.is_resolved, tracked.changed_s, tracked.progress = True, command.time_s, {}
     for receipt in command.receipts:
-        _record_delivery_receipt(notices.get(receipt.key), receipt)
+        _record_delivery_receipt(tracked_alerts.get(receipt.key), receipt)
     for key, was_over in command.told:
-        if (notice := notices.get(key)) is None:
+        if (tracked := tracked_alerts.get(key)) is None:
             continue
         if not was_over:
-            notice.told = True
-            if not notice.over:
-                notice.progress = {}
-        elif notice.over:
-            del notices[key]
+            tracked.is_notified = True
+            if not tracked.is_resolved:
+                tracked.progress = {}
+        elif tracked.is_resolved:
+            del tracked_alerts[key]
     return DONE
 
 
-def _record_delivery_receipt(notice: TrackedAlert | None, receipt: DeliveryReceipt) -> None:
-    if notice is None or (notice.index, notice.over) != (receipt.index, receipt.over):
+def _record_delivery_receipt(tracked: TrackedAlert | None, receipt: DeliveryReceipt) -> None:
+    if tracked is None or (tracked.index, tracked.is_resolved) != (receipt.index, receipt.over):
         return  # The alert has changed since this notification was sent.
-    if notice.needs_notification and notice.progress.get(receipt.channel) != ():
-        notice.progress[receipt.channel] = receipt.retry_to
+    if tracked.needs_notification and tracked.progress.get(receipt.channel) != ():
+        tracked.progress[receipt.channel] = receipt.retry_to

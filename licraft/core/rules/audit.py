@@ -45,7 +45,7 @@ _MAX_WHERE = 64
 _EPOCH = datetime(1970, 1, 1)
 _UNAUDITED_FIELDS = ("pending", "own_target")
 _SEAT_COUNT_FIELDS = ("deployed", "free", "allocations", "above_target")
-_WRITTEN_AS = {"above_target": "surplus"}
+_WRITTEN_AS = {"above_target": "surplus", "pool_held": "commuters", "recount_version": "uncounted"}
 
 
 @rule_for(Audited)
@@ -169,7 +169,7 @@ def _describe_site(state: PoolState, name: str) -> dict[str, str]:
     site = state.sites.get(name)
     if site is None:
         return {}
-    seats = sum(state.kept[id].count for id in site.leases if id in state.kept)
+    seats = sum(state.pool_held[id].count for id in site.leases if id in state.pool_held)
     found = {"credential": site.credential[:8] or "revoked", "leased": str(seats)}
     return found | {"limits": _format_value(site.limits)}
 
@@ -196,8 +196,8 @@ def _describe_license(state: PoolState) -> dict[str, str]:
     return found
 
 
-def _format_changed_values(found: dict[str, str], names: list[str]) -> str:
-    return _truncate(", ".join(f"{name} {found[name] or '-'}" for name in names if name in found))
+def _format_changed_values(values: dict[str, str], names: list[str]) -> str:
+    return _truncate(", ".join(f"{name} {values[name] or '-'}" for name in names if name in values))
 
 
 def _format_fields(value: Any) -> Iterator[str]:

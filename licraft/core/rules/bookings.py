@@ -118,13 +118,13 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
     features = {name: count for name, count in features.items() if count}
     if not features or min(features.values()) < 0:
         return NO_EFFECT
-    lacking = _count_added_seats(before, features) if booking.is_held else {}
+    missing = _count_added_seats(before, features) if booking.is_held else {}
     coming = _requested_seats(command)
-    if coming != lacking or len(coming) != len(command.checkouts):
+    if coming != missing or len(coming) != len(command.checkouts):
         return NO_EFFECT  # A concurrent change was applied first.
     if not _has_seats_to_book(state, server, command):
         return NO_EFFECT
-    parts = {name: state.kept[booked_seats_id(command.job, name)] for name in before}
+    parts = {name: state.pool_held[booked_seats_id(command.job, name)] for name in before}
     is_excess = state.version >= admission.SINCE and judge_booking_change(state, command)
     if is_excess or _would_take_seats_in_use(parts, features):
         return refused_outcome(DenialCode.NO_SEATS)
@@ -135,7 +135,7 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
     booking.features = features
     record_activity(state, booking)
     until_s = booking.until_s if command.until_s is None else command.until_s
-    booking.lasts_s += until_s - booking.until_s
+    booking.duration_s += until_s - booking.until_s
     booking.until_s = until_s
     for name, part in parts.items():
         part.until_s = part.free_s = until_s
@@ -187,17 +187,17 @@ def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> C
     freed = 0
     for feature in booking.features if booking.is_held else ():
         id = booked_seats_id(command.job, feature)
-        lent, right = state.kept[id].lent, state.rights.held.get(id)
+        lent, claim = state.pool_held[id].lent, state.quotas.claims.get(id)
         freed += free_held_seats(state, id, command.why, events)
-        if right is not None:
+        if claim is not None:
             for step, seats in lent.items():
                 theirs = replace(
-                    right.shrunk_to(seats.count, seats.product), servers=(seats.server,)
+                    claim.shrunk_to(seats.count, seats.product), servers=(seats.server,)
                 )
-                own = state.rights.held.get(step) if state.version >= admission.SINCE else None
-                state.rights.add_claim(step, theirs)
+                own = state.quotas.claims.get(step) if state.version >= admission.SINCE else None
+                state.quotas.add_claim(step, theirs)
                 if own is None or not own.terms:
-                    right = replace(right, terms=drop_seats(right.terms, seats.count))
+                    claim = replace(claim, terms=drop_seats(claim.terms, seats.count))
     return CommandOutcome(CommandEffect.DONE, freed)
 
 
@@ -206,25 +206,27 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
     """Move seats from a job's booking to the requesting server, for one of the job's steps."""
     job, name = job_of_checkout(command.id), requested_feature(command.feature, command.product)
     claim = command.claim if state.version >= admission.SINCE else None
-    kept = state.kept.get(claim.instead_of if claim else booked_seats_id(job, name))
+    holding = state.pool_held.get(claim.instead_of if claim else booked_seats_id(job, name))
     booking = state.bookings.get(job)
     server, seats = state.servers.get(command.server), state.table.features.get(command.feature)
-    if kept is None or seats is None or server is None or not server.may_grant:
+    if holding is None or seats is None or server is None or not server.may_grant:
         return NO_EFFECT
     if booking is None or not command.id.startswith(job_step_checkout_id(job, booking, "")):
         return NO_EFFECT
-    if state.find_lending_entry(command.id) or state.time_s >= kept.until_s:
+    if state.find_lending_entry(command.id) or state.time_s >= holding.until_s:
         return NO_EFFECT
     if seats.status is not CodeStatus.VALID or (seats.excess_seats and claim is None):
         return refused_outcome(DenialCode.NOT_LICENSED)
-    fits = _is_claim_of(command, claim) if claim else kept.can_lend(command.count, command.product)
-    if kept.feature != command.feature or not fits:
-        return refused_outcome(DenialCode.NO_SEATS, kept.idle_count)
+    fits = (
+        _is_claim_of(command, claim) if claim else holding.can_lend(command.count, command.product)
+    )
+    if holding.feature != command.feature or not fits:
+        return refused_outcome(DenialCode.NO_SEATS, holding.idle_count)
     step = JobStepSeats(server.name, command.count, command.client, command.product)
     if claim is not None and (outcome := claim_for_step(state, claim, step)) is not DONE:
         return outcome
     seats.move_from_pool_held(command.count, server.name)
-    kept.lent[command.id] = step
+    holding.lent[command.id] = step
     _redirect_step_tokens(state, command.id, server)
     record_checkout_move(state, command.id, None, server)
     events += (
@@ -246,8 +248,8 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
 def _redirect_step_tokens(state: PoolState, id: str, server: ServerState) -> None:
     """Redirect the old tokens of a job step to its new server."""
     for other in state.servers.values():
-        if id in other.gone:
-            other.gone[id] = (server.name, state.index)
+        if id in other.moved_checkouts:
+            other.moved_checkouts[id] = (server.name, state.index)
 
 
 def _is_claim_of(step: LendBooked, claim: TakeRight) -> bool:
@@ -266,17 +268,17 @@ def return_booked_seats(
 ) -> CommandOutcome:
     """Return the seats of a finished job step to the job's booking."""
     part = booked_seats_id(job_of_checkout(command.id), command.feature)
-    kept = state.kept.get(part)
+    holding = state.pool_held.get(part)
     server, seats = (
         state.servers.get(command.server),
-        state.table.features.get(kept.feature) if kept else None,
+        state.table.features.get(holding.feature) if holding else None,
     )
-    lent = kept.lent.get(command.id) if kept is not None else None
-    if kept is None or lent is None or seats is None or server is None:
+    lent = holding.lent.get(command.id) if holding is not None else None
+    if holding is None or lent is None or seats is None or server is None:
         return NO_EFFECT
     if lent.server != server.name or lent.count > seats.allocations.get(server.name, 0):
         return NO_EFFECT
-    if len(server.gone) >= MAX_MOVE_HISTORY:
+    if len(server.moved_checkouts) >= MAX_MOVE_HISTORY:
         return refused_outcome(DenialCode.OVERLOADED)
     if keys := release_step(state, part, command.id):
         events.append(QuotasChanged(keys))
@@ -288,13 +290,13 @@ def return_booked_seats(
 
 def reclaim_job_step_seats(state: PoolState, server: str) -> None:
     """Return to their bookings the seats that job steps had checked out at a failed server."""
-    for part, kept in state.kept.items():
-        seats = state.table.features.get(kept.feature)
-        for id, lent in list(kept.lent.items()):
+    for part, holding in state.pool_held.items():
+        seats = state.table.features.get(holding.feature)
+        for id, lent in list(holding.lent.items()):
             if lent.server == server and seats is not None:
                 left = min(lent.count, seats.allocations.get(server, 0))
                 release_step(state, part, id)
-                kept.count -= lent.count - left
+                holding.count -= lent.count - left
                 seats.move_to_pool_held(server, left)
 
 
@@ -314,10 +316,12 @@ def _has_seats_to_book(
     table, total = state.table.features, Counter[str]()
     for id, feature, count in command.checkouts:
         product = command.products.get(id)
-        known = state.kept.get(booked_seats_id(command.job, requested_feature(feature, product)))
+        known = state.pool_held.get(
+            booked_seats_id(command.job, requested_feature(feature, product))
+        )
         if feature not in table or is_step_checkout(id) or count < (0 if product else 1):
             return False
-        if (known and known.feature != feature) or state.rights.is_member_at(id, server.name):
+        if (known and known.feature != feature) or state.quotas.is_member_at(id, server.name):
             return False
         total[feature] += count
     return all(
@@ -337,7 +341,9 @@ def _move_checkouts_to_booking(
     job, booking = command.job, state.bookings[command.job]
     client, until_s = booking.client, booking.until_s
     for id, feature, count in command.checkouts:
-        kept = PoolHeldSeats(HoldPurpose.BOOKING, feature, count, client, until_s, until_s, job)
-        kept.product = command.products.get(id)
-        entry = booked_seats_id(job, kept.requested_feature)
-        hold_checkout_seats(state, state.table.features[feature], server, id, kept, entry, events)
+        holding = PoolHeldSeats(HoldPurpose.BOOKING, feature, count, client, until_s, until_s, job)
+        holding.product = command.products.get(id)
+        entry = booked_seats_id(job, holding.requested_feature)
+        hold_checkout_seats(
+            state, state.table.features[feature], server, id, holding, entry, events
+        )

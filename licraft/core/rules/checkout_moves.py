@@ -49,7 +49,7 @@ def hand_over_checkout(state: PoolState, command: HandOver, events: list[Event])
     if not command.count and command.product is None:
         events.append(_make_checkout_moved_event(command))
         return DONE
-    if len(issuer.gone) >= MAX_MOVE_HISTORY:
+    if len(issuer.moved_checkouts) >= MAX_MOVE_HISTORY:
         return NO_EFFECT
     return _move_checkout(state, command, issuer, server, events)
 
@@ -70,7 +70,7 @@ def adopt_checkout(state: PoolState, command: Adopt, events: list[Event]) -> Com
     server = state.servers.get(command.server)
     if issuer is None or issuer.status is not ServerStatus.DOWN or issuer.reclaimed:
         return NO_EFFECT
-    if issuer.down_index != command.down_index or command.id in issuer.gone:
+    if issuer.down_index != command.down_index or command.id in issuer.moved_checkouts:
         return NO_EFFECT
     if server is None or not server.is_active or server.removing:
         return NO_EFFECT
@@ -90,16 +90,18 @@ def discard_move_history(
     for server in state.servers.values():
         if server.status is ServerStatus.DOWN and not server.reclaimed:
             continue
-        kept = {id: move for id, move in server.gone.items() if move[1] > command.index}
-        changed = changed or len(kept) < len(server.gone)
-        server.gone = kept
+        retained = {
+            id: move for id, move in server.moved_checkouts.items() if move[1] > command.index
+        }
+        changed = changed or len(retained) < len(server.moved_checkouts)
+        server.moved_checkouts = retained
     return DONE if changed else NO_EFFECT
 
 
 def checkouts_adopted_from(server: ServerState) -> tuple[str, ...]:
     """Return the IDs of the checkouts that peers took over while `server` was down."""
     down_index = server.down_index
-    return tuple(id for id, (_, index) in server.gone.items() if 0 < down_index < index)
+    return tuple(id for id, (_, index) in server.moved_checkouts.items() if 0 < down_index < index)
 
 
 def record_checkout_move(
@@ -117,11 +119,11 @@ def record_checkout_move(
     `issuer` learns of the move only when it comes back up.
     """
     if issuer is not None:
-        issuer.gone[id] = (server.name if server is not None else "", state.index)
+        issuer.moved_checkouts[id] = (server.name if server is not None else "", state.index)
         if not adopted:
             issuer.moved_index = state.index
     if server is not None:
-        server.gone.pop(id, None)
+        server.moved_checkouts.pop(id, None)
         server.moved_index = state.index
 
 
@@ -148,7 +150,7 @@ def _move_checkout(
     move_claim(state, seats, command.id, command.count, issuer.name, server.name)
     name, is_booked = requested_feature(command.feature, product), False
     for booked_as in (name, command.feature):
-        booked = state.kept.get(booked_seats_id(job_of_checkout(command.id), booked_as))
+        booked = state.pool_held.get(booked_seats_id(job_of_checkout(command.id), booked_as))
         if booked is not None and command.id in booked.lent:
             booked.lent[command.id].server = server.name
             is_booked = True

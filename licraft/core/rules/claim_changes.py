@@ -24,16 +24,16 @@ from licraft.core.seats.quota import QuotaClaim
 @rule_for(RenameClaim)
 def rename_claim(state: PoolState, command: RenameClaim, events: list[Event]) -> CommandOutcome:
     """Give a claim another ID. It keeps its counters and its place in a group."""
-    rights, id, new_id = state.rights, command.id, command.new_id
-    claim = rights.held.get(id)
+    quotas, id, new_id = state.quotas, command.id, command.new_id
+    claim = quotas.claims.get(id)
     if claim is None or claim.servers != (command.server,):
         return NO_EFFECT
-    if new_id in rights.held or new_id in state.kept or id in state.kept:
+    if new_id in quotas.claims or new_id in state.pool_held or id in state.pool_held:
         return NO_EFFECT
-    rights.held[new_id] = rights.held.pop(id)
-    if (group := rights.groups.get(claim.group)) is not None:
+    quotas.claims[new_id] = quotas.claims.pop(id)
+    if (group := quotas.groups.get(claim.group)) is not None:
         members = tuple(new_id if each == id else each for each in group.members)
-        rights.groups[claim.group] = replace(group, members=members)
+        quotas.groups[claim.group] = replace(group, members=members)
         events.append(GroupChanged(claim.group, (new_id,)))
     return DONE
 
@@ -41,19 +41,19 @@ def rename_claim(state: PoolState, command: RenameClaim, events: list[Event]) ->
 @rule_for(RekeyClaim)
 def rekey_claim(state: PoolState, command: RekeyClaim, events: list[Event]) -> CommandOutcome:
     """Add a shared seat to counters of the policy, and remove it from others."""
-    rights, id = state.rights, command.id
-    claim = rights.held.get(id) or QuotaClaim((command.server,), command.feature, command.count)
-    is_own = command.server in claim.servers and id not in state.kept
+    quotas, id = state.quotas, command.id
+    claim = quotas.claims.get(id) or QuotaClaim((command.server,), command.feature, command.count)
+    is_own = command.server in claim.servers and id not in state.pool_held
     is_valid = claim.count > 0 and claim.feature in state.table.features
-    if not (is_own and is_valid and rights.policy and rights.policy == command.policy):
+    if not (is_own and is_valid and quotas.policy and quotas.policy == command.policy):
         return NO_EFFECT
     if command.limits and is_recounting(state):
         return NO_EFFECT
     if (full := find_full_limit(state, command)) is not None:
         return refused_outcome(DenialCode.LIMIT_REACHED, full.used)
     keys = dict.fromkeys(key for key in claim.keys + command.added if key not in command.removed)
-    rights.remove_claim(id)
-    rights.add_claim(id, replace(claim, keys=tuple(keys)))
+    quotas.remove_claim(id)
+    quotas.add_claim(id, replace(claim, keys=tuple(keys)))
     if command.removed:
         events.append(QuotasChanged(command.removed))
     return DONE
@@ -61,8 +61,10 @@ def rekey_claim(state: PoolState, command: RekeyClaim, events: list[Event]) -> C
 
 def find_full_limit(state: PoolState, command: RekeyClaim) -> Quota | None:
     """Return a limit that does not count a shared seat yet, and has no room for it."""
-    id, known = command.id, state.rights.held.get(command.id)
-    limits = tuple(each for each in command.limits if known is None or each[0] not in known.keys)
+    id, existing = command.id, state.quotas.claims.get(command.id)
+    limits = tuple(
+        each for each in command.limits if existing is None or each[0] not in existing.keys
+    )
     if not limits or command.feature not in state.table.features:
         return None
     return find_shortage(

@@ -28,12 +28,12 @@ _NO_CLAIM = QuotaClaim((), "", 0)
 
 def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> CommandOutcome:
     """Add the claim of a new step, if it fits in place of its booking's idle seats."""
-    rights, part = state.rights, claim.instead_of
-    if claim.id in rights.held or (claim.product and claim.product.claim.group):
+    quotas, part = state.quotas, claim.instead_of
+    if claim.id in quotas.claims or (claim.product and claim.product.claim.group):
         return NO_EFFECT
     if (outcome := judge_claim(state, claim, admission.find_shortage(state, claim))) is not DONE:
         return outcome
-    booked, is_proved = rights.held.get(part, _NO_CLAIM), claim.proofs is not None
+    booked, is_proved = quotas.claims.get(part, _NO_CLAIM), claim.proofs is not None
     seats = state.table.features[claim.feature]
     free = admission.list_free_terms(state, admission.count_others(state, claim), seats, claim)
     terms = choose_terms(free, claim.count, proved=is_proved)
@@ -48,7 +48,7 @@ def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> Co
             count_too_old_versions(seats.versions, each) for each in (booked.version, version)
         )
         version = None if has >= needs else version
-    product = state.kept[part].product
+    product = state.pool_held[part].product
     if demand and product and product.terms not in demand.other_terms:
         demand = None
     own = QuotaClaim(
@@ -57,7 +57,7 @@ def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> Co
         product=demand.claim if demand else None,
     )
     if own.is_for_license:
-        rights.add_claim(claim.id, own)
+        quotas.add_claim(claim.id, own)
     return DONE
 
 
@@ -69,15 +69,15 @@ def record_activity(state: PoolState, booking: Booking) -> None:
 
 def release_step(state: PoolState, part: str, id: str) -> tuple[str, ...]:
     """Remove an ended step from its booking. Return the policy's counters that it has left."""
-    step, own = state.kept[part].lent.pop(id), state.rights.held.get(id)
+    step, own = state.pool_held[part].lent.pop(id), state.quotas.claims.get(id)
     if booking := state.bookings.get(job_of_checkout(part)):
         record_activity(state, booking)
     if own is None or own.group or state.version < admission.SINCE:
         return ()
-    state.rights.remove_claim(id)
-    if step.has_booked_terms and part in state.rights.held:
+    state.quotas.remove_claim(id)
+    if step.has_booked_terms and part in state.quotas.claims:
         total = dict[str, int]()
-        for key, count in state.rights.held[part].terms + own.terms:
+        for key, count in state.quotas.claims[part].terms + own.terms:
             total[key] = total.get(key, 0) + count
         _set_terms(state, part, tuple(total.items()))
     return own.all_keys
@@ -85,13 +85,13 @@ def release_step(state: PoolState, part: str, id: str) -> tuple[str, ...]:
 
 def trim_booked_terms(state: PoolState, part: str) -> None:
     """After a booking has shrunk, drop the license terms for which it has no seats anymore."""
-    terms = state.rights.held.get(part, _NO_CLAIM).terms
-    count = admission.count_booked_terms(state, state.kept[part])
+    terms = state.quotas.claims.get(part, _NO_CLAIM).terms
+    count = admission.count_booked_terms(state, state.pool_held[part])
     if state.version >= admission.SINCE and count < sum(seats for _, seats in terms):
         _set_terms(state, part, take_seats(terms, count))
 
 
 def _set_terms(state: PoolState, id: str, terms: SeatsByTerms) -> None:
-    claim = state.rights.held[id]
-    state.rights.remove_claim(id)
-    state.rights.add_claim(id, replace(claim, terms=terms))
+    claim = state.quotas.claims[id]
+    state.quotas.remove_claim(id)
+    state.quotas.add_claim(id, replace(claim, terms=terms))

@@ -44,10 +44,10 @@ def sync_ldap_groups(
     apply_ldap_sync(state, command.sync, tuple(ldap.groups))
     if command.sync.batch:
         events.append(PolicyChanged(state.policy.number))
-        if state.rights.policy:
+        if state.quotas.policy:
             # Seats in use may now belong to other limits. The existing claims stay, and no new
             # ones are accepted until the servers have corrected them.
-            state.rights.begun, state.rights.noted = state.index, ()
+            state.quotas.recount_index, state.quotas.recounted_servers = state.index, ()
     return DONE
 
 

@@ -23,13 +23,13 @@ def find_join_cost(state: PoolState, command: TakeRight, demand: ProductDemand) 
     view may be outdated, so this is where the cost is decided.
     """
     group, seats = (
-        state.rights.groups.get(demand.claim.group),
+        state.quotas.groups.get(demand.claim.group),
         state.table.features[command.feature],
     )
     owner = group.owner if group else demand.owner
     if len(owner) != 2 or owner != demand.owner or (group and group.feature != command.feature):
         return None
-    cost = state.rights.cost_of_joining(demand.claim)
+    cost = state.quotas.cost_of_joining(demand.claim)
     offered = min(command.count, seats.allocations.get(command.server, 0))
     return None if cost > offered or (cost and seats.excess_seats) else cost
 
@@ -39,8 +39,8 @@ def join_group(
 ) -> None:
     """Add a claim to its group, and move the claim's seats from its server to the pool."""
     name, cost, seats = demand.claim.group, command.count, state.table.features[command.feature]
-    group = state.rights.groups.get(name) or LevelGroup(command.feature, demand.owner)
-    state.rights.groups[name] = LevelGroup(
+    group = state.quotas.groups.get(name) or LevelGroup(command.feature, demand.owner)
+    state.quotas.groups[name] = LevelGroup(
         group.feature, group.owner, group.units + cost, (*group.members, command.id)
     )
     if cost:
@@ -52,18 +52,18 @@ def join_group(
 
 
 def ensure_membership(state: PoolState, id: str, product: Product, server: str) -> bool:
-    """Give a leveled checkout on `server` its own claim if a share covers it.
+    """Give a leveled checkout on `server` its own claim if a cached claim covers it.
 
     Return False if it has neither.
     """
-    rights = state.rights
-    if id in rights.held:
-        return rights.pays_for(id, product, server)
-    share = rights.find_share(product, server)
-    if share is None or share.product is None:
+    quotas = state.quotas
+    if id in quotas.claims:
+        return quotas.pays_for(id, product, server)
+    cached = quotas.find_cached_claim(product, server)
+    if cached is None or cached.product is None:
         return False
-    member = replace(share.product, is_share=False)
-    rights.add_member(id, QuotaClaim((server,), share.feature, 0, product=member))
+    member = replace(cached.product, is_cached=False)
+    quotas.add_member(id, QuotaClaim((server,), cached.feature, 0, product=member))
     return True
 
 
@@ -76,7 +76,7 @@ def leave_groups(
         by_group.setdefault(claim.group, []).append(claim)
     freed: dict[str, int] = {}
     for name, claims in by_group.items():
-        if (group := state.rights.groups.get(name)) is not None:
+        if (group := state.quotas.groups.get(name)) is not None:
             units = _settle_group(state, name, group, claims, events)
             freed[group.feature] = freed.get(group.feature, 0) + units
     for feature, units in freed.items():
@@ -88,31 +88,31 @@ def _settle_group(
     state: PoolState, name: str, group: LevelGroup, ended: list[QuotaClaim], events: list[Event]
 ) -> int:
     """Split the new charge among the remaining members, and return the units that are left over."""
-    rights = state.rights
-    members = rights.list_members(name)
+    quotas = state.quotas
+    members = quotas.list_members(name)
     if not members:
-        del rights.groups[name]
+        del quotas.groups[name]
         events.append(GroupChanged(name))
         return group.units
     prices = dict(zip(members, price_members(members.values()), strict=True))
     charge = min(group.units, max(prices.values()))
-    claims = {id: rights.held[id] for id in members}
+    claims = {id: quotas.claims[id] for id in members}
     if state.version >= admission.SINCE:
         ended = ended + _trim_added_up_products(claims, members, prices)
     missing = charge - sum(claim.count for claim in claims.values())
     if missing > 0:
-        heir = max(members, key=lambda id: (prices[id], -claims[id].count))
-        claims[heir] = _inherit_seats(claims[heir], ended, missing)
+        successor = max(members, key=lambda id: (prices[id], -claims[id].count))
+        claims[successor] = _inherit_seats(claims[successor], ended, missing)
     for id in reversed(members):
         if missing < 0 and (count := claims[id].count):
             claims[id] = claims[id].shrunk_to(max(0, count + missing))
             missing += count
-    changed = {id: claims[id] for id in reversed(members) if claims[id] is not rights.held[id]}
+    changed = {id: claims[id] for id in reversed(members) if claims[id] is not quotas.claims[id]}
     for id, claim in changed.items():
-        rights.remove_claim(id)
-        rights.add_claim(id, claim)
+        quotas.remove_claim(id)
+        quotas.add_claim(id, claim)
         events.append(QuotasChanged(claim.keys))
-    rights.groups[name] = LevelGroup(group.feature, group.owner, charge, tuple(members))
+    quotas.groups[name] = LevelGroup(group.feature, group.owner, charge, tuple(members))
     events.append(GroupChanged(name, tuple(changed)))
     return group.units - charge
 
@@ -138,8 +138,8 @@ def _trim_added_up_products(
     return trimmed
 
 
-def _inherit_seats(heir: QuotaClaim, ended: list[QuotaClaim], count: int) -> QuotaClaim:
-    """Return `heir` with `count` more seats, under the license terms that they had before."""
+def _inherit_seats(successor: QuotaClaim, ended: list[QuotaClaim], count: int) -> QuotaClaim:
+    """Return `successor` with `count` more seats, under the license terms that they had before."""
 
     def add(own: SeatsByTerms, others: Iterable[SeatsByTerms]) -> SeatsByTerms:
         offered = tuple(each for terms in others for each in terms)
@@ -149,21 +149,23 @@ def _inherit_seats(heir: QuotaClaim, ended: list[QuotaClaim], count: int) -> Quo
         return tuple(total.items())
 
     return replace(
-        heir,
-        count=heir.count + count,
-        proved=heir.proved or any(claim.proved for claim in ended),
-        terms=add(heir.terms, (claim.terms for claim in ended)),
-        proved_terms=add(heir.proved_terms, (claim.proved_terms for claim in ended)),
+        successor,
+        count=successor.count + count,
+        proved=successor.proved or any(claim.proved for claim in ended),
+        terms=add(successor.terms, (claim.terms for claim in ended)),
+        proved_terms=add(successor.proved_terms, (claim.proved_terms for claim in ended)),
     )
 
 
-def _free_units(state: PoolState, feature: str, units: int, to: str, events: list[Event]) -> None:
+def _free_units(
+    state: PoolState, feature: str, units: int, destination: str, events: list[Event]
+) -> None:
     """Return units to the server that released them, unless they may be owed elsewhere."""
-    seats, server = state.table.features[feature], state.servers.get(to)
+    seats, server = state.table.features[feature], state.servers.get(destination)
     is_owed = seats.pending or seats.excess_seats or seats.limits or seats.target is not None
     stays = server is not None and server.may_grant and not is_owed
     seats.leveled -= units
-    seats.move_from_pool_held(units, to if stays else "")
+    seats.move_from_pool_held(units, destination if stays else "")
     events.append(AllocationsChanged(feature))
     if not stays:
         seats.retire_excess_seats(state.reclaimable_servers())

@@ -123,7 +123,7 @@ def sync_seats_with_license(
         if feature not in granted:
             for pending in list(seats.pending.values()):
                 seat_borrowing.close_borrow(seats, pending, events)
-    counted = {name for name, seats in features.items() if seats.uncounted is None}
+    counted = {name for name, seats in features.items() if seats.recount_version is None}
     before = {name: seats.versions for name, seats in features.items() if seats.deployed}
     changed_features = part.table.apply_entitlements(
         granted,
@@ -136,7 +136,7 @@ def sync_seats_with_license(
     )
     recounts_terms = state.version >= 4 and _mark_terms_for_recount(part, before)
     if recounts_terms or any(
-        name in counted and seats.uncounted is not None for name, seats in features.items()
+        name in counted and seats.recount_version is not None for name, seats in features.items()
     ):
         begin_quota_recount(state)
     _distribute_changed_seats(state, features, changed_features, events)
@@ -179,8 +179,8 @@ def _count_withheld_seats(state: PoolState) -> dict[str, int]:
     for site in (each for each in unreported if each.protected_seats is None):
         known = Counter[str]()
         for id, lease in site.leases.items():
-            if lease.instance == site.instance and not site.serial and id in state.kept:
-                known[lease.seat_class.feature] += state.kept[id].count
+            if lease.instance == site.instance and not site.serial and id in state.pool_held:
+                known[lease.seat_class.feature] += state.pool_held[id].count
         for feature, count in codes.items():
             cap = resolve_limits(site.restored_limits or {}, feature).cap
             withheld[feature] += ALL_SEATS if cap and count > 1 else max(0, cap - known[feature])

@@ -135,10 +135,10 @@ def free_due_places(state: PoolState) -> None:
     if not 0 < state.named_users_due_s <= now_s:
         return
     holding: dict[tuple[str, str], int] = {}
-    for kept in state.kept.values():
-        if kept.feature in state.named_users:
-            holder = kept.feature, user_key(kept.client.user, state.version)
-            holding[holder] = max(holding.get(holder, 0), kept.free_s)
+    for held_seats in state.pool_held.values():
+        if held_seats.feature in state.named_users:
+            holder = held_seats.feature, user_key(held_seats.client.user, state.version)
+            holding[holder] = max(holding.get(holder, 0), held_seats.free_s)
     due = []
     for feature, names in state.named_users.items():
         listed = len(names.users)

@@ -38,7 +38,7 @@ def install_policy(state: PoolState, command: InstallPolicy, events: list[Event]
     if not _install_ldap_groups(state, command):
         return NO_EFFECT
     state.policy = new.installed_in(state.version)
-    state.rights = state.rights.copy_for_new_policy(
+    state.quotas = state.quotas.copy_for_new_policy(
         new.number if command.counts else 0, state.index
     )
     sites.count_leases_as_unreserved(state)

@@ -32,7 +32,7 @@ def advance_pool_clock(state: PoolState, events: list[Event]) -> None:
 
     For an even number of reports, the earlier of the two middle values is used.
     """
-    last_s = MAX_TIMESTAMP_S + state.taken_off_s
+    last_s = MAX_TIMESTAMP_S + state.set_back_s
     times = sorted(
         s.wall_s for s in state.servers.values() if s.is_active and 0 < s.wall_s <= last_s
     )
@@ -60,7 +60,7 @@ def set_clock_back(state: PoolState, command: SetClock, events: list[Event]) -> 
         return NO_EFFECT
     day = state.pool_day
     state.jumps = tuple(jump for jump in jumps if jump[0])
-    state.taken_off_s += ahead_s - left
+    state.set_back_s += ahead_s - left
     _sync_license_if_new_day(state, day, events)
     return CommandOutcome(CommandEffect.DONE, ahead_s - left)
 

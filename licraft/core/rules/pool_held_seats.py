@@ -52,16 +52,21 @@ def start_offline_checkout(
     """Move a checkout and its seats from a server to the pool, for offline use."""
     seats = state.table.features.get(command.feature)
     server = state.servers.get(command.server)
-    if seats is None or server is None or command.id in state.kept or is_step_checkout(command.id):
+    if (
+        seats is None
+        or server is None
+        or command.id in state.pool_held
+        or is_step_checkout(command.id)
+    ):
         return NO_EFFECT
     product = command.product
     if not (0 if product else 1) <= command.count <= seats.allocations.get(command.server, 0):
         return NO_EFFECT
-    if state.rights.is_member_at(command.id, command.server):
+    if state.quotas.is_member_at(command.id, command.server):
         return NO_EFFECT
     if would_exceed_pool_held_limits(state, server, 1):
         return refused_outcome(DenialCode.OVERLOADED)
-    kept = PoolHeldSeats(
+    holding = PoolHeldSeats(
         HoldPurpose.OFFLINE,
         command.feature,
         command.count,
@@ -75,16 +80,16 @@ def start_offline_checkout(
         product=product,
     )
     if shortage := check_offline_limit(
-        state, kept, HoldLimits(command.most, command.limits_product)
+        state, holding, HoldLimits(command.most, command.limits_product)
     ):
         return refused_outcome(DenialCode.LIMIT_REACHED, shortage.used)
-    until_s = _admit_period(state, command, kept, events)
+    until_s = _admit_period(state, command, holding, events)
     if isinstance(until_s, CommandOutcome):
         return until_s
-    kept.until_s, kept.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
-    hold_checkout_seats(state, seats, server, command.id, kept, command.id, events)
+    holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
+    hold_checkout_seats(state, seats, server, command.id, holding, command.id, events)
     if state.version >= admission.SINCE and command.vendor and product is None:
-        state.rights.set_signer(command.id, command.vendor)
+        state.quotas.set_signer(command.id, command.vendor)
     return DONE
 
 
@@ -96,35 +101,35 @@ def extend_offline_checkout(
 
     It is never shortened, because the holder relies on its end time.
     """
-    kept = state.kept.get(command.id)
-    if kept is None or kept.purpose is not HoldPurpose.OFFLINE or kept.written_off:
+    holding = state.pool_held.get(command.id)
+    if holding is None or holding.purpose is not HoldPurpose.OFFLINE or holding.written_off:
         return NO_EFFECT
-    if state.time_s >= kept.free_s:
+    if state.time_s >= holding.free_s:
         return NO_EFFECT
-    if command.until_s > kept.until_s:
-        until_s = _admit_period(state, command, kept, events)
+    if command.until_s > holding.until_s:
+        until_s = _admit_period(state, command, holding, events)
         if isinstance(until_s, CommandOutcome):
             return until_s
-        if until_s > kept.until_s:
-            kept.until_s, kept.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
-    kept.about = kept.about or command.about
+        if until_s > holding.until_s:
+            holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
+    holding.held_for = holding.held_for or command.about
     return DONE
 
 
 def _admit_period(
-    state: PoolState, command: KeepSeats | ExtendKept, kept: PoolHeldSeats, events: list[Event]
+    state: PoolState, command: KeepSeats | ExtendKept, holding: PoolHeldSeats, events: list[Event]
 ) -> int | CommandOutcome:
     """Return until when seats may be offline and take their named place, or return the refusal."""
     limits = command.limits
     if limits is None or state.version < admission.SINCE:
         return command.until_s
-    until_s = judge_period(state, command.id, kept, command.until_s, limits)
+    until_s = judge_period(state, command.id, holding, command.until_s, limits)
     if not isinstance(until_s, int):
         return refused_outcome(DenialCode.LIMIT_REACHED, until_s.used)
     outcome = take_places(state, TakePlaces((limits.place,) if limits.place else ()), events)
     if outcome is not DONE:
         return outcome
-    kept.no_write_off |= limits.no_write_off
+    holding.no_write_off |= limits.no_write_off
     return until_s
 
 
@@ -136,35 +141,40 @@ def end_offline_checkout(state: PoolState, command: EndKept, events: list[Event]
     offline machine has not returned them. The record then stays listed, with no seats, until its
     original end time.
     """
-    kept = state.kept.get(command.id)
-    if kept is None or kept.purpose is not HoldPurpose.OFFLINE:
+    holding = state.pool_held.get(command.id)
+    if holding is None or holding.purpose is not HoldPurpose.OFFLINE:
         return NO_EFFECT
-    if command.why is HoldEndReason.EXPIRED and state.time_s < kept.free_s:
+    if command.why is HoldEndReason.EXPIRED and state.time_s < holding.free_s:
         return NO_EFFECT
-    if command.why is HoldEndReason.WRITTEN_OFF and kept.written_off:
+    if command.why is HoldEndReason.WRITTEN_OFF and holding.written_off:
         return NO_EFFECT
     if command.why is HoldEndReason.WRITTEN_OFF and _forbids_write_off(state, command.id):
         return refused_outcome(DenialCode.NOT_LICENSED)
     count = free_held_seats(state, command.id, command.why, events)
     if command.why is HoldEndReason.WRITTEN_OFF:
-        kept.written_off, kept.count = count or kept.requested_count, 0
-        state.kept[command.id] = kept
+        holding.written_off, holding.count = count or holding.requested_count, 0
+        state.pool_held[command.id] = holding
     return CommandOutcome(CommandEffect.DONE, count)
 
 
 def _forbids_write_off(state: PoolState, id: str) -> bool:
     """Return whether offline seats have a proof from a license code that forbids write-offs."""
-    claim = state.rights.held.get(id)
+    claim = state.quotas.claims.get(id)
     terms = claim.proved_terms if claim else ()
-    return state.kept[id].no_write_off or any(parse_terms(key).no_write_off for key, _ in terms)
+    return state.pool_held[id].no_write_off or any(
+        parse_terms(key).no_write_off for key, _ in terms
+    )
 
 
 # Helpers shared with the booking rules
 
 
-def would_exceed_pool_held_limits(state: PoolState, server: ServerState, more: int) -> bool:
-    """Return whether the state has no room for `more` entries of offline or booked seats."""
-    return len(state.kept) + more > MAX_POOL_HELD or len(server.gone) + more > MAX_MOVE_HISTORY
+def would_exceed_pool_held_limits(state: PoolState, server: ServerState, added: int) -> bool:
+    """Return whether the state has no room for `added` entries of offline or booked seats."""
+    return (
+        len(state.pool_held) + added > MAX_POOL_HELD
+        or len(server.moved_checkouts) + added > MAX_MOVE_HISTORY
+    )
 
 
 def hold_checkout_seats(
@@ -172,31 +182,33 @@ def hold_checkout_seats(
     seats: FeatureSeats,
     server: ServerState,
     checkout: str,
-    kept: PoolHeldSeats,
+    holding: PoolHeldSeats,
     id: str,
     events: list[Event],
 ) -> None:
     """Move a checkout's seats from `server` to an offline checkout or a booking.
 
-    `id` names the entry in `state.kept` that receives the seats. The entry is created if it does
-    not exist.
+    `id` names the entry in `state.pool_held` that receives the seats. The entry is created if it
+    does not exist.
     """
-    known = state.kept.setdefault(id, kept)
-    if known is not kept:
-        known.count += kept.count
+    known = state.pool_held.setdefault(id, holding)
+    if known is not holding:
+        known.count += holding.count
         if known.product is not None:
-            known.product = known.product._replace(seats=known.product.seats + kept.requested_count)
-    move_claim(state, seats, checkout, kept.count, server.name, "")
-    state.rights.merge_claims(id, checkout)
+            known.product = known.product._replace(
+                seats=known.product.seats + holding.requested_count
+            )
+    move_claim(state, seats, checkout, holding.count, server.name, "")
+    state.quotas.merge_claims(id, checkout)
     move_checkout_to_pool(
-        state, seats, server, checkout, kept.count, kept.client, kept.product, events
+        state, seats, server, checkout, holding.count, holding.client, holding.product, events
     )
-    events.append(_describe_change(id, kept, ""))
+    events.append(_describe_change(id, holding, ""))
 
 
-def _describe_change(id: str, kept: PoolHeldSeats, end: str) -> PoolHeldChanged:
+def _describe_change(id: str, holding: PoolHeldSeats, end: str) -> PoolHeldChanged:
     return PoolHeldChanged(
-        id, kept.purpose, kept.feature, kept.count, kept.client, end, kept.product
+        id, holding.purpose, holding.feature, holding.count, holding.client, end, holding.product
     )
 
 
@@ -226,25 +238,25 @@ def move_checkout_to_pool(
     )
 
 
-def free_held_seats(state: PoolState, id: str, why: HoldEndReason, events: list[Event]) -> int:
+def free_held_seats(state: PoolState, id: str, reason: HoldEndReason, events: list[Event]) -> int:
     """Delete the entry `id` for offline or booked seats, and free its unused seats.
 
     Return how many seats were freed.
     """
-    kept = state.kept.pop(id)
+    holding = state.pool_held.pop(id)
     release_pool_claim(state, id, events)
-    events.append(_describe_change(id, kept, why))
-    _return_to_free_pool(state, kept.feature, kept.idle_count, events)
-    return kept.idle_count
+    events.append(_describe_change(id, holding, reason))
+    _return_to_free_pool(state, holding.feature, holding.idle_count, events)
+    return holding.idle_count
 
 
 def shrink_held_seats(state: PoolState, id: str, count: int, events: list[Event]) -> None:
     """Move `count` offline or booked seats from the entry `id` to the free pool."""
-    kept = state.kept[id]
-    kept.count -= count
-    state.rights.shrink_claim(id, kept.count, kept.product)
+    holding = state.pool_held[id]
+    holding.count -= count
+    state.quotas.shrink_claim(id, holding.count, holding.product)
     trim_booked_terms(state, id)
-    _return_to_free_pool(state, kept.feature, count, events)
+    _return_to_free_pool(state, holding.feature, count, events)
 
 
 def _return_to_free_pool(state: PoolState, feature: str, count: int, events: list[Event]) -> None:

@@ -44,30 +44,34 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
     The command has no effect while the quota counters are being rebuilt, because they are
     incomplete until all servers have reported their existing checkouts.
     """
-    if command.instead_of not in state.rights.held and not command.also_instead_of:
+    if command.instead_of not in state.quotas.claims and not command.also_instead_of:
         return _try_claim(state, command, events)
-    rights, ids = state.rights, (command.instead_of, *command.also_instead_of)
-    replaced = {id: rights.held[id] for id in ids if id in rights.held}
+    quotas, ids = state.quotas, (command.instead_of, *command.also_instead_of)
+    replaced = {id: quotas.claims[id] for id in ids if id in quotas.claims}
     # Ignore the claims being replaced during the check, but keep them until their checkouts end.
     for id, old in replaced.items():
-        rights.remove_claim(id)
+        quotas.remove_claim(id)
         if old.group:  # Its units stay with its group.
-            rights.add_claim(id, replace(old, product=None))
+            quotas.add_claim(id, replace(old, product=None))
     outcome = _try_claim(state, command, events)
     for id, old in replaced.items():
         if old.group:
-            rights.remove_claim(id)
-        rights.add_claim(id, old)
+            quotas.remove_claim(id)
+        quotas.add_claim(id, old)
     return outcome
 
 
 def _try_claim(state: PoolState, command: TakeRight, events: list[Event]) -> CommandOutcome:
-    known, demand = state.rights.held.get(command.id), command.product
+    existing, demand = state.quotas.claims.get(command.id), command.product
     if command.feature not in state.table.features:
         return NO_EFFECT
     if demand is not None:
         return _try_claim_product(state, command, demand, events)
-    if known is not None and known.product is not None and known.feature != command.feature:
+    if (
+        existing is not None
+        and existing.product is not None
+        and existing.feature != command.feature
+    ):
         return NO_EFFECT
     return _try_add_quota_claim(state, command)
 
@@ -78,11 +82,11 @@ def _try_claim_product(
     """Claim seats of a product together with their units, and join its group if it is leveled."""
     new = demand.claim
     # Two checkouts must never share a claim for a product, or one of them would be free.
-    if command.id in state.rights.held or command.count < 0 or new.seats < 1:
+    if command.id in state.quotas.claims or command.count < 0 or new.seats < 1:
         return NO_EFFECT
     if new.group:
         if (cost := leveling.find_join_cost(state, command, demand)) is None:
-            alone = TakeRight("", "", command.feature, 0, state.rights.policy, (), (), ())
+            alone = TakeRight("", "", command.feature, 0, state.quotas.policy, (), (), ())
             alone = replace(alone, sequence=command.sequence, product=demand)
             outcome = judge_claim(state, alone, find_shortage(state, alone))
             return refused_outcome(DenialCode.NO_SEATS) if outcome is DONE else outcome
@@ -110,7 +114,7 @@ def judge_claim(state: PoolState, claim: TakeRight, shortage: Quota | None) -> C
 
 def _find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
     """Return the first kind of quota whose limits are outdated or whose counters are incomplete."""
-    seats, known = state.table.features[claim.feature], state.rights.held.get(claim.id)
+    seats, existing = state.table.features[claim.feature], state.quotas.claims.get(claim.id)
     demand, is_outdated = claim.product, claim.sequence != state.license.sequence
     if demand is not None and (
         is_outdated
@@ -118,45 +122,45 @@ def _find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
         or (demand.claim.keys and is_recounting(state))
     ):
         return QuotaKind.PRODUCT_LIMIT
-    adds_keys = claim.keys and not (known and known.keys)
-    if claim.policy != state.rights.policy or (adds_keys and is_recounting(state)):
+    adds_keys = claim.keys and not (existing and existing.keys)
+    if claim.policy != state.quotas.policy or (adds_keys and is_recounting(state)):
         return QuotaKind.LIMIT
-    if claim.version is not None and seats.uncounted is not None:
+    if claim.version is not None and seats.recount_version is not None:
         return QuotaKind.VERSION
     if claim.terms is not None and (is_outdated or seats.recounts_terms):
         return QuotaKind.TERMS
     return None
 
 
-def _drop_counted_parts(command: TakeRight, known: QuotaClaim | None) -> TakeRight:
+def _drop_counted_parts(command: TakeRight, existing: QuotaClaim | None) -> TakeRight:
     """Return the part of a claim that the checkout's existing claim does not cover."""
-    is_counted = not command.keys or (known is not None and known.keys)
+    is_counted = not command.keys or (existing is not None and existing.keys)
     if is_counted and (command.limits or command.reserved):
         command = replace(command, limits=(), reserved=())
-    if known is None:
+    if existing is None:
         is_booked = command.terms is not None and is_step_checkout(command.id)
         return replace(command, terms=None) if is_booked else command
-    version = command.version if known.version is None else None
-    proofs = None if known.is_proved_for(command.signer) else command.proofs
+    version = command.version if existing.version is None else None
+    proofs = None if existing.is_proved_for(command.signer) else command.proofs
     return replace(command, version=version, proofs=proofs, terms=None)
 
 
 def is_recounting(state: PoolState) -> bool:
     """Return whether a working server has yet to report its checkouts for the counters."""
-    silent = state.servers.keys() - state.rights.noted
+    silent = state.servers.keys() - state.quotas.recounted_servers
     return bool(silent) and any(state.servers[name].is_active for name in silent)
 
 
 def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome:
-    rights, id, count = state.rights, command.id, command.count
-    seats, known = state.table.features[command.feature], rights.held.get(id)
-    new = _drop_counted_parts(command, known)
-    if (outcome := judge_claim(state, new, find_shortage(state, new, rights))) is not DONE:
+    quotas, id, count = state.quotas, command.id, command.count
+    seats, existing = state.table.features[command.feature], quotas.claims.get(id)
+    new = _drop_counted_parts(command, existing)
+    if (outcome := judge_claim(state, new, find_shortage(state, new, quotas))) is not DONE:
         return outcome
     # Offline seats are held by the pool, not by a server.
     is_for_license = command.proofs is not None or command.terms is not None
-    server = "" if is_for_license and id in state.kept else command.server
-    right = QuotaClaim(
+    server = "" if is_for_license and id in state.pool_held else command.server
+    claim = QuotaClaim(
         (server,),
         command.feature,
         count,
@@ -167,59 +171,61 @@ def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome
         # The units of a group pass from one member to another.
         signer="" if command.product and command.product.claim.group else command.signer,
     )
-    if command.terms is None or (known is not None and not _needs_new_terms(command, known)):
-        rights.add_claim(id, right)
+    if command.terms is None or (existing is not None and not _needs_new_terms(command, existing)):
+        quotas.add_claim(id, claim)
         return DONE
     if seats.recounts_terms or command.sequence != state.license.sequence:
         return NO_EFFECT
-    return _add_claim_with_terms(state, command, right)
+    return _add_claim_with_terms(state, command, claim)
 
 
-def _needs_new_terms(command: TakeRight, known: QuotaClaim) -> bool:
-    has = known.terms if command.proofs is None else known.proved_terms
-    return command.changes_terms or not has or _adds_signer(command, known)
+def _needs_new_terms(command: TakeRight, existing: QuotaClaim) -> bool:
+    has = existing.terms if command.proofs is None else existing.proved_terms
+    return command.changes_terms or not has or _adds_signer(command, existing)
 
 
-def _adds_signer(command: TakeRight, known: QuotaClaim) -> bool:
-    return command.proofs is not None and known.signer not in ("", command.signer)
+def _adds_signer(command: TakeRight, existing: QuotaClaim) -> bool:
+    return command.proofs is not None and existing.signer not in ("", command.signer)
 
 
 def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim) -> CommandOutcome:
     """Choose license terms that have room for a checkout, in place of any that it had."""
-    rights, id, feature = state.rights, command.id, command.feature
-    known = rights.held.get(id)
+    quotas, id, feature = state.quotas, command.id, command.feature
+    existing = quotas.claims.get(id)
     # The seats of a job step are already counted in its booking, except for their proof.
-    is_booked = is_step_checkout(id) and not (known and known.terms)
-    is_proved = new.proved or bool(known and known.proved_terms)
-    rights.remove_claim(id)
-    count = known.count if known else new.count
+    is_booked = is_step_checkout(id) and not (existing and existing.terms)
+    is_proved = new.proved or bool(existing and existing.proved_terms)
+    quotas.remove_claim(id)
+    count = existing.count if existing else new.count
     if is_booked:
-        proved = rights.count_proved_terms(feature, command.foreign) if is_proved else None
+        proved = quotas.count_proved_terms(feature, command.foreign) if is_proved else None
         free = free_seats_within_limits(command.terms or (), None, proved)
     else:
-        whole = replace(command, count=count, proofs=0 if is_proved else None) if known else command
-        free = list_free_terms(state, rights, state.table.features[feature], whole)
+        whole = (
+            replace(command, count=count, proofs=0 if is_proved else None) if existing else command
+        )
+        free = list_free_terms(state, quotas, state.table.features[feature], whole)
     terms = choose_terms(free, count, proved=is_proved)
     if is_proved and terms and (version := find_proved_version(state, feature, terms)) is not None:
-        new, known = replace(new, version=version), known and replace(known, version=None)
-    if known is not None:
-        _restore_claim(state, command, known, has_new_terms=bool(terms))
+        new, existing = replace(new, version=version), existing and replace(existing, version=None)
+    if existing is not None:
+        _restore_claim(state, command, existing, has_new_terms=bool(terms))
     if not terms:
         return refused_outcome(DenialCode.NO_SEATS)
-    rights.add_claim(
+    quotas.add_claim(
         id, replace(new, terms=() if is_booked else terms, proved_terms=terms if is_proved else ())
     )
     return DONE
 
 
 def _restore_claim(
-    state: PoolState, command: TakeRight, known: QuotaClaim, *, has_new_terms: bool
+    state: PoolState, command: TakeRight, existing: QuotaClaim, *, has_new_terms: bool
 ) -> None:
     """Put a checkout's earlier claim back, without its terms if it gets new ones."""
-    if has_new_terms and _adds_signer(command, known):
-        known = replace(known, signer="")
-    state.rights.add_claim(
-        command.id, replace(known, terms=(), proved_terms=()) if has_new_terms else known
+    if has_new_terms and _adds_signer(command, existing):
+        existing = replace(existing, signer="")
+    state.quotas.add_claim(
+        command.id, replace(existing, terms=(), proved_terms=()) if has_new_terms else existing
     )
 
 
@@ -228,24 +234,24 @@ def add_quota_claims_for_existing_checkouts(
     state: PoolState, command: NoteRights, events: list[Event]
 ) -> CommandOutcome:
     """Add quota claims for existing checkouts while the quota counters are being rebuilt."""
-    rights = state.rights
-    if rights.begun != command.begun:
+    quotas = state.quotas
+    if quotas.recount_index != command.begun:
         return NO_EFFECT
     terms_by_id = {id: (key, is_proved) for id, key, is_proved in command.terms}
     rekeyed, freed = set(command.rekeyed), list[str]()
     for id, feature, count, keys in command.checkouts:
         product = command.products.get(id)
-        if id in rekeyed and (old := rights.held.get(id)) is not None:
-            rights.remove_claim(id)
-            rights.add_claim(id, old.without_keys())
+        if id in rekeyed and (old := quotas.claims.get(id)) is not None:
+            quotas.remove_claim(id)
+            quotas.add_claim(id, old.without_keys())
             new_keys = keys + (product.keys if product else ())
             freed += (key for key in old.all_keys if key not in new_keys)
         claim = QuotaClaim((command.server,), feature, count, keys, product=product)
         _add_recounted_claim(state, id, claim, terms_by_id.get(id))
     if freed:
         events.append(QuotasChanged(tuple(freed)))
-    if command.complete and command.server not in rights.noted:
-        rights.noted = (*rights.noted, command.server)
+    if command.complete and command.server not in quotas.recounted_servers:
+        quotas.recounted_servers = (*quotas.recounted_servers, command.server)
         _finish_quota_recount_if_complete(state)
     return DONE
 
@@ -254,35 +260,35 @@ def _add_recounted_claim(
     state: PoolState, id: str, reported: QuotaClaim, reported_terms: tuple[str, bool] | None
 ) -> None:
     """Add a claim that a server has reported, with its terms' key and whether it is proved."""
-    rights, feature, count = state.rights, reported.feature, reported.count
+    quotas, feature, count = state.quotas, reported.feature, reported.count
     keys, product = reported.keys, reported.product
     seats = state.table.features.get(feature)
-    version = seats.uncounted if seats is not None else None
-    kept = state.kept.get(id) if state.version >= 4 else None
+    version = seats.recount_version if seats is not None else None
+    holding = state.pool_held.get(id) if state.version >= 4 else None
     joins = product is not None and not count and _may_join(state, id, feature, product.group)
     if product is not None and product.group and not joins:
-        product = replace(product, group="", is_share=False)
+        product = replace(product, group="", is_cached=False)
     claim = replace(reported, version=version, product=product)
-    if kept is not None:
-        if product is not None and kept.product is not None:
-            product = replace(product, seats=kept.product.seats)
-        claim = QuotaClaim(("",), kept.feature, kept.count, keys, version, product=product)
+    if holding is not None:
+        if product is not None and holding.product is not None:
+            product = replace(product, seats=holding.product.seats)
+        claim = QuotaClaim(("",), holding.feature, holding.count, keys, version, product=product)
     if reported_terms is not None:
         key, proved = reported_terms
-        own = kept.count - count_booked_terms(state, kept) if kept else 0
-        terms: SeatsByTerms = ((key, rights.held.get(id, claim).count - own),)
+        own = holding.count - count_booked_terms(state, holding) if holding else 0
+        terms: SeatsByTerms = ((key, quotas.claims.get(id, claim).count - own),)
         claim = replace(claim, proved=proved, terms=terms, proved_terms=terms if proved else ())
     if joins:
-        rights.add_member(id, claim)
-    elif kept is None or kept.count or (kept.product and not kept.written_off):
-        rights.add_claim(id, claim)
+        quotas.add_member(id, claim)
+    elif holding is None or holding.count or (holding.product and not holding.written_off):
+        quotas.add_claim(id, claim)
 
 
 def _may_join(state: PoolState, id: str, feature: str, name: str) -> bool:
-    """Return whether a share or an existing checkout can take a member's place in a group."""
+    """Return whether a cached claim or an existing checkout can become a member of a group."""
     group, is_new = (
-        state.rights.groups.get(name),
-        id not in state.rights.held and id not in state.kept,
+        state.quotas.groups.get(name),
+        id not in state.quotas.claims and id not in state.pool_held,
     )
     return group is not None and group.feature == feature and is_new
 
@@ -301,12 +307,12 @@ def _release_claims(
     state: PoolState, ids: Iterable[str], server: str, events: list[Event]
 ) -> list[str]:
     """Release a server's claims, and return the counters that they were in."""
-    rights, keys, leveled = state.rights, list[str](), {}
+    quotas, keys, leveled = state.quotas, list[str](), {}
     for id in ids:
-        if (claim := rights.held.get(id)) is not None:
+        if (claim := quotas.claims.get(id)) is not None:
             keys += claim.all_keys
-            rights.remove_server_from_claim(id, server)
-            if claim.product is not None and claim.group and id not in rights.held:
+            quotas.remove_server_from_claim(id, server)
+            if claim.product is not None and claim.group and id not in quotas.claims:
                 leveled[id] = claim
     if leveled:
         leveling.leave_groups(state, leveled, server, events)
@@ -315,11 +321,11 @@ def _release_claims(
 
 def release_pool_claim(state: PoolState, id: str, events: list[Event]) -> None:
     """End the claim of pool-held seats. A leveled checkout with the same ID keeps its units."""
-    claim = state.rights.held.get(id)
+    claim = state.quotas.claims.get(id)
     if claim is not None and claim.group:
         _release_claims(state, [id], "", events)
     else:
-        state.rights.remove_claim(id)
+        state.quotas.remove_claim(id)
 
 
 def move_claim(
@@ -329,17 +335,17 @@ def move_claim(
 
     An empty name stands for the pool itself, which holds offline and booked seats.
     """
-    if seats.uncounted is not None:  # The old server may be down and unable to report it.
-        state.rights.add_claim(
-            id, QuotaClaim((issuer,), seats.feature, count, version=seats.uncounted)
+    if seats.recount_version is not None:  # The old server may be down and unable to report it.
+        state.quotas.add_claim(
+            id, QuotaClaim((issuer,), seats.feature, count, version=seats.recount_version)
         )
-    state.rights.add_server_to_quota_claim(id, server)
-    state.rights.remove_server_from_claim(id, issuer)
+    state.quotas.add_server_to_quota_claim(id, server)
+    state.quotas.remove_server_from_claim(id, issuer)
 
 
 def release_server_quota_claims(state: PoolState, server: str, events: list[Event]) -> None:
     """Release all quota claims of a server, once no client can be using its seats."""
-    _release_claims(state, list(state.rights.held), server, events)
+    _release_claims(state, list(state.quotas.claims), server, events)
     _finish_quota_recount_if_complete(state)
 
 
@@ -350,13 +356,13 @@ def begin_quota_recount(state: PoolState) -> None:
     checkouts. Offline checkouts whose seats an administrator has already freed are skipped, since
     their feature may no longer exist.
     """
-    state.rights.noted = ()
-    state.rights.begun = state.index
-    for id, kept in state.kept.items():
-        seats = state.table.features.get(kept.feature)
-        if seats is not None and seats.uncounted is not None and kept.count:
-            state.rights.add_claim(
-                id, QuotaClaim(("",), kept.feature, kept.count, version=seats.uncounted)
+    state.quotas.recounted_servers = ()
+    state.quotas.recount_index = state.index
+    for id, holding in state.pool_held.items():
+        seats = state.table.features.get(holding.feature)
+        if seats is not None and seats.recount_version is not None and holding.count:
+            state.quotas.add_claim(
+                id, QuotaClaim(("",), holding.feature, holding.count, version=seats.recount_version)
             )
 
 
@@ -365,10 +371,10 @@ def _finish_quota_recount_if_complete(state: PoolState) -> None:
 
     That is the case when every server that may have checkouts has reported them.
     """
-    noted = state.rights.noted
+    recounted_servers = state.quotas.recounted_servers
     if all(
-        s.name in noted or s.has_reclaimable_seats or not s.incarnation
+        s.name in recounted_servers or s.has_reclaimable_seats or not s.incarnation
         for s in state.servers.values()
     ):
         for seats in state.table.features.values():
-            seats.uncounted, seats.recounts_terms = None, False
+            seats.recount_version, seats.recounts_terms = None, False

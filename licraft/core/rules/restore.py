@@ -68,13 +68,15 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     for seats in features.values():
         _drop_settings_of_unknown_servers(state, seats)
     events += map(AllocationsChanged, features | state.table.features)
-    state.table, state.kept = saved.table, saved.kept
+    state.table, state.pool_held = saved.table, saved.pool_held
     state.bookings = {
         job: _copy_booking_with_new_index(state, booking) for job, booking in saved.bookings.items()
     }
-    state.rights = replace(saved.rights, policy=state.rights.policy, begun=state.index, noted=())
+    state.quotas = replace(
+        saved.quotas, policy=state.quotas.policy, recount_index=state.index, recounted_servers=()
+    )
     if saved.time_s > state.time_s:
-        state.clock_s, state.taken_off_s = saved.clock_s, saved.taken_off_s
+        state.clock_s, state.set_back_s = saved.clock_s, saved.set_back_s
         state.jumps = saved.jumps
     _restore_settings(state, saved, events)
     state.restored = saved_s, state.time_s
@@ -130,14 +132,14 @@ def restore_backup_part(
         _drop_settings_of_unknown_servers(state, seats)
     features |= new
     changed = dict.fromkeys(new)
-    for id, kept in part.kept.items():
-        state.kept[id] = replace(kept, lent={})
-        if kept.count:
-            features[kept.feature].deployed += kept.count
-            features[kept.feature].commuters += kept.count
-            changed[kept.feature] = None
-        if (right := part.rights.held.get(id)) is not None and not right.group:
-            state.rights.add_claim(id, replace(right.without_keys(), servers=("",)))
+    for id, holding in part.pool_held.items():
+        state.pool_held[id] = replace(holding, lent={})
+        if holding.count:
+            features[holding.feature].deployed += holding.count
+            features[holding.feature].pool_held += holding.count
+            changed[holding.feature] = None
+        if (claim := part.quotas.claims.get(id)) is not None and not claim.group:
+            state.quotas.add_claim(id, replace(claim.without_keys(), servers=("",)))
     state.bookings |= {
         job: _copy_booking_with_new_index(state, booking) for job, booking in part.bookings.items()
     }
@@ -204,22 +206,24 @@ def _is_valid_backup_part(state: PoolState, part: PoolState) -> bool:
     Its offline seats and bookings must not exist yet, and the features and seats that they refer to
     must exist.
     """
-    if len(state.kept) + len(part.kept) > MAX_POOL_HELD or not _are_valid_named_users(part):
+    if len(state.pool_held) + len(part.pool_held) > MAX_POOL_HELD or not _are_valid_named_users(
+        part
+    ):
         return False
     if not are_valid_sites(part.sites):
         return False
-    for id, kept in part.kept.items():
-        known = kept.feature in state.table.features or kept.feature in part.table.features
-        if id in state.kept or kept.count < 0 or (kept.count and not known):
+    for id, holding in part.pool_held.items():
+        known = holding.feature in state.table.features or holding.feature in part.table.features
+        if id in state.pool_held or holding.count < 0 or (holding.count and not known):
             return False
-        if is_step_checkout(id) != (kept.purpose is HoldPurpose.BOOKING):
+        if is_step_checkout(id) != (holding.purpose is HoldPurpose.BOOKING):
             return False
     for job, booking in part.bookings.items():
         if job in state.bookings and state.bookings[job].is_held:
             return False
         for feature in booking.features if booking.is_held else ():
             id = booked_seats_id(job, feature)
-            found = part.kept.get(id) or state.kept.get(id)
+            found = part.pool_held.get(id) or state.pool_held.get(id)
             if is_step_checkout(job) or found is None or found.requested_feature != feature:
                 return False
     return True
@@ -246,10 +250,10 @@ def _are_valid_feature_settings(
     features: dict[str, FeatureSeats], version: int = LATEST_STATE_VERSION
 ) -> bool:
     """Return whether these feature settings are ones that an administrator could have set."""
-    most = _MAX_FEATURE_SEATS if version >= RestorePart.SINCE else MAX_SEATS
+    maximum = _MAX_FEATURE_SEATS if version >= RestorePart.SINCE else MAX_SEATS
     return all(
         name == seats.feature
-        and all(0 <= count <= most for count in (seats.retired, *(seats.target or {}).values()))
+        and all(0 <= count <= maximum for count in (seats.retired, *(seats.target or {}).values()))
         and has_valid_borrowing_limits(seats)
         for name, seats in features.items()
     )

@@ -56,11 +56,11 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
     pending = PendingBorrow(
         id=command.id,
         server=command.server,
-        want=want,
+        wanted_seats=want,
         need=max(0, min(command.need, want)),
         reason=command.reason,
         since=command.since or state.index,
-        hold=command.hold,
+        keeps_waiting=command.hold,
     )
     seats.pending[command.server] = pending
     moved = 0
@@ -75,8 +75,8 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
 def release_seats(state: PoolState, command: Release, events: list[Event]) -> CommandOutcome:
     """Move the seats that a server gives up to the free pool or to a borrowing server."""
     seats = state.table.features.get(command.feature)
-    giver = state.servers.get(command.server)
-    if seats is None or giver is None or not giver.is_active or command.count < 0:
+    lender = state.servers.get(command.server)
+    if seats is None or lender is None or not lender.is_active or command.count < 0:
         return NO_EFFECT
     count = min(command.count, seats.allocations.get(command.server, 0))
     if command.to:
@@ -106,11 +106,11 @@ def _release_seats_to_borrower(
     if own is not None and command.need > 0 and command.since:
         # The lender has a pending borrow too. The requests that caused it may have been served
         # since, so give it the queue key of the requests that are still waiting.
-        own.want += command.need - own.need
+        own.wanted_seats += command.need - own.need
         own.need, own.since = command.need, command.since
     if command.leader and not pending.leader_gave:
         pending.leader_gave = True
-        if pending.reason is BorrowReason.FAILOVER and pending.want:
+        if pending.reason is BorrowReason.FAILOVER and pending.wanted_seats:
             _fill_borrow_from_available_seats(state, seats, pending, events)
     return CommandOutcome(CommandEffect.DONE, count)
 
@@ -122,7 +122,7 @@ def ask_server_to_lend(state: PoolState, command: Solicit, events: list[Event]) 
     pending = seats.pending.get(command.borrower) if seats else None
     if pending is None or pending.id != command.borrow or command.giver not in state.servers:
         return NO_EFFECT
-    pending.asked[command.giver] = command.level
+    pending.asked_lenders[command.giver] = command.level
     events.append(command)
     return DONE
 
@@ -138,9 +138,9 @@ def end_borrow(state: PoolState, command: EndBorrow, events: list[Event]) -> Com
     pending = seats.pending.get(command.server) if seats else None
     if seats is None or pending is None or pending.id != command.borrow:
         return NO_EFFECT
-    if command.exhausted and pending.hold and pending.need:
+    if command.exhausted and pending.keeps_waiting and pending.need:
         pending.exhausted = True
-        pending.want = pending.need
+        pending.wanted_seats = pending.need
     else:
         del seats.pending[command.server]
     events.append(BorrowEnded(seats.feature, command.server, pending.id, command.exhausted))
@@ -153,7 +153,7 @@ def end_borrow(state: PoolState, command: EndBorrow, events: list[Event]) -> Com
 def distribute_available_seats(state: PoolState, seats: FeatureSeats, events: list[Event]) -> None:
     """Give seats that nobody holds to the servers that need them.
 
-    Servers with fewer seats than their configured share are served first. Servers that are waiting
+    Servers with fewer seats than their target are served first. Servers that are waiting
     to borrow come next, oldest request first.
     """
     if seats.rebalance_idle_seats(state.undrained_voters, state.reclaimable_servers()):
@@ -197,7 +197,7 @@ def _fill_borrow_from_available_seats(
     """
     moved = 0
     for source in ("", *state.reclaimable_servers()):
-        if pending.want and source != pending.server:
+        if pending.wanted_seats and source != pending.server:
             count = seats.lendable_seats(source) if source else seats.free
             kind = BorrowSource.DOWN if source else BorrowSource.FREE
             moved += _transfer_seats_to_borrower(seats, pending, source, count, kind, events)
@@ -207,26 +207,26 @@ def _fill_borrow_from_available_seats(
 def _transfer_seats_to_borrower(
     seats: FeatureSeats,
     pending: PendingBorrow,
-    giver: str,
+    lender: str,
     count: int,
     source: BorrowSource,
     events: list[Event],
 ) -> int:
     """Move up to `count` seats to a borrowing server, and close its request if now filled."""
-    count = min(count, pending.want, seats.borrowable_seats(pending.server))
+    count = min(count, pending.wanted_seats, seats.borrowable_seats(pending.server))
     if not count:
         return 0
-    seats.move(giver, pending.server, count)
+    seats.move(lender, pending.server, count)
     has_surplus = count > pending.need
-    pending.want -= count
+    pending.wanted_seats -= count
     pending.need = max(0, pending.need - count)
-    pending.got[source] = pending.got.get(source, 0) + count
+    pending.received[source] = pending.received.get(source, 0) + count
     events.append(AllocationsChanged(seats.feature))
     events.append(
         SeatsBorrowed(
             seats.feature, pending.server, pending.id, pending.reason, source, count, has_surplus
         )
     )
-    if not pending.want:
+    if not pending.wanted_seats:
         close_borrow(seats, pending, events)
     return count

@@ -51,7 +51,7 @@ def set_distribution(
 def redistribute_seats(
     state: PoolState, command: Redistribute, events: list[Event]
 ) -> CommandOutcome:
-    """Move seats back to servers that have fewer than their configured share.
+    """Move seats back to servers that have fewer than their target.
 
     Nothing moves unless all voting servers are able to grant seats.
     """

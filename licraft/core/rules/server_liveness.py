@@ -51,9 +51,9 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     server.incarnation = command.incarnation
     server.status = ServerStatus.DRAINING if server.drained else ServerStatus.UP
     server.threshold = command.threshold
-    server.knows = command.knows
+    server.max_state_version = command.knows
     before = state.version
-    state.version = max(before, min(s.knows for s in state.servers.values()))
+    state.version = max(before, min(s.max_state_version for s in state.servers.values()))
     if state.version >= flap_damping.SINCE:
         server.penalty = flap_damping.penalty_after_start(server.penalty)
     server.slow_disk = False
@@ -64,7 +64,7 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     server.products, server.lingering = (), {}
     server.reclaimed = False
     for other in state.servers.values():  # Their last reports may be from before an outage.
-        other.real_s = command.real_s if other is server else 0
+        other.raw_wall_s = command.real_s if other is server else 0
     state.membership += 1
     seat_borrowing.close_server_borrows(state, server.name, events)
     if state.version != before and state.license.sequence:
@@ -91,7 +91,7 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> C
     server.waiting = dict(command.waiting)
     server.lingering = dict(command.lingering) if state.version >= 5 else {}
     server.wall_s = command.wall_s
-    server.real_s = command.real_s
+    server.raw_wall_s = command.real_s
     server.slow_disk = command.slow_disk
     server.penalty = flap_damping.penalty_after_renewal(server.penalty)
     events.append(command)

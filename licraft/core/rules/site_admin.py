@@ -143,9 +143,9 @@ def _can_free_withheld_seats(state: PoolState, site: Site, staying: dict[str, in
 
 def _record_write_off(state: PoolState, site: Site, ids: list[str], *, frees_withheld: bool) -> int:
     """Record for how long usage can exceed the license, and return the seats of these leases."""
-    held = [state.kept[id] for id in ids if id in state.kept]
-    count, now_s = sum(kept.count for kept in held), state.median_wall_clock_s
-    ends = [kept.until_s for kept in held]
+    held = [state.pool_held[id] for id in ids if id in state.pool_held]
+    count, now_s = sum(holding.count for holding in held), state.median_wall_clock_s
+    ends = [holding.until_s for holding in held]
     if count:
         is_recent = site.written_off_until_at_s > now_s
         site.written_off = count + (site.written_off if is_recent else 0)

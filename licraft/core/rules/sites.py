@@ -77,14 +77,14 @@ def add_site_seats(state: PoolState, command: AddSiteSeats, events: list[Event])
     has_seats = 1 <= command.count <= seats.allocations.get(server.name, 0)
     if not has_seats or not _may_store(state, id, lease) or lease.seat_class != command.seat_class:
         return NO_EFFECT
-    if command.id in state.kept or state.rights.is_member_at(command.id, server.name):
+    if command.id in state.pool_held or state.quotas.is_member_at(command.id, server.name):
         return NO_EFFECT
     if would_exceed_pool_held_limits(state, server, 1):
         return refused_outcome(DenialCode.OVERLOADED)
-    state.rights.remove_server_from_claim(command.id, server.name)
+    state.quotas.remove_server_from_claim(command.id, server.name)
     holder = _holder(command.site)
     move_checkout_to_pool(state, seats, server, command.id, command.count, holder, None, events)
-    count = command.count + (state.kept[id].count if id in state.kept else 0)
+    count = command.count + (state.pool_held[id].count if id in state.pool_held else 0)
     _store_lease(state, command.site, id, lease, count)
     site.has_new_seats = True
     events.append(SiteChanged(command.site))
@@ -162,9 +162,9 @@ def _is_admitted(state: PoolState, command: RenewSite) -> bool:
         offer = Counter({row.seat_class.id: row.offered for row in rows})
         if check.current and admit_offer(state, check.current, held.get(name, {}), offer) != offer:
             return False
-        kept = {row.seat_class: row.kept for row in rows}
+        holding = {row.seat_class: row.kept for row in rows}
         promised = {row.seat_class.id: row.succession for row in rows if row.succession}
-        if rows and check.later and planner.plan(name, kept, check.later) != promised:
+        if rows and check.later and planner.plan(name, holding, check.later) != promised:
             return False
     return True
 
@@ -173,25 +173,25 @@ def apply_due_successions(state: PoolState, name: str, events: list[Event]) -> N
     """Count a site's seats under the classes to which it moves them today."""
     leases, today = state.sites[name].leases, state.pool_day
     due = [
-        (id, lease, replace(state.kept[id]), lease.succession)
+        (id, lease, replace(state.pool_held[id]), lease.succession)
         for id, lease in leases.items()
-        if lease.succession and lease.succession.day <= today and id in state.kept
+        if lease.succession and lease.succession.day <= today and id in state.pool_held
     ]
     for id, lease, _, _ in due:
         leases[id] = replace(lease, succession=None, planned_for="", offered=0)
-    for id, lease, kept, succession in due:
+    for id, lease, holding, succession in due:
         offered = succession.split(lease.offered)
-        for new, count in succession.split(kept.count).items():
+        for new, count in succession.split(holding.count).items():
             part = SiteLease(lease.instance, new, lease.length_s, lease.index, count, offered[new])
             _move_leased_seats(state, name, id, part)
     if due:
-        empty = (id for id, *_ in due if not state.kept[id].count)
+        empty = (id for id, *_ in due if not state.pool_held[id].count)
         replace_leases(state, name, dict.fromkeys(empty), events)
 
 
 def _move_leased_seats(state: PoolState, name: str, old_id: str, part: SiteLease) -> None:
     """Move the `promised` seats of `part` from a lease to its class. They keep their end."""
-    leases, old, count = state.sites[name].leases, state.kept[old_id], part.promised
+    leases, old, count = state.sites[name].leases, state.pool_held[old_id], part.promised
     id = site_lease_id(name, part.instance, part.seat_class.id)
     if part.seat_class.feature != old.feature or not _may_store(state, id, part):
         return
@@ -199,8 +199,11 @@ def _move_leased_seats(state: PoolState, name: str, old_id: str, part: SiteLease
     left = replace(left, promised=max(0, left.promised - count), in_use=left.in_use - used)
     _store_lease(state, name, old_id, left, old.count - count)
     known = leases.get(id) or replace(part, promised=0, offered=0)
-    kept = state.kept.setdefault(id, replace(old, count=0, lent={}))
-    kept.until_s, kept.free_s = max(kept.until_s, old.until_s), max(kept.free_s, old.free_s)
+    holding = state.pool_held.setdefault(id, replace(old, count=0, lent={}))
+    holding.until_s, holding.free_s = (
+        max(holding.until_s, old.until_s),
+        max(holding.free_s, old.free_s),
+    )
     merged = replace(
         part,
         length_s=max(known.length_s, part.length_s),
@@ -209,12 +212,12 @@ def _move_leased_seats(state: PoolState, name: str, old_id: str, part: SiteLease
         in_use=known.in_use + used,
         succession=known.succession,
     )
-    _store_lease(state, name, id, merged, kept.count + count)
+    _store_lease(state, name, id, merged, holding.count + count)
 
 
 def _may_store(state: PoolState, id: str, lease: SiteLease) -> bool:
-    kept, feature = state.kept.get(id), lease.seat_class.feature
-    is_own = kept is None or (kept.purpose is HoldPurpose.SITE and kept.feature == feature)
+    holding, feature = state.pool_held.get(id), lease.seat_class.feature
+    is_own = holding is None or (holding.purpose is HoldPurpose.SITE and holding.feature == feature)
     return is_own and "@" not in id and feature in state.table.features
 
 
@@ -248,7 +251,7 @@ def free_new_site_seats(
     changes = {
         id: (lease, lease.promised) if lease.promised > 0 else None
         for id, lease in site.leases.items()
-        if id in state.kept and state.kept[id].count > lease.promised
+        if id in state.pool_held and state.pool_held[id].count > lease.promised
     }
     site.has_new_seats = False
     replace_leases(state, command.site, changes, events)
@@ -260,8 +263,8 @@ def _count_added_seats(
 ) -> Counter[str]:
     added = Counter[str]()
     for id, change in changes.items():
-        if (kept := state.kept.get(id)) is not None:
-            added[kept.feature] -= kept.count
+        if (holding := state.pool_held.get(id)) is not None:
+            added[holding.feature] -= holding.count
         if change is not None:
             added[change[0].seat_class.feature] += change[1]
     return added
@@ -280,15 +283,15 @@ def replace_leases(
             _store_lease(state, name, id, *change)
             continue
         del site.leases[id]
-        state.kept.pop(id, None)
-        state.rights.remove_claim(id)
+        state.pool_held.pop(id, None)
+        state.quotas.remove_claim(id)
     for feature, count in added.items():
         if not count or (seats := state.table.features.get(feature)) is None:
             continue
         if count < 0:
             seats.move_from_pool_held(-count, "")
         else:  # They were withheld after a restore.
-            seats.commuters, seats.deployed = seats.commuters + count, seats.deployed + count
+            seats.pool_held, seats.deployed = seats.pool_held + count, seats.deployed + count
         seats.retire_excess_seats(state.reclaimable_servers())
         events.append(AllocationsChanged(feature))
         seat_borrowing.distribute_available_seats(state, seats, events)
@@ -298,14 +301,14 @@ def replace_leases(
 def _store_lease(state: PoolState, name: str, id: str, lease: SiteLease, count: int) -> None:
     """Record leased seats as pool-held, and count them toward the quotas of their class."""
     state.sites[name].leases[id] = lease
-    feature, kept = lease.seat_class.feature, state.kept.get(id)
-    if kept is None or lease.index == state.index:
+    feature, holding = lease.seat_class.feature, state.pool_held.get(id)
+    if holding is None or lease.index == state.index:
         until_s = state.median_wall_clock_s + lease.length_s
         free_s = _free_time_s(state, lease.length_s)
-        kept = PoolHeldSeats(HoldPurpose.SITE, feature, 0, _holder(name), until_s, free_s, name)
-    kept.count, state.kept[id] = count, kept
-    state.rights.remove_claim(id)
-    state.rights.add_claim(id, make_lease_claim(lease.seat_class, count))
+        holding = PoolHeldSeats(HoldPurpose.SITE, feature, 0, _holder(name), until_s, free_s, name)
+    holding.count, state.pool_held[id] = count, holding
+    state.quotas.remove_claim(id)
+    state.quotas.add_claim(id, make_lease_claim(lease.seat_class, count))
 
 
 def _holder(name: str) -> ClientIdentity:
@@ -321,8 +324,8 @@ def count_leases_as_unreserved(state: PoolState) -> None:
     """Count leased seats toward the policy's quotas again, after those were reset."""
     for site in state.sites.values():
         for id in site.leases:
-            if (claim := state.rights.held.get(id)) is not None:
-                state.rights.add_claim(
+            if (claim := state.quotas.claims.get(id)) is not None:
+                state.quotas.add_claim(
                     id, replace(claim, keys=(unreserved_counter(claim.feature),))
                 )
 
@@ -332,8 +335,8 @@ def postpone_lease_ends(state: PoolState, jump_s: int) -> None:
     for site in state.sites.values():
         site.restored_free_s += jump_s if site.restored_limits is not None else 0
         site.protected_until_s = {name: s + jump_s for name, s in site.protected_until_s.items()}
-        for id in site.leases.keys() & state.kept.keys():
-            state.kept[id].free_s += jump_s
+        for id in site.leases.keys() & state.pool_held.keys():
+            state.pool_held[id].free_s += jump_s
 
 
 # Restores
@@ -355,8 +358,8 @@ def restore_sites(state: PoolState, saved: dict[str, Site]) -> None:
         length_s = replace(site, leases=backup.leases).longest_restored_lease_s
         site.restored_index, site.restored_free_s = state.index, _free_time_s(state, length_s)
         for id, lease in backup.leases.items():
-            if id in state.kept and _may_store(state, id, lease):
-                count = state.kept[id].count
+            if id in state.pool_held and _may_store(state, id, lease):
+                count = state.pool_held[id].count
                 renewed = replace(
                     lease, length_s=length_s, index=state.index, promised=count, planned_for=""
                 )

@@ -92,7 +92,7 @@ def list_held_features(state: PoolState) -> list[str]:
         name
         for name, seats in state.table.features.items()
         if seats.deployed
-        if not seats.is_unlimited or seats.commuters or any(s.in_use.get(name) for s in servers)
+        if not seats.is_unlimited or seats.pool_held or any(s.in_use.get(name) for s in servers)
     )
 
 
@@ -153,7 +153,7 @@ def adopt_policy(state: PoolState, command: AdoptPolicy, events: list[Event]) ->
     state.policy = command.policy.installed_in(state.version)
     state.ldap = LdapState(dict(command.groups), state.index, state.median_wall_clock_s)
     counted = command.policy.number if command.has_quotas else 0
-    state.rights = state.rights.copy_for_new_policy(counted, state.index)
+    state.quotas = state.quotas.copy_for_new_policy(counted, state.index)
     events.append(PolicyChanged(command.policy.number))
     return DONE
 

@@ -5,7 +5,7 @@ with no negative term, so that no seat is ever in two places:
 
     free + sum(allocations) + commuters == deployed
 
-`commuters` counts the seats that the pool holds for offline use, bookings and leveled checkouts.
+`pool_held` counts the seats that the pool holds for offline use, bookings and leveled checkouts.
 `deployed` counts all seats in service.
 """
 
@@ -22,7 +22,7 @@ from licraft.core.seat_distribution import MAX_SEATS, distribute_new_seats, spli
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, BorrowSource, LendLevel
 from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
 
-_MIN_UNCOUNTED_SHARE = UNCOUNTED_SEATS // 20
+_MIN_UNCOUNTED_ALLOCATION = UNCOUNTED_SEATS // 20
 """Half of what each of nine servers gets of an uncounted feature."""
 
 
@@ -35,23 +35,23 @@ class PendingBorrow:
 
     id: str
     server: str
-    want: int
+    wanted_seats: int
     """The number of seats still wanted."""
     need: int
     """How many of those seats are for waiting requests."""
     reason: BorrowReason
     since: int
     """The queue key of its first request, or its own log index. The lowest is served first."""
-    hold: bool
+    keeps_waiting: bool
     """Whether requests keep waiting after no server has more to lend."""
     leader_gave: bool = False
     """Whether the leader has lent all it can. A failover borrow gets free seats only after that."""
     exhausted: bool = False
     """Whether no server had more to lend, so that the borrow waits for seats to become free."""
-    asked: dict[str, LendLevel] = field(default_factory=dict)
+    asked_lenders: dict[str, LendLevel] = field(default_factory=dict)
     answered: dict[str, LendLevel] = field(default_factory=dict)
     """For each server, the highest level at which it was solicited, and at which it replied."""
-    got: dict[BorrowSource, int] = field(default_factory=dict)
+    received: dict[BorrowSource, int] = field(default_factory=dict)
     """The seats received so far, by source, in order of arrival."""
 
 
@@ -71,7 +71,7 @@ class FeatureSeats:
     deployed: int = 0
     """The seats in service."""
     free: int = 0
-    commuters: int = 0
+    pool_held: int = 0
     """The pool-held seats, for offline use and bookings (see `core.seats.pool_held_seats`)."""
     allocations: dict[str, int] = field(default_factory=dict)
     target: dict[str, int] | None = None
@@ -103,7 +103,7 @@ class FeatureSeats:
 
     Applications that can use the oldest version need no quota claim.
     """
-    uncounted: str | None = field(default=None, metadata=added_in_version(2))
+    recount_version: str | None = field(default=None, metadata=added_in_version(2))
     """During a recount: the version that checkouts without a quota claim may need.
 
     This is set when a license adds a version that is older than the previous oldest.
@@ -119,11 +119,11 @@ class FeatureSeats:
     recounts_terms: bool = field(default=False, metadata=added_in_version(4))
     """Whether servers have yet to report the license terms of checkouts without a quota claim."""
     leveled: int = field(default=0, metadata=added_in_version(4))
-    """The part of `commuters` that groups of leveled checkouts hold (see `core.leveling`)."""
+    """The part of `pool_held` that groups of leveled checkouts hold (see `core.leveling`)."""
     capped_products: tuple[str, ...] = field(default=(), metadata=added_in_version(4))
     """The products that are paid with this feature and have a cap."""
     is_unlimited: bool = field(default=False, metadata=added_in_version(4))
-    """Whether a valid license code is uncounted. This has nothing to do with `uncounted`.
+    """Whether a valid license code is uncounted.
 
     `target` and `limits` are then kept, but do not apply.
     """
@@ -132,12 +132,12 @@ class FeatureSeats:
 
     @property
     def is_ending_unlimited(self) -> bool:
-        """Whether a server has yet to release its unused share of an uncounted license that ended.
+        """Whether a server has yet to release its unused seats of an uncounted license that ended.
 
         That takes a moment, or until its seats are reclaimed if it is down. Only text and views
         may depend on this, because a huge counted license that shrinks looks the same.
         """
-        return self.excess_seats > _MIN_UNCOUNTED_SHARE
+        return self.excess_seats > _MIN_UNCOUNTED_ALLOCATION
 
     @property
     def has_unlimited_seats(self) -> bool:
@@ -186,7 +186,7 @@ class FeatureSeats:
 
     def find_inconsistency(self) -> str | None:
         """Describe the first invariant that these seat counts violate, or return None."""
-        parts = [self.free, self.commuters, *self.allocations.values()]
+        parts = [self.free, self.pool_held, *self.allocations.values()]
         if any(part < 0 for part in parts):
             return f"{self.feature}: a negative part in {parts}"
         if sum(parts) != self.deployed:
@@ -200,31 +200,35 @@ class FeatureSeats:
             if not 0 < count <= self.allocations.get(server, 0):
                 return f"{self.feature}: {server} does not have {count} seats that could retire"
         for server, borrow in self.pending.items():
-            if borrow.server != server or not 0 <= borrow.need <= borrow.want or borrow.want < 1:
+            if (
+                borrow.server != server
+                or not 0 <= borrow.need <= borrow.wanted_seats
+                or borrow.wanted_seats < 1
+            ):
                 return f"{self.feature}: a malformed borrow of {server}"
         return None
 
     # Moving seats. An empty server name stands for the free pool.
 
-    def move(self, source: str, to: str, count: int) -> None:
+    def move(self, source: str, destination: str, count: int) -> None:
         """Move seats between two servers' allocations, or between a server and the free pool.
 
-        An empty `source` or `to` stands for the free pool. Seats at `source` that an administrator
-        has retired leave service instead of entering the free pool.
+        An empty `source` or `destination` stands for the free pool. Seats at `source` that an
+        administrator has retired leave service instead of entering the free pool.
         """
         if count < 0 or count > self._seats_at(source):
             raise ValueError(
                 f"{self.feature}: cannot move {count} from {source or 'the free pool'}"
             )
-        if not to:
+        if not destination:
             count -= self.retire_scheduled_seats(source, count)
         self._add_seats_at(source, -count)
-        self._add_seats_at(to, count)
+        self._add_seats_at(destination, count)
         beyond = max(0, self.retiring.get(source, 0) - self.allocations.get(source, 0))
         if beyond:
             # These seats moved with their holders, so they retire at the new server on checkin.
             self._adjust_retiring_seats(source, -beyond)
-            self._adjust_retiring_seats(to, beyond)
+            self._adjust_retiring_seats(destination, beyond)
         self._set_seats_above_target(source, self.above_target.get(source, 0) - count)
 
     def move_to_pool_held(self, server: str, count: int) -> None:
@@ -232,7 +236,7 @@ class FeatureSeats:
         if not 0 <= count <= self.allocations.get(server, 0):
             raise ValueError(f"{self.feature}: cannot keep {count} of {server}")
         self._add_seats_at(server, -count)
-        self.commuters += count
+        self.pool_held += count
         beyond = max(0, self.retiring.get(server, 0) - self.allocations.get(server, 0))
         if beyond:
             # These seats no longer belong to a server, so retire the next seats to become free.
@@ -240,15 +244,15 @@ class FeatureSeats:
             self.schedule_retirement(beyond, "")
         self._set_seats_above_target(server, self.above_target.get(server, 0) - count)
 
-    def move_from_pool_held(self, count: int, to: str) -> None:
-        """Move seats that were held for offline use or a booking to the server `to`.
+    def move_from_pool_held(self, count: int, destination: str) -> None:
+        """Move seats that were held for offline use or a booking to the server `destination`.
 
-        If `to` is empty, the seats go to the free pool.
+        If `destination` is empty, the seats go to the free pool.
         """
-        if not 0 <= count <= self.commuters:
-            raise ValueError(f"{self.feature}: only {self.commuters} seats are kept, not {count}")
-        self.commuters -= count
-        self._add_seats_at(to, count)
+        if not 0 <= count <= self.pool_held:
+            raise ValueError(f"{self.feature}: only {self.pool_held} seats are kept, not {count}")
+        self.pool_held -= count
+        self._add_seats_at(destination, count)
 
     def remove_allocation(self, server: str, available: Iterable[str]) -> bool:
         """Move all of a server's seats to the free pool, and return whether it had any.
@@ -273,7 +277,7 @@ class FeatureSeats:
         if count <= 0:
             return 0
         if self.is_unlimited:
-            # The free pool gets a share too, so that a server that joins later needs no lender.
+            # The free pool gets some too, so that a server that joins later needs no lender.
             given, rest = split_seats_evenly(count, [*servers, ""]), 0
         else:
             given, rest = distribute_new_seats(count, self.allocations, self.target, servers)
@@ -314,15 +318,15 @@ class FeatureSeats:
             self._adjust_retiring_seats(server, -count)
         return count
 
-    def reinstate_retired_seats(self, count: int, to: str) -> None:
+    def reinstate_retired_seats(self, count: int, destination: str) -> None:
         """Put seats that an administrator retired back in service.
 
         Pending retirements, whose seats have not left service yet, are canceled first.
         """
         self.retired = self.licensed_plus_overdraft - self.desired_seats_in_service - count
-        lacking = max(0, self.desired_seats_in_service - self.withheld - self.deployed)
-        self.deployed += lacking
-        self._add_seats_at(to, lacking)
+        missing = max(0, self.desired_seats_in_service - self.withheld - self.deployed)
+        self.deployed += missing
+        self._add_seats_at(destination, missing)
 
     def schedule_retirement(self, count: int, server: str) -> None:
         """Mark `count` seats to be taken out of service as soon as they are unused.
@@ -341,17 +345,17 @@ class FeatureSeats:
 
         Checkouts that can use the oldest licensed version fit on any seat, so the pool does not
         count them per version (see `core.seats.quota`). If the update adds an even older version,
-        those checkouts no longer fit on every seat and must be counted. `uncounted` then records
-        that the counts are incomplete.
+        those checkouts no longer fit on every seat and must be counted. `recount_version` then
+        records that the counts are incomplete.
         """
-        served = self.uncounted
+        served = self.recount_version
         if served is None:
             served = self.versions[0][0] if self.versions else self.version or ""
         self.versions = versions
         older = self.deployed > 0 and version_coverage_sort_key(served) > version_coverage_sort_key(
             versions[0][0]
         )
-        self.uncounted = served if older else None
+        self.recount_version = served if older else None
 
     # Rebalancing toward the target distribution.
 
@@ -371,11 +375,11 @@ class FeatureSeats:
         )
 
     def rebalance_idle_seats(self, servers: Iterable[str], available: Sequence[str]) -> bool:
-        """Move unused seats toward each server's configured share. Return whether any moved.
+        """Move unused seats toward each server's target. Return whether any moved.
 
         First, the `available` servers, whose seats no client can be holding, release their surplus
-        to the free pool. Then, if a change of the shares is still in progress, the free pool tops
-        up each of `servers` that is below its share.
+        to the free pool. Then, if a change of the targets is still in progress, the free pool tops
+        up each of `servers` that is below its target.
         """
         moved = self.retire_excess_seats(available)
         for name in available:
@@ -384,8 +388,8 @@ class FeatureSeats:
                 moved += count
         target = self.target or {}
         for name in servers if self.changing else ():
-            lacking = target.get(name, 0) - self._non_retiring_seats(name)
-            if (count := min(self.free, lacking)) > 0:
+            missing = target.get(name, 0) - self._non_retiring_seats(name)
+            if (count := min(self.free, missing)) > 0:
                 self.move("", name, count)
                 moved += count
         self.changing = bool(self.above_target)
@@ -394,7 +398,7 @@ class FeatureSeats:
     def seats_due_for_release(self, server: str) -> int:
         """Return how many seats a server must give up as clients check them in.
 
-        These are the seats beyond the server's configured share, and the seats that an
+        These are the seats beyond the server's target, and the seats that an
         administrator has asked to take out of service.
         """
         return self.above_target.get(server, 0) + self.retiring.get(server, 0)
@@ -425,15 +429,15 @@ class FeatureSeats:
         """Return whether `server` may borrow and lend seats of this feature."""
         return self.borrowing_limits_at(server).enabled is not False
 
-    def borrowing_threshold_at(self, server: str, own: float) -> float:
+    def borrowing_threshold_at(self, server: str, server_threshold: float) -> float:
         """Return the fraction of its seats in use above which `server` borrows more seats.
 
-        An administrator's setting takes precedence, then the license file's, and finally `own`, the
-        server's own default.
+        An administrator's setting takes precedence, then the license file's, and finally
+        `server_threshold`, the server's own default.
         """
         limit = self.borrowing_limits_at(server).threshold if self.limits else None
         found = _first_not_none(limit, self.threshold)
-        return own if found is None else found
+        return server_threshold if found is None else found
 
     def borrowable_seats(self, server: str) -> int:
         """Return how many more seats `server` may borrow within its maximum allocation (cap)."""
@@ -450,12 +454,12 @@ class FeatureSeats:
             0, self.allocations.get(server, 0) - (self.borrowing_limits_at(server).floor or 0)
         )
 
-    def _seats_at(self, place: str) -> int:
-        return self.allocations.get(place, 0) if place else self.free
+    def _seats_at(self, location: str) -> int:
+        return self.allocations.get(location, 0) if location else self.free
 
-    def _add_seats_at(self, place: str, count: int) -> None:
-        if place:
-            self.allocations[place] = self.allocations.get(place, 0) + count
+    def _add_seats_at(self, location: str, count: int) -> None:
+        if location:
+            self.allocations[location] = self.allocations.get(location, 0) + count
         else:
             self.free += count
 
@@ -475,10 +479,10 @@ class FeatureSeats:
         self._set_seats_above_target(server, self.above_target.get(server, 0))
 
     def _set_seats_above_target(self, server: str, count: int) -> None:
-        """Record that `server` must release `count` seats because it has more than its share.
+        """Record that `server` must release `count` seats because it has more than its target.
 
-        The share (`target`) is the number of seats that the server is configured to have. `count`
-        is reduced if releasing that many would leave the server below its share.
+        The target is the number of seats that the server is configured to have. `count`
+        is reduced if releasing that many would leave the server below its target.
         """
         self.above_target.pop(server, None)
         count = min(count, self._seats_above_target(server))
@@ -550,11 +554,11 @@ def _copy_entitlement(seats: FeatureSeats, entitlement: Entitlement | None, new_
     seats.starts = entitlement.starts
     seats.expires = entitlement.expires
     seats.threshold = entitlement.threshold
-    shares = dict(entitlement.shares) or None
-    if entitlement.status is CodeStatus.VALID and shares != seats.licensed_target:
+    assigned_seats = dict(entitlement.assigned_seats) or None
+    if entitlement.status is CodeStatus.VALID and assigned_seats != seats.licensed_target:
         # An administrator's target stays in effect until the license file's distribution changes.
         # The split among the current servers is not compared, because servers come and go.
-        seats.licensed_target = shares
+        seats.licensed_target = assigned_seats
         if seats.own_target and not new_file:
             return  # A code became valid or expired.
         seats.own_target = False
@@ -567,5 +571,5 @@ _T = TypeVar("_T")
 _NO_LIMITS = BorrowingLimits()
 
 
-def _first_not_none(one: _T | None, other: _T | None) -> _T | None:
-    return other if one is None else one
+def _first_not_none(first: _T | None, other: _T | None) -> _T | None:
+    return other if first is None else first

@@ -36,10 +36,10 @@ def max_in_use_within_threshold(allocation: int, threshold: float) -> int:
 
     A server borrows when more than the fraction `threshold` of its allocation is in use.
     """
-    most = min(allocation, math.ceil(allocation * threshold) + 1)
-    while exceeds_threshold(most, allocation, threshold):
-        most -= 1
-    return most
+    maximum = min(allocation, math.ceil(allocation * threshold) + 1)
+    while exceeds_threshold(maximum, allocation, threshold):
+        maximum -= 1
+    return maximum
 
 
 def allocation_shortfall(in_use: int, allocation: int, threshold: float) -> int:
@@ -87,12 +87,12 @@ def next_lender(
     if borrow.server != leader:
         givers.insert(0, leader)
     for level in (LendLevel.SPARE, LendLevel.UNUSED) if borrow.need else (LendLevel.SPARE,):
-        for giver in givers:
-            answered = borrow.answered.get(giver, LendLevel.OFFERED)
-            if _RANK[answered] >= _RANK[level] or (giver, level) in passed:
+        for lender in givers:
+            answered = borrow.answered.get(lender, LendLevel.OFFERED)
+            if _RANK[answered] >= _RANK[level] or (lender, level) in passed:
                 continue
             # The leader replies once even if it has no seats, because a failover borrow draws on
             # the free pool only after that reply.
-            if seats.lendable_seats(giver) or (giver == leader and not borrow.leader_gave):
-                return giver, level
+            if seats.lendable_seats(lender) or (lender == leader and not borrow.leader_gave):
+                return lender, level
     return None

@@ -155,15 +155,15 @@ class CheckoutLedger:
         if seats := seats + sign * product.seats:
             self._products[key] = seats, units + sign * checkout.count
 
-    def list_product_use(self, kept: Mapping[str, PoolHeldSeats]) -> tuple[ProductUse, ...]:
+    def list_product_use(self, pool_held: Mapping[str, PoolHeldSeats]) -> tuple[ProductUse, ...]:
         """Return the use of products, without that of groups and bookings, which the pool knows.
 
-        A job step is included once its booking is no longer among the `kept` seats.
+        A job step is included once its booking is no longer among the `pool_held` seats.
         """
         totals = dict(self._products)
         for id, step in self._product_steps.items():
             names = step.product, step.feature
-            bookings = [kept.get(booked_seats_id(job_of_checkout(id), name)) for name in names]
+            bookings = [pool_held.get(booked_seats_id(job_of_checkout(id), name)) for name in names]
             if not any(each is not None and id in each.lent for each in bookings):
                 key = step.feature, step.product, step.terms
                 seats, units = totals.get(key, (0, 0))
@@ -220,12 +220,12 @@ class CheckoutLedger:
             self._count -= 1
         return checkout
 
-    def expire(self, now_s: float, lasts_s: float) -> list[LedgerCheckout]:
-        """Remove and return the checkouts that have had no heartbeat for `lasts_s` seconds.
+    def expire(self, now_s: float, duration_s: float) -> list[LedgerCheckout]:
+        """Remove and return the checkouts that have had no heartbeat for `duration_s` seconds.
 
         Each call does a bounded amount of work. `has_more_to_expire` reports whether to call again.
         """
-        over_s = now_s - lasts_s - _HEARTBEAT_RESOLUTION_S
+        over_s = now_s - duration_s - _HEARTBEAT_RESOLUTION_S
         gone: list[LedgerCheckout] = []
         looked_at = 0
         while self._oldest and self._oldest[0][0] <= over_s:
@@ -251,10 +251,11 @@ class CheckoutLedger:
             self.remove(checkout.id)
         return gone
 
-    def has_more_to_expire(self, now_s: float, lasts_s: float) -> bool:
+    def has_more_to_expire(self, now_s: float, duration_s: float) -> bool:
         """Return whether `expire` has more checkouts to scan."""
         return (
-            bool(self._oldest) and self._oldest[0][0] <= now_s - lasts_s - _HEARTBEAT_RESOLUTION_S
+            bool(self._oldest)
+            and self._oldest[0][0] <= now_s - duration_s - _HEARTBEAT_RESOLUTION_S
         )
 
     def clear(self) -> None:

@@ -2,7 +2,7 @@
 
 These seats are either checked out for *offline* use or part of a *booking*, a reservation from
 which the steps of a batch job check out seats. They leave the allocation of the server that granted
-them and are counted in `FeatureSeats.commuters`, so neither a server failure nor another checkout
+them and are counted in `FeatureSeats.pool_held`, so neither a server failure nor another checkout
 can affect them. The rules in `core.rules.pool_held_seats` and `core.rules.bookings` move them.
 
 The ID of a job step's checkout is prefixed with the job and the booking's log index, as in
@@ -94,7 +94,7 @@ class PoolHeldSeats:
     """When the holder must stop using the seats, on the pool clock."""
     free_s: int
     """When the seats become free. This allows extra time in case the holder's clock is slow."""
-    about: str = ""
+    held_for: str = ""
     """The client machine of an offline checkout, the job of a booking, or a site's name."""
     group: str = ""
     """The user group whose offline seats count toward the same policy limit."""
@@ -152,7 +152,7 @@ class Booking:
     features: dict[str, int]
     client: ClientIdentity
     from_s: int
-    lasts_s: int
+    duration_s: int
     until_s: int
     """When the pool frees the seats, on the pool clock."""
     index: int = 0
@@ -165,7 +165,7 @@ class Booking:
     @property
     def last_active_s(self) -> int:
         """The time of the last recorded activity, or else the time at which the booking began."""
-        return self.active_s or self.until_s - self.lasts_s
+        return self.active_s or self.until_s - self.duration_s
 
     @property
     def is_held(self) -> bool:
@@ -174,14 +174,14 @@ class Booking:
 
 
 def count_idle_held_seats(
-    kept: Mapping[str, PoolHeldSeats], purpose: HoldPurpose | None = None
+    pool_held: Mapping[str, PoolHeldSeats], purpose: HoldPurpose | None = None
 ) -> Counter[str]:
     """Count each feature's offline seats and the booked seats that no job step is using.
 
     The count can be restricted to one purpose: offline use or bookings.
     """
     found: Counter[str] = Counter()
-    for each in kept.values():
+    for each in pool_held.values():
         if purpose in (None, each.purpose):
             found[each.feature] += each.idle_count
     return found

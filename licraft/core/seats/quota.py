@@ -31,13 +31,13 @@ from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.state_version import added_in_version
 
-SHARE_PREFIX = "share "
-"""Starts the claim ID of a share. No checkout ID and no feature name contains a space."""
+CACHED_CLAIM_PREFIX = "share "
+"""Starts the claim ID of a cached claim. No checkout ID and no feature name contains a space."""
 
 
-def share_counter(key: str) -> str:
-    """Return the quota counter that says how many seats of the counter `key` are shares."""
-    return SHARE_PREFIX + key
+def cached_counter(key: str) -> str:
+    """Return the quota counter that says how many seats of the counter `key` are cached claims."""
+    return CACHED_CLAIM_PREFIX + key
 
 
 def unreserved_counter(feature: str) -> str:
@@ -45,8 +45,8 @@ def unreserved_counter(feature: str) -> str:
     return f"{feature}/rest"
 
 
-def group_shares_key(feature: str) -> str:
-    """Return the key whose `share_counter` counts the shares of groups that pay with `feature`."""
+def group_cache_key(feature: str) -> str:
+    """Return the key whose `cached_counter` counts the claims of groups that pay with `feature`."""
     return f" groups {feature}"
 
 
@@ -121,13 +121,13 @@ class QuotaState:
 
     policy: int = 0
     """0 if the policy has no quotas."""
-    begun: int = 0
+    recount_index: int = 0
     """The log index at which the current recount began, for which servers report their
     checkouts.
     """
-    noted: tuple[str, ...] = ()
+    recounted_servers: tuple[str, ...] = ()
     """The servers that have reported all their checkouts from before the recount."""
-    held: dict[str, QuotaClaim] = field(default_factory=dict)
+    claims: dict[str, QuotaClaim] = field(default_factory=dict)
     """The claims by checkout ID."""
     counts: dict[str, int] = field(default_factory=dict)
     versions: dict[str, dict[str, int]] = field(default_factory=dict)
@@ -168,118 +168,127 @@ class QuotaState:
         The counters for product versions and license proofs are kept, because they do not depend on
         the policy.
         """
-        held = {id: right.without_keys() for id, right in self.held.items() if right.is_for_license}
-        prefix = share_counter(group_shares_key(""))
+        held = {
+            id: claim.without_keys() for id, claim in self.claims.items() if claim.is_for_license
+        }
+        prefix = cached_counter(group_cache_key(""))
         counts = {key: count for key, count in self.counts.items() if key.startswith(prefix)}
-        return replace(self, policy=policy, begun=index, noted=(), held=held, counts=counts)
+        return replace(
+            self,
+            policy=policy,
+            recount_index=index,
+            recounted_servers=(),
+            claims=held,
+            counts=counts,
+        )
 
-    def add_claim(self, id: str, right: QuotaClaim) -> None:
+    def add_claim(self, id: str, claim: QuotaClaim) -> None:
         """Count a checkout's seats against the pool-wide quotas by adding its quota claim.
 
         If the checkout already has a quota claim, the two are merged so that its seats are counted
         once.
         """
-        known = self.held.pop(id, None)
-        if known is not None:
-            self.adjust_counters(known, -1)
-            right = QuotaClaim(
-                tuple(dict.fromkeys(known.servers + right.servers)),
-                known.feature,
-                known.count,
-                known.keys or right.keys,
-                right.version if known.version is None else known.version,
-                known.proved or right.proved,
-                known.terms or right.terms,
-                known.proved_terms or right.proved_terms,
-                _merge_products(known, right),
-                known.signer if known.proved else right.signer,
+        existing = self.claims.pop(id, None)
+        if existing is not None:
+            self.adjust_counters(existing, -1)
+            claim = QuotaClaim(
+                tuple(dict.fromkeys(existing.servers + claim.servers)),
+                existing.feature,
+                existing.count,
+                existing.keys or claim.keys,
+                claim.version if existing.version is None else existing.version,
+                existing.proved or claim.proved,
+                existing.terms or claim.terms,
+                existing.proved_terms or claim.proved_terms,
+                _merge_products(existing, claim),
+                existing.signer if existing.proved else claim.signer,
             )
-        self.adjust_counters(right, 1)
-        self.held[id] = right
+        self.adjust_counters(claim, 1)
+        self.claims[id] = claim
 
     def remove_claim(self, id: str) -> None:
         """Remove a checkout's quota claim, and subtract its seats from the quota counters."""
-        right = self.held.pop(id, None)
-        if right is not None:
-            self.adjust_counters(right, -1)
+        claim = self.claims.pop(id, None)
+        if claim is not None:
+            self.adjust_counters(claim, -1)
 
     def set_signer(self, id: str, signer: str) -> None:
         """Record whose code proves a claim's seats, which then leave other signers' seats alone."""
-        claim = self.held.get(id)
+        claim = self.claims.get(id)
         if claim is not None and claim.proved_terms and not claim.signer:
             self.adjust_counters(claim, -1)
-            claim = self.held[id] = replace(claim, signer=signer)
+            claim = self.claims[id] = replace(claim, signer=signer)
             self.adjust_counters(claim, 1)
 
     def merge_claims(self, id: str, other: str) -> None:
         """Merge the quota claim of checkout `other` into the quota claim of checkout `id`."""
-        more = self.held.pop(other, None)
+        more = self.claims.pop(other, None)
         if more is None:
             return
-        right = self.held.get(id)
-        if right is not None:
+        claim = self.claims.get(id)
+        if claim is not None:
             self.adjust_counters(more, -1)
             self.remove_claim(id)
             more = QuotaClaim(
-                right.servers,
-                right.feature,
-                right.count + more.count,
-                tuple(dict.fromkeys(right.keys + more.keys)),
-                more.version if right.version is None else right.version,
-                right.proved or more.proved,
-                right.terms + more.terms,
-                right.proved_terms + more.proved_terms,
-                _add_products(right.product, more.product),
-                right.signer if right.signer == more.signer else "",
+                claim.servers,
+                claim.feature,
+                claim.count + more.count,
+                tuple(dict.fromkeys(claim.keys + more.keys)),
+                more.version if claim.version is None else claim.version,
+                claim.proved or more.proved,
+                claim.terms + more.terms,
+                claim.proved_terms + more.proved_terms,
+                _add_products(claim.product, more.product),
+                claim.signer if claim.signer == more.signer else "",
             )
             self.adjust_counters(more, 1)
-        self.held[id] = more
+        self.claims[id] = more
 
     def shrink_claim(self, id: str, count: int, product: Product | None = None) -> None:
         """Reduce the seats that a checkout counts against quotas to at most `count`."""
-        right = self.held.get(id)
-        if right is not None and (right.count > count or product is not None):
+        claim = self.claims.get(id)
+        if claim is not None and (claim.count > count or product is not None):
             self.remove_claim(id)
-            self.add_claim(id, right.shrunk_to(min(count, right.count), product))
+            self.add_claim(id, claim.shrunk_to(min(count, claim.count), product))
 
     def add_server_to_quota_claim(self, id: str, server: str) -> None:
         """Record that `server` also relies on a checkout's quota claim.
 
         Several servers can share one quota claim, because a request may reach more than one.
         """
-        right = self.held.get(id)
-        if right is not None and server not in right.servers:
-            self.held[id] = replace(right, servers=(*right.servers, server))
+        claim = self.claims.get(id)
+        if claim is not None and server not in claim.servers:
+            self.claims[id] = replace(claim, servers=(*claim.servers, server))
 
     def remove_server_from_claim(self, id: str, server: str) -> None:
         """Record that `server` no longer relies on a checkout's quota claim.
 
         The quota claim is removed when no server relies on it.
         """
-        right = self.held.get(id)
-        if right is None or server not in right.servers:
+        claim = self.claims.get(id)
+        if claim is None or server not in claim.servers:
             return
-        left = tuple(name for name in right.servers if name != server)
+        left = tuple(name for name in claim.servers if name != server)
         if left:
-            self.held[id] = replace(right, servers=left)
+            self.claims[id] = replace(claim, servers=left)
         else:
             self.remove_claim(id)
 
     def is_member_at(self, id: str, server: str) -> bool:
         """Return whether a group pays for the leveled checkout `id` on `server`."""
-        claim = self.held.get(id)
+        claim = self.claims.get(id)
         return claim is not None and bool(claim.group) and server in claim.servers
 
     def pays_for(self, id: str, product: Product, server: str) -> bool:
         """Return whether the claim `id` is for this leveled checkout, not another with its ID."""
-        member = self.held[id].product if self.is_member_at(id, server) else None
+        member = self.claims[id].product if self.is_member_at(id, server) else None
         return member is not None and member.is_like(product)
 
-    def find_share(self, product: Product, server: str) -> QuotaClaim | None:
-        """Return a share of `server` that covers a leveled checkout which has no claim."""
+    def find_cached_claim(self, product: Product, server: str) -> QuotaClaim | None:
+        """Return a cached claim of `server` that covers a leveled checkout which has no claim."""
         for id, member in self.list_members(product.group).items():
-            if member.is_share and member.is_like(product) and server in self.held[id].servers:
-                return self.held[id]
+            if member.is_cached and member.is_like(product) and server in self.claims[id].servers:
+                return self.claims[id]
         return None
 
     def add_member(self, id: str, claim: QuotaClaim) -> None:
@@ -293,7 +302,7 @@ class QuotaState:
     def list_members(self, group: str, old_id: str = "") -> dict[str, ProductClaim]:
         """Return a group's members by ID, without the checkout `old_id`."""
         known = self.groups.get(group)
-        claims = ((id, self.held.get(id)) for id in known.members) if known else ()
+        claims = ((id, self.claims.get(id)) for id in known.members) if known else ()
         return {
             id: claim.product
             for id, claim in claims
@@ -301,17 +310,17 @@ class QuotaState:
         }
 
     def cost_of_joining(
-        self, new: ProductClaim, old_id: str = "", earlier: Sequence[ProductClaim] = ()
+        self, new: ProductClaim, old_id: str = "", earlier_claims: Sequence[ProductClaim] = ()
     ) -> int:
         """Return the units by which a member raises its group's charge.
 
-        It replaces the checkout `old_id`, and joins right after the members in `earlier`.
+        It replaces the checkout `old_id`, and joins right after the members in `earlier_claims`.
         """
         group = self.groups.get(new.group)
-        if group is None and not earlier:
+        if group is None and not earlier_claims:
             return new.units
-        members = [*self.list_members(new.group, old_id).values(), *earlier]
-        held = max(group.units if group else 0, group_charge(members) if earlier else 0)
+        members = [*self.list_members(new.group, old_id).values(), *earlier_claims]
+        held = max(group.units if group else 0, group_charge(members) if earlier_claims else 0)
         return max(0, group_charge([*members, new]) - held)
 
     def count_capped_seats(self, feature: str, demand: ProductDemand) -> int:
@@ -322,7 +331,9 @@ class QuotaState:
         by_terms = self.products.get(f"{demand.claim.feature} {feature}", {})
         return sum(seats for terms, seats in by_terms.items() if terms not in demand.other_terms)
 
-    def count_newer_version_seats(self, feature: str, versions: SeatsByVersion, place: int) -> int:
+    def count_newer_version_seats(
+        self, feature: str, versions: SeatsByVersion, position: int
+    ) -> int:
         """Count the seats in use by applications that need `versions[place]` or a later version.
 
         `versions` lists the feature's licensed product versions, oldest first.
@@ -331,7 +342,7 @@ class QuotaState:
         return sum(
             count
             for version, count in held.items()
-            if count_too_old_versions(versions, version) >= place
+            if count_too_old_versions(versions, version) >= position
         )
 
     def idle_reserved_seats(
@@ -354,7 +365,7 @@ class QuotaState:
         """Return a copy of the counters of a feature, a product and `keys`, for a dry run."""
         paid = f"{product} {feature}"
         return QuotaState(
-            held=self.held,
+            claims=self.claims,
             counts={key: self.counts.get(key, 0) for key in keys},
             versions={feature: dict(self.versions.get(feature, {}))},
             proofs={feature: self.proofs.get(feature, 0)},
@@ -365,43 +376,43 @@ class QuotaState:
             signed_terms={feature: dict(self.signed_terms.get(feature, {}))},
         )
 
-    def adjust_counters(self, right: QuotaClaim, sign: int) -> None:
+    def adjust_counters(self, claim: QuotaClaim, sign: int) -> None:
         """Add a claim's seats to the counters, or subtract them if `sign` is -1."""
-        count = sign * right.count
-        for key in right.keys:
+        count = sign * claim.count
+        for key in claim.keys:
             _add_to_counter(self.counts, key, count)
-        if right.version is not None:
-            _add_to_feature_counter(self.versions, right.feature, right.version, count)
-        for key, seats in right.terms:
-            _add_to_feature_counter(self.terms, right.feature, key, sign * seats)
-        for key, seats in right.proved_terms:
-            _add_to_feature_counter(self.proved_terms, right.feature, key, sign * seats)
-            if right.signer:
-                signed = signed_terms_key(right.signer, key)
-                _add_to_feature_counter(self.signed_terms, right.feature, signed, sign * seats)
-        if right.proved:
-            _add_to_counter(self.proofs, right.feature, count)
-        if (product := right.product) is not None and product.is_share:
-            _add_to_counter(self.counts, share_counter(group_shares_key(right.feature)), sign)
+        if claim.version is not None:
+            _add_to_feature_counter(self.versions, claim.feature, claim.version, count)
+        for key, seats in claim.terms:
+            _add_to_feature_counter(self.terms, claim.feature, key, sign * seats)
+        for key, seats in claim.proved_terms:
+            _add_to_feature_counter(self.proved_terms, claim.feature, key, sign * seats)
+            if claim.signer:
+                signed = signed_terms_key(claim.signer, key)
+                _add_to_feature_counter(self.signed_terms, claim.feature, signed, sign * seats)
+        if claim.proved:
+            _add_to_counter(self.proofs, claim.feature, count)
+        if (product := claim.product) is not None and product.is_cached:
+            _add_to_counter(self.counts, cached_counter(group_cache_key(claim.feature)), sign)
         elif product is not None:
             for key in product.keys:
                 _add_to_counter(self.counts, key, sign * product.seats)
-            name = f"{product.feature} {right.feature}"
+            name = f"{product.feature} {claim.feature}"
             _add_to_feature_counter(self.products, name, product.terms, sign * product.seats)
 
 
-def _merge_products(known: QuotaClaim, new: QuotaClaim) -> ProductClaim | None:
+def _merge_products(existing: QuotaClaim, new: QuotaClaim) -> ProductClaim | None:
     """Combine what two claims for the same checkout say about its product."""
-    if known.product is None or new.product is None or known.feature != new.feature:
-        return known.product or (new.product if known.feature == new.feature else None)
-    return replace(known.product, keys=known.product.keys or new.product.keys)
+    if existing.product is None or new.product is None or existing.feature != new.feature:
+        return existing.product or (new.product if existing.feature == new.feature else None)
+    return replace(existing.product, keys=existing.product.keys or new.product.keys)
 
 
-def _add_products(one: ProductClaim | None, other: ProductClaim | None) -> ProductClaim | None:
-    if one is None or other is None:
-        return one or other
-    keys = tuple(dict.fromkeys(one.keys + other.keys))
-    return replace(one, seats=one.seats + other.seats, keys=keys)
+def _add_products(first: ProductClaim | None, other: ProductClaim | None) -> ProductClaim | None:
+    if first is None or other is None:
+        return first or other
+    keys = tuple(dict.fromkeys(first.keys + other.keys))
+    return replace(first, seats=first.seats + other.seats, keys=keys)
 
 
 def _add_to_feature_counter(

@@ -121,7 +121,7 @@ class Succession:
 
 @dataclass(frozen=True, slots=True)
 class SiteLease:
-    """The seats of one class that one instance of a site may hold. `PoolState.kept` counts them.
+    """The seats of one class that one instance of a site may hold, in `PoolState.pool_held`.
 
     The site can use them for at most `length_s` after the log entry `index` was committed.
     Its last answer `promised` to keep some of them, and `offered` some of those for checkouts.
@@ -155,7 +155,7 @@ class Site:
     serial: int = 0
     """The serial number of the last request of `instance`."""
     leases: dict[str, SiteLease] = field(default_factory=dict)
-    """The leases by their ID in `PoolState.kept`."""
+    """The leases by their ID in `PoolState.pool_held`."""
     has_new_seats: bool = False
     """Whether seats were added since the last answer."""
     contact_at_s: int = 0
@@ -192,7 +192,7 @@ class Site:
 
 
 def site_lease_id(site: str, instance: str, class_id: str) -> str:
-    """Return the ID under which `Site.leases` and `PoolState.kept` store leased seats."""
+    """Return the ID under which `Site.leases` and `PoolState.pool_held` store leased seats."""
     return f"{SITE_ID_PREFIX}{site}/{instance}/{class_id}"
 
 

@@ -123,7 +123,7 @@ class CompanyHandlers:
         query, label = ListAsks(feature, user), company_lists.label_asks
         sites = await self._query(self._list_sites(), query, AskList, label, is_guest)
         parts = [self.asks.list_active(feature, user), *sites.found.values()]
-        asks = (ask for part in parts for ask in part.asks)
+        asks = (release_request for part in parts for release_request in part.asks)
         return AskList(sorted(asks, key=attrgetter("time"), reverse=True), sites.unreached)
 
     def _list_sites(self) -> list[str]:

@@ -147,7 +147,7 @@ class BookingManager:
             return None
         is_own = is_same_user(client.user, _booking_user(booking))
         if is_own and (request.features, from_s) == (booking.features, booking.from_s):
-            until_s = booking.until_s - booking.lasts_s + round(request.seconds)
+            until_s = booking.until_s - booking.duration_s + round(request.seconds)
             return await self._change_and_respond(job, booking, {}, until_s, request)
         whose = "" if is_own else f" for {_booking_user(booking) or 'nobody'}"
         detail = f"job {job} already has a different booking{whose}: end that booking first"
@@ -179,7 +179,7 @@ class BookingManager:
         job: str,
         checkout_request: CheckoutsRequest,
         client: ClientIdentity,
-        lasts_s: int,
+        duration_s: int,
         planned_index: int = 0,
     ) -> CommandOutcome | Problem:
         """Check out the seats of all features and commit them to the job's booking."""
@@ -187,11 +187,11 @@ class BookingManager:
 
         def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> Command:
             return KeepBooking(
-                self._context.name, job, checkouts, client, lasts_s, planned, products
+                self._context.name, job, checkouts, client, duration_s, planned, products
             )
 
         return await self._check_out_and_transfer_to_pool(
-            job, checkout_request, command, {}, planned_index, 0 if planned else lasts_s
+            job, checkout_request, command, {}, planned_index, 0 if planned else duration_s
         )
 
     async def _check_out_and_transfer_to_pool(
@@ -201,11 +201,11 @@ class BookingManager:
         command: Callable[[CheckoutsToBook, dict[str, Product]], Command],
         booked: dict[str, PoolHeldSeats],
         since: int = 0,
-        lasts_s: int = 0,
+        duration_s: int = 0,
     ) -> CommandOutcome | Problem:
         """Check out a booking's seats, then commit `command` to transfer them to the pool.
 
-        Seats that the pool holds belong to no single server. `lasts_s` is the duration of a new
+        Seats that the pool holds belong to no single server. `duration_s` is the duration of a new
         booking, which begins only once it has its seats.
         """
         _, response = await self._multi_feature.checkout_for_booking(
@@ -215,7 +215,7 @@ class BookingManager:
             return response
         ids = [each.id for each in response.authorizations]
         if denial := self._check_site_lease(
-            checkout_request.features, self._state.time_s + lasts_s
+            checkout_request.features, self._state.time_s + duration_s
         ):
             for id in ids:
                 self._grants.checkin(id)
@@ -224,7 +224,11 @@ class BookingManager:
         checkouts = tuple((each.id, each.feature, each.count) for each in held)
         products = {each.id: each.product for each in held if each.product is not None}
         future = transfer_checkouts(
-            self._grants, self._context.proposer, ids, command(checkouts, products), ends=True
+            self._grants,
+            self._context.proposer,
+            ids,
+            command(checkouts, products),
+            ends_checkouts=True,
         )
         if future is None:
             detail = "the seats were lost before they could be booked: try again"
@@ -233,14 +237,14 @@ class BookingManager:
         return await self._await_commit(future)
 
     def _on_seats_transferred(
-        self, held: Sequence[LedgerCheckout], future: asyncio.Future[CommandOutcome]
+        self, checkouts: Sequence[LedgerCheckout], future: asyncio.Future[CommandOutcome]
     ) -> None:
         """Emit checkin events for the temporary checkouts that gathered a booking's seats.
 
         This runs once the seats have been transferred from this server to the booking.
         """
         if not future.cancelled() and future.exception() is None:
-            for checkout in held if future.result().effect is CommandEffect.DONE else ():
+            for checkout in checkouts if future.result().effect is CommandEffect.DONE else ():
                 self._events.record_checkout_end(checkout, EventKind.RETURNED)
 
     def _check_site_lease(self, features: Iterable[str], until_s: int) -> Problem | None:
@@ -249,8 +253,10 @@ class BookingManager:
         if site is None:
             return None
         for feature in features:
-            for way in self._pricing.list_alternatives(CheckoutRequest(feature), may_level=False):
-                left_s = site.seconds_left_for(way.feature, way.product)
+            for seat_request in self._pricing.list_alternatives(
+                CheckoutRequest(feature), may_level=False
+            ):
+                left_s = site.seconds_left_for(seat_request.feature, seat_request.product)
                 if left_s and self._state.time_s + left_s < until_s:
                     detail = (
                         f"{feature}: a booking at this site must end with its lease, within "
@@ -361,16 +367,16 @@ class BookingManager:
         """Commit a booking change, first checking out any extra seats as the booking's user."""
         index, changed = booking.index, tuple(sorted(seats.items()))
         booked = {
-            name: kept
+            name: holding
             for name in seats
-            if (kept := self._state.kept.get(booked_seats_id(job, name)))
+            if (holding := self._state.pool_held.get(booked_seats_id(job, name)))
         }
         reduced = {
             name: units
-            for name, kept in booked.items()
-            if kept.product is not None
-            and 0 < seats[name] < kept.product.seats
-            and (units := self._pricing.price_booking(kept, seats[name])) is not None
+            for name, holding in booked.items()
+            if holding.product is not None
+            and 0 < seats[name] < holding.product.seats
+            and (units := self._pricing.price_booking(holding, seats[name])) is not None
         }
 
         def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> ChangeBooking:
@@ -381,11 +387,11 @@ class BookingManager:
         if (denial := self._check_extension(booking, command((), {}))) is not None:
             return denial
         more = {name: count - booking.features.get(name, 0) for name, count in changed}
-        lacking = {name: count for name, count in more.items() if count > 0}
-        if lacking and booking.is_held:
+        missing = {name: count for name, count in more.items() if count > 0}
+        if missing and booking.is_held:
             client = ClientInfo(*booking.client)
             checkout_request = CheckoutsRequest(
-                lacking, request.wait, client=client, waited=request.waited
+                missing, request.wait, client=client, waited=request.waited
             )
             done = await self._check_out_and_transfer_to_pool(
                 job, checkout_request, command, booked
@@ -402,8 +408,10 @@ class BookingManager:
         if not booking.is_held or (change.until_s or 0) <= booking.until_s:
             return None
         for name, count in (booking.features | dict(change.features)).items():
-            kept = state.kept.get(booked_seats_id(change.job, name)) if count else None
-            if kept and (denial := check_named_user(state, kept.feature, booking.client.user)):
+            holding = state.pool_held.get(booked_seats_id(change.job, name)) if count else None
+            if holding and (
+                denial := check_named_user(state, holding.feature, booking.client.user)
+            ):
                 return denial
         refusal = judge_booking_change(state, change)
         return None if refusal is None else explain_refused_period(*refusal)
@@ -438,7 +446,7 @@ class BookingManager:
 
     # -- starting planned bookings ------------------------------------------------------------
 
-    def tick(self, *, leads: bool) -> None:
+    def tick(self, *, is_leader: bool) -> None:
         """On the leader, start acquiring seats for advance bookings that are now due."""
         now = self._context.now()
         if now < self._next_check_s or not (self._state.bookings or self._start_tasks):
@@ -447,7 +455,7 @@ class BookingManager:
         due = {
             (job, tuple(booking.features.items())): booking
             for job, booking in self._state.bookings.items()
-            if leads and self._is_due_to_start(booking)
+            if is_leader and self._is_due_to_start(booking)
         }
         for plan in self._start_tasks.keys() - due.keys():
             self._start_tasks.pop(plan).cancel()
@@ -468,7 +476,7 @@ class BookingManager:
             left_s = max(1, booking.until_s - self._state.time_s)
             checkout_request = CheckoutsRequest(booking.features, float(left_s), client=client)
             since = booking.planned_index or 1  # Older releases and backups store no index.
-            await self._book_seats(job, checkout_request, booking.client, booking.lasts_s, since)
+            await self._book_seats(job, checkout_request, booking.client, booking.duration_s, since)
             await asyncio.sleep(_RETRY_DELAY_S)
 
     # -- listing bookings ---------------------------------------------------------------------
@@ -499,15 +507,15 @@ class BookingManager:
 
     def _describe_feature(self, job: str, name: str, count: int) -> BookedFeature:
         view = BookedFeature(name, count, self._seats_in_use(job, name))
-        kept = self._state.kept.get(booked_seats_id(job, name))
-        if kept is not None and kept.product is not None:
-            view.paid = FeatureCount(kept.feature, kept.count)
-            view.units_used = kept.count - kept.idle_count
+        holding = self._state.pool_held.get(booked_seats_id(job, name))
+        if holding is not None and holding.product is not None:
+            view.paid = FeatureCount(holding.feature, holding.count)
+            view.units_used = holding.count - holding.idle_count
         return view
 
     def _seats_in_use(self, job: str, feature: str) -> int:
         """Return how many of the job's booked seats of `feature` its steps currently hold."""
-        part = self._state.kept.get(booked_seats_id(job, feature))
+        part = self._state.pool_held.get(booked_seats_id(job, feature))
         return part.used_by_steps if part else 0
 
 

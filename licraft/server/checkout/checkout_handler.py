@@ -45,8 +45,8 @@ from licraft.server.checkout.model.id_generator import (
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
 from licraft.server.checkout.modes.seat_modes import SeatModes
+from licraft.server.checkout.quotas.claim_cache import ClaimCache
 from licraft.server.checkout.quotas.product_quotas import restate_for_product
-from licraft.server.checkout.quotas.quota_shares import QuotaShares
 from licraft.server.checkout.retries import RetryResolver
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.table_publisher import is_publishing_enabled
@@ -72,17 +72,17 @@ class CheckoutHandler:
         borrower: Borrower,
         acquirer: SeatAcquirer,
         responses: ResponseBuilder,
-        proofs: ProofIssuer,
+        proof_issuer: ProofIssuer,
         denials: DenialTracker,
-        modes: SeatModes,
+        seat_modes: SeatModes,
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
         retries: RetryResolver,
-        shares: QuotaShares,
+        claim_cache: ClaimCache,
         direct_claims: DirectClaims,
-        licenses: LicenseManager,
+        license_manager: LicenseManager,
     ) -> None:
-        self._licenses = licenses
-        self._alternatives = AlternativeAcquirer(grants, admission, acquirer)
+        self._license_manager = license_manager
+        self._alternative_acquirer = AlternativeAcquirer(grants, admission, acquirer)
         self.describe_holders: Callable[[SeatRequest], Awaitable[str]] | None = None
         """A hook that says who holds the units that a request was denied, or returns ""."""
         self._replicated = replicated
@@ -91,15 +91,15 @@ class CheckoutHandler:
         self._borrower = borrower
         self._acquirer = acquirer
         self._responses = responses
-        self._proofs = proofs
+        self._proof_issuer = proof_issuer
         self._denials = denials
-        self._modes = modes
+        self._seat_modes = seat_modes
         self._checkin = checkin
         self._retries = retries
         self._retried_ids = retries.retried_ids
-        self._quota_shares = shares
+        self._claim_cache = claim_cache
         self._direct_claims = direct_claims
-        self._ids = IdGenerator()
+        self._id_generator = IdGenerator()
 
     def checkout(self, request: CheckoutRequest) -> CheckoutResult | Awaitable[CheckoutResult]:
         """Grant seats of one feature, and return the HTTP status and body.
@@ -116,65 +116,67 @@ class CheckoutHandler:
         request: CheckoutRequest,
         instead_of: str = "",
         is_proved: bool = False,
-        way: SeatRequest | None = None,
+        seat_request: SeatRequest | None = None,
         code_filter: CodeFilter | None = None,
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
         """Handle a request on this server, regardless of its attempts on other servers.
 
         `instead_of` is the token of a checkout whose seats the request may reuse. If the request
         has a nonce, a signed license proof is added to the response; pass `is_proved` if the caller
-        adds that proof itself. `way` and `code_filter` are for offline checkouts, which choose how
-        to pay, share no seats, and require more of their license code.
+        adds that proof itself. `seat_request` and `code_filter` are for offline checkouts, which
+        choose how to pay, share no seats, and require more of their license code.
         """
         if request.nonce and not is_proved:
-            return self._proofs.checkout_with_proof(
+            return self._proof_issuer.checkout_with_proof(
                 request, self._checkout_once(request, is_proved=True)
             )
         if request.instead_of:
             return self._replace_checkout(request, request.instead_of)
         denial = self._responses.check_can_grant()
         if denial is not None:
-            return self._deny(way or request_own_seats(request), denial)
+            return self._deny(seat_request or request_own_seats(request), denial)
         client = client_fields(request.client)
         grants = self._grants
         id, sent = request.id, ""
         if id is None or is_generated_id(id):
-            id = self._ids.next_id()
+            id = self._id_generator.next_id()
         elif client.id:
             id = sent = public_checkout_id(id, client.id)
         else:
-            client = self._ids.ensure_client_id(client, instead_of)
+            client = self._id_generator.ensure_client_id(client, instead_of)
             id = sent = grants.choose_checkout_id(id, request.feature, request.count, client)
         options = (
             DEFAULT_OPTIONS
-            if way is None and not instead_of
+            if seat_request is None and not instead_of
             else self._build_options(request, instead_of, code_filter)
         )
         term = self._inherit_time_limit(request, instead_of) if instead_of else None
         if isinstance(term, Problem):
             return self._deny(request_own_seats(request), term)
-        if way is None and (
-            request.feature in self._licenses.terms.prices
+        if seat_request is None and (
+            request.feature in self._license_manager.terms.prices
             or request.alternatives
             or (request.booking and self._admission.pricing.has_alternatives(request))
         ):
-            ways = self._admission.pricing.list_alternatives(request)
-            if len(ways) > 1:
-                ways = [msgspec.structs.replace(each, id=id) for each in ways]
-                first = AcquireRequest(ways[:1], client, request.wait, options=options, term=term)
-                return self._acquire_single_feature(first, [ways])
-            way = ways[0]
-        plan = self._admission.admit_body(request, way, client, sent, options)
-        is_plain = plan is FAST_PATH_PLAN and way is None and not request.nonce
+            alternatives = self._admission.pricing.list_alternatives(request)
+            if len(alternatives) > 1:
+                alternatives = [msgspec.structs.replace(each, id=id) for each in alternatives]
+                first = AcquireRequest(
+                    alternatives[:1], client, request.wait, options=options, term=term
+                )
+                return self._acquire_single_feature(first, [alternatives])
+            seat_request = alternatives[0]
+        plan = self._admission.admit_body(request, seat_request, client, sent, options)
+        is_plain = plan is FAST_PATH_PLAN and seat_request is None and not request.nonce
         if is_plain and (response := self._grant_plain(id, request, client)) is not None:
             return 201, response
-        way = way or request_own_seats(request)
-        return self._grant_or_queue(id, way, client, plan, options, term, request.wait)
+        seat_request = seat_request or request_own_seats(request)
+        return self._grant_or_queue(id, seat_request, client, plan, options, term, request.wait)
 
     def _grant_or_queue(
         self,
         id: str,
-        way: SeatRequest,
+        seat_request: SeatRequest,
         client: ClientIdentity,
         plan: GrantPlan | Problem,
         options: AdmissionOptions,
@@ -183,12 +185,14 @@ class CheckoutHandler:
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
         """Deny or grant a request that has left the fast path, or pass it to the slow path."""
         if not isinstance(plan, GrantPlan) and not (plan.opens and wait_s):
-            return self._deny(way, plan)
-        if (response := self._grant_at_once(id, way, client, plan, options, term)) is not None:
+            return self._deny(seat_request, plan)
+        if (
+            response := self._grant_at_once(id, seat_request, client, plan, options, term)
+        ) is not None:
             return 201, response
-        way = msgspec.structs.replace(way, id=id)
+        seat_request = msgspec.structs.replace(seat_request, id=id)
         return self._acquire_single_feature(
-            AcquireRequest([way], client, wait_s, options=options, term=term)
+            AcquireRequest([seat_request], client, wait_s, options=options, term=term)
         )
 
     def _grant_plain(
@@ -221,29 +225,31 @@ class CheckoutHandler:
         details = self._admission.build_token_details(request, term, options)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:
-            self._quota_shares.end_use(id)
+            self._claim_cache.end_use(id)
             return None
         self._borrower.borrow_if_needed(queue)
-        if is_fast_path or not (term or self._modes.find_profile(request.feature).has_modes):
+        if is_fast_path or not (term or self._seat_modes.find_profile(request.feature).has_modes):
             return self._responses.build_grant(granted, self._replicated.state.ttl_s)
         if options.may_share:
-            self._modes.sharing.start_sharing(granted, request.client)
+            self._seat_modes.sharing.start_sharing(granted, request.client)
         return self._acquirer.build_response(
             AcquiredCheckout(request, granted, GrantKind.TAKE_UNUSED)
         )
 
     async def _retry_checkout(self, request: CheckoutRequest) -> CheckoutResult:
         """Return the checkout that an earlier attempt got on any server, or else grant one."""
-        id = self._ids.make_checkout_id(request.id, request.client.id if request.client else "")
+        id = self._id_generator.make_checkout_id(
+            request.id, request.client.id if request.client else ""
+        )
         parts = [msgspec.structs.replace(request, id=id)]
         status, result = await self._retries.run(request, parts, self._checkout_once)
         return status, result if isinstance(result, Problem) else result[0]
 
     def _build_options(
-        self, request: CheckoutRequest, instead_of: str, wanted: CodeFilter | None
+        self, request: CheckoutRequest, instead_of: str, code_filter: CodeFilter | None
     ) -> AdmissionOptions:
         if not instead_of:
-            return AdmissionOptions(may_share=False, code_filter=wanted)
+            return AdmissionOptions(may_share=False, code_filter=code_filter)
         return AdmissionOptions(instead_of, True, self._token_covers_request(request, instead_of))
 
     def _prepare_immediate_grant(
@@ -251,12 +257,12 @@ class CheckoutHandler:
     ) -> bool:
         """Return whether a request needs only unused seats and involves no other server.
 
-        That includes a request with limits, if this method can assign it an idle share of them.
+        That includes a request with limits, if this method can assign it an idle cached claim.
         """
         if plan.new_user:
             return False
-        if (demand := plan.share_demand(options)) is not None:
-            return self._quota_shares.use_idle(id, request.count, demand)
+        if (demand := plan.cacheable_demand(options)) is not None:
+            return self._claim_cache.use_idle(id, request.count, demand)
         must_offer = bool(plan.share_group) and is_publishing_enabled(self._replicated.state)
         return plan.kind is GrantKind.TAKE_UNUSED and not (plan.offers or must_offer)
 
@@ -272,7 +278,7 @@ class CheckoutHandler:
         features = request.feature, *(request.alternatives or ())
         if fields is None or fields.requested[0] not in features:
             return None
-        left_s = self._modes.time_limits.seconds_left(fields)
+        left_s = self._seat_modes.time_limits.seconds_left(fields)
         if left_s is None or left_s > 0:
             return fields.term
         summary = "the checkout has reached its time limit: check out again"
@@ -288,10 +294,10 @@ class CheckoutHandler:
         feature, count = fields.requested
         if feature != request.feature or count < request.count:
             return False
-        return self._modes.sharing.is_held_or_lost(fields)
+        return self._seat_modes.sharing.is_held_or_lost(fields)
 
     async def checkout_for_offline(
-        self, request: SeatRequest, wanted: CodeFilter
+        self, request: SeatRequest, code_filter: CodeFilter
     ) -> CheckoutResult:
         """Grant seats that the caller is about to turn into an offline checkout.
 
@@ -300,9 +306,15 @@ class CheckoutHandler:
         `client.id` is therefore replaced by its public hash before the seats are granted.
         """
         if request.client is not None:
-            asked = msgspec.structs.replace(request.asked, client=with_public_id(request.client))
-            request = msgspec.structs.replace(request, asked=asked, client=asked.client)
-        result = self._checkout_once(request.asked, way=request, code_filter=wanted)
+            client_request = msgspec.structs.replace(
+                request.client_request, client=with_public_id(request.client)
+            )
+            request = msgspec.structs.replace(
+                request, client_request=client_request, client=client_request.client
+            )
+        result = self._checkout_once(
+            request.client_request, seat_request=request, code_filter=code_filter
+        )
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Authorization) and response.id != request.id:
             self._grants.checkin(response.id)
@@ -330,7 +342,7 @@ class CheckoutHandler:
         if (
             not choices
             and acquire_request.options is DEFAULT_OPTIONS
-            and self._quota_shares.is_busy()
+            and self._claim_cache.is_busy()
         ):
             request = acquire_request.parts[0]
             direct = await self._direct_claims.try_grant(request, acquire_request.client)
@@ -351,7 +363,7 @@ class CheckoutHandler:
         denial. `choices` lists the alternatives for each part, if any part has several.
         """
         if choices:
-            acquired = await self._alternatives.acquire(acquire_request, choices)
+            acquired = await self._alternative_acquirer.acquire(acquire_request, choices)
         else:
             acquired = await self._acquirer.acquire_all(acquire_request)
         if isinstance(acquired, Denied):
@@ -387,7 +399,9 @@ class CheckoutHandler:
                 request.feature, 0 if problem.cause == PRODUCT_CAP else request.count
             )
         missing = (
-            [] if paid else self._modes.sharing.missing_attributes(request.feature, request.client)
+            []
+            if paid
+            else self._seat_modes.sharing.missing_attributes(request.feature, request.client)
         )
         if missing and problem.code == DenialCode.NO_SEATS:
             hint = f"; this client cannot share a seat, because it sends no {' or '.join(missing)}"
@@ -395,8 +409,8 @@ class CheckoutHandler:
             problem = msgspec.structs.replace(
                 problem, detail=problem.detail + hint, summary=summary
             )
-        self._denials.record_refusal(strip_generated_id(request.asked), problem, paid)
-        contact = self._replicated.state.contact_for(request.asked.feature)
+        self._denials.record_refusal(strip_generated_id(request.client_request), problem, paid)
+        contact = self._replicated.state.contact_for(request.client_request.feature)
         if contact and problem.status in (403, 404, 409):
             problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; ask: {contact}")
         return problem.status, problem

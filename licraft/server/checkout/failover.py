@@ -69,10 +69,10 @@ class FailoverHandler:
         mover: CheckoutMover,
         responses: ResponseBuilder,
         sharing: SharedSeatManager,
-        steps: JobStepManager,
+        job_steps: JobStepManager,
         admission: AdmissionController,
         acquirer: SeatAcquirer,
-        remote: RemoteSeatBroker,
+        remote_seats: RemoteSeatBroker,
         forwarder: HeartbeatForwarder,
     ) -> None:
         self._server = server
@@ -81,10 +81,10 @@ class FailoverHandler:
         self._mover = mover
         self._responses = responses
         self._sharing = sharing
-        self._steps = steps
+        self._job_steps = job_steps
         self._admission = admission
         self._acquirer = acquirer
-        self._remote = remote
+        self._remote_seats = remote_seats
         self._forwarder = forwarder
 
     def heartbeat(
@@ -155,7 +155,7 @@ class FailoverHandler:
         if self._sharing.end_state(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if not self._locate_checkout(fields):
-            if self._steps.may_reacquire(fields):
+            if self._job_steps.may_reacquire(fields):
                 return self._reacquire_job_step_seats(fields)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if recovers:
@@ -168,12 +168,12 @@ class FailoverHandler:
 
     def _is_paid_for(self, fields: TokenFields, server: str) -> bool:
         """Return False for a leveled checkout whose group on `server` no longer includes it."""
-        product, rights = fields.product, self._grants.state.rights
+        product, quotas = fields.product, self._grants.state.quotas
         if product is None or not product.is_leveled:
             return True
-        if fields.id in rights.held:
-            return rights.pays_for(fields.id, product, server)
-        return rights.find_share(product, server) is not None
+        if fields.id in quotas.claims:
+            return quotas.pays_for(fields.id, product, server)
+        return quotas.find_cached_claim(product, server) is not None
 
     def _is_id_taken(self, fields: TokenFields) -> bool:
         """Return whether a token points here, where its ID belongs to an unrelated checkout."""
@@ -183,10 +183,12 @@ class FailoverHandler:
         return not self._sharing.is_former_sharer(other, fields)
 
     def _renew_with_current_token(
-        self, fields: TokenFields, known: LedgerCheckout
+        self, fields: TokenFields, checkout: LedgerCheckout
     ) -> HeartbeatResult:
         """Renew a checkout whose client sent an outdated token, and return the current token."""
-        return self._build_reacquired_result(known, self._sharing.reissue_token(known, fields))
+        return self._build_reacquired_result(
+            checkout, self._sharing.reissue_token(checkout, fields)
+        )
 
     def _locate_checkout(self, fields: TokenFields) -> str:
         return locate_checkout(self._grants.state, fields)
@@ -205,7 +207,7 @@ class FailoverHandler:
         while a server is unreachable. This method moves the client to the seat that is being kept.
         If the move is not possible, the client's current checkout is renewed for `ttl_s`.
         """
-        merged = await self._remote.merge_duplicate_seat(checkout, token)
+        merged = await self._remote_seats.merge_duplicate_seat(checkout, token)
         return merged or HeartbeatResult(checkout.id, "renewed", ttl_s)
 
     def _request_handover(
@@ -227,11 +229,11 @@ class FailoverHandler:
         self,
         fields: TokenFields,
         nonce: str,
-        asked: str,
+        server: str,
         handover: asyncio.Future[CheckoutMoved],
         timeout_s: float,
     ) -> HeartbeatResult:
-        """Wait for the server `asked` to hand a checkout over, and return the heartbeat result."""
+        """Wait for the server `server` to hand a checkout over, and return the heartbeat result."""
         done, _ = await asyncio.wait([handover], timeout=timeout_s)
         owner = self._owning_peer(fields)
         if handover.cancelled() and owner is not None and _can_adopt_from(owner):
@@ -243,7 +245,7 @@ class FailoverHandler:
         known = self._sharing.find_by_old_token(fields)
         if known is not None:  # A duplicate of this heartbeat got new seats meanwhile.
             return self._renew_with_current_token(fields, known)
-        has_moved_on = owner is not None and owner.name != asked
+        has_moved_on = owner is not None and owner.name != server
         if handover.result().revoked or (
             self._sharing.end_state(fields) is EndState.FINAL and not has_moved_on
         ):
@@ -323,7 +325,7 @@ class FailoverHandler:
         """Convert a heartbeat for a lost checkout into a request for new seats."""
         if self._grants.has_moved_away(fields.id) or self._lease.recovery_remaining_s():
             return self._build_pending_result(fields)
-        if self._steps.may_reacquire(fields):
+        if self._job_steps.may_reacquire(fields):
             return self._reacquire_job_step_seats(fields)
         seats = self._grants.state.table.features.get(fields.feature)
         ledger, id = self._grants.ledger, fields.id
@@ -331,21 +333,24 @@ class FailoverHandler:
             id = derive_unused_id(ledger, id, fields.client)
         # If the token does not record the required version, assume the newest.
         newest = (seats and seats.version) or ""
-        asked = CheckoutRequest(
+        client_request = CheckoutRequest(
             fields.feature,
             fields.count,
             version=newest if fields.needs == "" else fields.needs,
             id=id,
             client=self._sharing.original_client_info(fields),
         )
-        request = request_own_seats(asked)
+        request = request_own_seats(client_request)
         if (product := fields.product) is not None:
-            asked = structs.replace(
-                asked, feature=product.feature, count=product.seats, version=product.version
+            client_request = structs.replace(
+                client_request,
+                feature=product.feature,
+                count=product.seats,
+                version=product.version,
             )
-            asked.nonce = nonce or None  # A proof needs the vendor's price, cap and group.
+            client_request.nonce = nonce or None  # A proof needs the vendor's price, cap and group.
             paid = self._admission.pricing.find_request(
-                asked, fields.feature, product.terms, may_level=True
+                client_request, fields.feature, product.terms, may_level=True
             )
             if paid is None:
                 return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
@@ -354,11 +359,11 @@ class FailoverHandler:
         is_reacquiring = self._sharing.end_state(fields) is not EndState.UNKNOWN
         options = AdmissionOptions(is_reacquiring=is_reacquiring, lost=fields)
         if fields.license_terms:
-            wanted = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
+            code_filter = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
             if product is not None and product.is_leveled and nonce:
                 # Its group's units cannot be counted as proved afterward.
-                wanted = structs.replace(wanted, vendors=parse_vendor_fingerprints(nonce))
-            options = replace(options, code_filter=wanted)
+                code_filter = structs.replace(code_filter, vendors=parse_vendor_fingerprints(nonce))
+            options = replace(options, code_filter=code_filter)
         plan = self._admission.admit(
             request, fields.client, options=replace(options, may_share=False)
         )
@@ -370,23 +375,26 @@ class FailoverHandler:
         """Take seats from the booking again for a job step whose checkout has expired."""
         (feature, count), product = fields.requested, fields.product
         version = product.version if product else fields.needs or None
-        asked = CheckoutRequest(
+        client_request = CheckoutRequest(
             feature, count, version=version, id=fields.id, client=fields.client_info
         )
-        asked.booking = job_of_checkout(fields.id)
-        wanted = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
-        ways = [
-            way
-            for way in self._admission.pricing.list_alternatives(asked)
-            if self._steps.find_booked_entry(way)
+        client_request.booking = job_of_checkout(fields.id)
+        code_filter = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
+        alternatives = [
+            seat_request
+            for seat_request in self._admission.pricing.list_alternatives(client_request)
+            if self._job_steps.find_booked_entry(seat_request)
         ]
-        request = next((way for way in ways if way.product == product), ways[0] if ways else None)
+        request = next(
+            (seat_request for seat_request in alternatives if seat_request.product == product),
+            alternatives[0] if alternatives else None,
+        )
         plan = request and self._admission.admit(
-            request, fields.client, options=AdmissionOptions(code_filter=wanted)
+            request, fields.client, options=AdmissionOptions(code_filter=code_filter)
         )
         if request is None or not isinstance(plan, GrantPlan) or plan.new_user:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
-        await self._steps.take_booked_seats(request, fields.client, wanted)
+        await self._job_steps.take_booked_seats(request, fields.client, code_filter)
         taken = self._grants.ledger.get(fields.id)
         if taken is None or not is_same_request(taken, feature, count, fields.client):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NO_SEATS)
@@ -436,14 +444,18 @@ class FailoverHandler:
         hint = None if at in (fields.server, self._server) else at
         return HeartbeatResult(fields.id, "pending", server=hint, retry_after=_RETRY_S)
 
-    def _build_reacquired_result(self, a: LedgerCheckout, token: str = "") -> HeartbeatResult:
+    def _build_reacquired_result(
+        self, checkout: LedgerCheckout, token: str = ""
+    ) -> HeartbeatResult:
         """Build the heartbeat result for a lost checkout that has been given new seats.
 
         The checkout is no longer recorded as lost afterward.
         """
-        self._grants.tombstones.mark_reacquired(a.id, a.client)
+        self._grants.tombstones.mark_reacquired(checkout.id, checkout.client)
         ttl_s = self._grants.state.ttl_s
-        return HeartbeatResult(a.id, "converted", ttl_s, token or a.token, self._server)
+        return HeartbeatResult(
+            checkout.id, "converted", ttl_s, token or checkout.token, self._server
+        )
 
 
 def _can_adopt_from(owner: ServerState) -> bool:

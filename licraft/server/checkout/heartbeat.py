@@ -57,24 +57,24 @@ class HeartbeatCheckinHandler:
         grants: GrantManager,
         failover: FailoverHandler,
         responses: ResponseBuilder,
-        checkins: CheckinProcessor,
-        proofs: ProofIssuer,
-        claimer: QuotaClaimer,
-        modes: SeatModes,
+        checkin_processor: CheckinProcessor,
+        proof_issuer: ProofIssuer,
+        quota_claimer: QuotaClaimer,
+        seat_modes: SeatModes,
         terminator: CheckoutTerminator,
-        excess: ExcessTerminator,
+        excess_terminator: ExcessTerminator,
     ) -> None:
         self._server = server
-        self._claimer = claimer
-        self._modes = modes
+        self._quota_claimer = quota_claimer
+        self._seat_modes = seat_modes
         self._terminator = terminator
-        self._excess = excess
-        self._proofs = proofs
+        self._excess_terminator = excess_terminator
+        self._proof_issuer = proof_issuer
         self._replicated = replicated
         self._grants = grants
         self._failover = failover
         self._responses = responses
-        self._checkins = checkins
+        self._checkin_processor = checkin_processor
 
     @property
     def state(self) -> PoolState:
@@ -90,7 +90,9 @@ class HeartbeatCheckinHandler:
         """
         result = self._renew(request)
         if request.nonce:
-            return self._proofs.heartbeat_with_proof(request, result, is_forwarded=is_forwarded)
+            return self._proof_issuer.heartbeat_with_proof(
+                request, result, is_forwarded=is_forwarded
+            )
         return result
 
     def _renew(self, request: HeartbeatRequest) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
@@ -104,8 +106,8 @@ class HeartbeatCheckinHandler:
         waiting: list[asyncio.Future[HeartbeatResult]] = []
         grants = self._grants
         find, renew, ttl_s = grants.ledger.find_by_token, grants.renew, self._replicated.state.ttl_s
-        ended = self._modes.idle_timeouts.end_idle_checkouts(request) if request.idle else {}
-        sharing = self._modes.sharing
+        ended = self._seat_modes.idle_timeouts.end_idle_checkouts(request) if request.idle else {}
+        sharing = self._seat_modes.sharing
         rosters = sharing.sharers
         result: HeartbeatResult | Awaitable[HeartbeatResult]
         for token in request.tokens:
@@ -141,7 +143,7 @@ class HeartbeatCheckinHandler:
             self._terminator.end_due_checkouts(request.tokens, done)
         if site is not None:
             site.limit_renewals(request.tokens, done)
-            self._excess.limit_renewals(request.tokens, done)
+            self._excess_terminator.limit_renewals(request.tokens, done)
         return 200, self._responses.build_heartbeat_response(done, request.servers_version)
 
     def checkin(self, request: CheckinRequest) -> CheckinResult | Awaitable[CheckinResult]:
@@ -153,48 +155,48 @@ class HeartbeatCheckinHandler:
         for token in request.tokens:
             checkout = ledger.find_by_token(token)
             if checkout is not None:
-                if self._modes.has_plain_checkin(checkout):
+                if self._seat_modes.has_plain_checkin(checkout):
                     grants.checkin(checkout.id)
                 else:
-                    self._checkins.check_in(checkout, token)
+                    self._checkin_processor.check_in(checkout, token)
                 released.append(checkout.id)
                 continue
             fields = grants.token_issuer.verify(token) if self.state.is_formed else None
             if fields is None:
                 unknown.append("")
                 continue
-            result = self._checkins.check_in_locally(token, fields)
+            result = self._checkin_processor.check_in_locally(token, fields)
             if result == ENDED:
                 released.append(fields.id)
                 if locate_checkout(self.state, fields) != self._server:
                     # What ended here may be a duplicate from a repeated request.
-                    self._checkins.forward_in_background({token: fields}, set())
+                    self._checkin_processor.forward_in_background({token: fields}, set())
             elif result == MOVES or fields.server != self._server:
                 elsewhere[token] = fields
             else:
                 unknown.append(fields.id)
         is_claimed = self._has_any_claim(released)
         if is_claimed:
-            self._claimer.release_stale_claims(released)
+            self._quota_claimer.release_stale_claims(released)
         if elsewhere:
             return self._forward_checkins(elsewhere, released, unknown)
-        has_products = is_claimed and self._replicated.state.rights.products
-        if has_products and self._claimer.is_releasing_product(released):
+        has_products = is_claimed and self._replicated.state.quotas.products
+        if has_products and self._quota_claimer.is_releasing_product(released):
             return self._answer_when_released(CheckinAnswer(released, unknown))
         return 200, CheckinAnswer(released, unknown)
 
     def _has_any_claim(self, ids: list[str]) -> bool:
-        """Return whether any of these checkouts has a quota claim, or uses a share."""
-        if held := self._replicated.state.rights.held:
+        """Return whether any of these checkouts has a quota claim, or uses a cached claim."""
+        if claims := self._replicated.state.quotas.claims:
             for id in ids:
-                if id in held or id in self._claimer.shares.by_checkout:
+                if id in claims or id in self._quota_claimer.claim_cache.by_checkout:
                     return True
         return False
 
-    async def _answer_when_released(self, answer: CheckinAnswer) -> CheckinResult:
+    async def _answer_when_released(self, response: CheckinAnswer) -> CheckinResult:
         """Respond once the pool knows of a checkin, so that the next request can get its seats."""
-        await self._claimer.wait_for_releases(_FORWARD_TIMEOUT_S)
-        return 200, answer
+        await self._quota_claimer.wait_for_releases(_FORWARD_TIMEOUT_S)
+        return 200, response
 
     async def _gather_heartbeat_results(
         self,
@@ -218,7 +220,7 @@ class HeartbeatCheckinHandler:
             self._terminator.end_due_checkouts(request.tokens, done)
         if self._responses.site is not None:
             self._responses.site.limit_renewals(request.tokens, done)
-            self._excess.limit_renewals(request.tokens, done)
+            self._excess_terminator.limit_renewals(request.tokens, done)
         return 200, self._responses.build_heartbeat_response(done, request.servers_version)
 
     def _result_or_pending(
@@ -242,7 +244,7 @@ class HeartbeatCheckinHandler:
 
         Any that are not confirmed quickly are reported as `unknown`.
         """
-        ended = await self._checkins.check_in_remotely(elsewhere, _FORWARD_TIMEOUT_S)
+        ended = await self._checkin_processor.check_in_remotely(elsewhere, _FORWARD_TIMEOUT_S)
         for token, fields in elsewhere.items():
             (released if token in ended else unknown).append(fields.id)
         return 200, CheckinAnswer(released, unknown)

@@ -104,18 +104,18 @@ class ProofIssuer:
         self,
         context: ServerContext,
         grants: GrantManager,
-        checkins: CheckinProcessor,
-        signer: ProofSigner,
-        codes: CodeSelector,
+        checkin_processor: CheckinProcessor,
+        proof_signer: ProofSigner,
+        code_selector: CodeSelector,
         pricing: Pricing,
     ) -> None:
         self._pricing = pricing
         self._context = context
         self._server = context.name
         self._grants = grants
-        self._checkins = checkins
-        self._signer = signer
-        self._codes = codes
+        self._checkin_processor = checkin_processor
+        self._proof_signer = proof_signer
+        self._code_selector = code_selector
         self._first_nonces: dict[str, tuple[str, LedgerCheckout]] = {}
         """For each proved checkout, by id: the nonce of its first proof, and the checkout."""
         self._last_license_state: tuple[object, ...] = ()
@@ -140,7 +140,7 @@ class ProofIssuer:
         if isinstance(granted, Authorization) and (granted.paid or request.alternatives):
             self._add_proofs_to_checkouts(request, granted)
         elif isinstance(granted, Authorization):
-            selection = self._codes.select_for_request(request)
+            selection = self._code_selector.select_for_request(request)
             if selection.needs_claim:
                 self._add_proofs_to_checkouts(request, granted)
             elif selection.provable is not None:
@@ -163,34 +163,36 @@ class ProofIssuer:
         for each in _grants_in_response(response):
             # A job step's token is issued by the pool, so only a claim can record its proof.
             if is_step_checkout(each.id):
-                wanted, seats = filter_for_request(request), each.paid or each
-                wanted = CodeFilter(vendors=wanted.vendors) if each.paid else wanted
-                await self.commit_claim(each.id, seats.feature, seats.count, wanted)
+                code_filter, seats = filter_for_request(request), each.paid or each
+                code_filter = CodeFilter(vendors=code_filter.vendors) if each.paid else code_filter
+                await self.commit_claim(each.id, seats.feature, seats.count, code_filter)
         self._add_proofs_to_checkouts(request, response)
 
     def _add_proofs_to_checkouts(
         self, request: CheckoutRequest | CheckoutsRequest, response: object
     ) -> None:
         """Add a signed license proof to each checkout that the client's vendor has licensed."""
-        wanted = filter_for_request(request)
+        code_filter = filter_for_request(request)
         for each in _grants_in_response(response):
             fields = decode_trusted_token(each.token)
-            group = self._find_seat_code(each.id, wanted, fields)
+            group = self._find_seat_code(each.id, code_filter, fields)
             if group is None:
                 continue
             if fields.product is None:
                 self._add_proof(request, each, group)
-            elif price := self._find_price(each.id, wanted, fields, may_succeed=False):
+            elif price := self._find_price(each.id, code_filter, fields, may_succeed=False):
                 each.ttl = self._limit_ttl_by_group(each.ttl, fields)
                 self._add_proof(request, each, price, units=group)
 
-    def _find_seat_code(self, id: str, wanted: CodeFilter, fields: TokenFields) -> CodeGroup | None:
+    def _find_seat_code(
+        self, id: str, code_filter: CodeFilter, fields: TokenFields
+    ) -> CodeGroup | None:
         """Return the license code that proves a checkout's seats: for a product, its units."""
         if fields.product is not None:
-            wanted = CodeFilter(vendors=wanted.vendors or ())
+            code_filter = CodeFilter(vendors=code_filter.vendors or ())
             if not fields.count:
-                return self._find_group_code(fields, wanted.vendors or ())
-        return self._codes.find_proving_group(id, fields.feature, wanted, fields)
+                return self._find_group_code(fields, code_filter.vendors or ())
+        return self._code_selector.find_proving_group(id, fields.feature, code_filter, fields)
 
     def _find_group_code(self, fields: TokenFields, vendors: tuple[str, ...]) -> CodeGroup | None:
         """Return the units' code for a product that is leveled or free, and so holds no units.
@@ -199,10 +201,13 @@ class ProofIssuer:
         when a code expires, so another code takes its place only while all units in use fit.
         """
         state, feature = self._state, fields.feature
-        provable, keys = self._signer.provable_seats(feature, vendors), self._group_terms(fields)
+        provable, keys = (
+            self._proof_signer.provable_seats(feature, vendors),
+            self._group_terms(fields),
+        )
         if keys and parse_terms(keys[0]).expires < state.pool_day.isoformat():
             seats = state.table.features.get(feature)
-            proved = state.rights.proofs.get(feature, 0)
+            proved = state.quotas.proofs.get(feature, 0)
             if seats is None or seats.excess_seats or proved > provable.seats:
                 return None
         own = next((provable.groups[key] for key in keys if key in provable.groups), None)
@@ -210,12 +215,12 @@ class ProofIssuer:
 
     def _group_terms(self, fields: TokenFields) -> list[str]:
         """Return the keys of the terms of a leveled checkout's units, by their last day."""
-        rights, product = self._state.rights, fields.product
+        quotas, product = self._state.quotas, fields.product
         if product is None or not product.is_leveled:
             return []
-        group = rights.groups.get(product.group)
-        members = group.members if group and rights.proved_terms.get(fields.feature) else ()
-        keys = {key for id in members for key, _ in rights.held.get(id, _NO_CLAIM).proved_terms}
+        group = quotas.groups.get(product.group)
+        members = group.members if group and quotas.proved_terms.get(fields.feature) else ()
+        keys = {key for id in members for key, _ in quotas.claims.get(id, _NO_CLAIM).proved_terms}
         return sorted(keys or [fields.license_terms], key=lambda k: (parse_terms(k).expires, k))
 
     def _limit_ttl_by_group(self, ttl_s: float, fields: TokenFields) -> float:
@@ -225,13 +230,13 @@ class ProofIssuer:
         return ttl_s
 
     def _find_price(
-        self, id: str, wanted: CodeFilter, fields: TokenFields, *, may_succeed: bool
+        self, id: str, code_filter: CodeFilter, fields: TokenFields, *, may_succeed: bool
     ) -> LicensedPrice | None:
         """Return the vendor's price that a checkout has paid, if it is for a product.
 
         With `may_succeed`, a renewal at another price will do, because a holder keeps its price.
         """
-        product, vendors = fields.product, wanted.vendors or ()
+        product, vendors = fields.product, code_filter.vendors or ()
         if product is None:
             return None
         if may_succeed:
@@ -289,20 +294,20 @@ class ProofIssuer:
         if units is not None and granted.paid and self._shows_units(nonce):
             units_code = units.code.code
             seats = add_payment(seats, units.code_signature, granted.paid.count)
-        proof = granted.proof = self._signer.sign_proof(nonce, (seats,))
+        proof = granted.proof = self._proof_signer.sign_proof(nonce, (seats,))
         proof.code, proof.units_code = group.code.code, units_code
-        self._signer.add_renewal(proof, nonce, group.code)
+        self._proof_signer.add_renewal(proof, nonce, group.code)
         if units is not None and units_code:
-            self._signer.add_renewal(proof, nonce, units.code)
+            self._proof_signer.add_renewal(proof, nonce, units.code)
 
     def _is_named_by_vendor(
         self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization
     ) -> bool:
         """Return whether the vendor's own codes have room for the user, if they name users."""
         feature, user = (granted.paid or granted).feature, client_fields(request.client).user
-        wanted = filter_for_request(request)
-        selection = self._codes.select(
-            feature, CodeFilter(vendors=wanted.vendors) if granted.paid else wanted
+        code_filter = filter_for_request(request)
+        selection = self._code_selector.select(
+            feature, CodeFilter(vendors=code_filter.vendors) if granted.paid else code_filter
         )
         return has_proved_place(self._state, feature, user, selection, granted.id)
 
@@ -335,8 +340,8 @@ class ProofIssuer:
         """
         if not isinstance(result, tuple):
             return self._claim_quota_and_add_renewal_proof(request, result, is_forwarded)
-        for row in _select_reacquired_results(result[1]):
-            if self._find_checkout_missing_quota_claim(request, row):
+        for renewal in _select_reacquired_results(result[1]):
+            if self._find_checkout_missing_quota_claim(request, renewal):
                 waiting = _as_awaitable(result)
                 return self._claim_quota_and_add_renewal_proof(request, waiting, is_forwarded)
         self._add_proof_to_renewals(request, result[1], is_forwarded)
@@ -354,44 +359,46 @@ class ProofIssuer:
         proof.
         """
         status, response = await result
-        for row in _select_reacquired_results(response):
-            checkout = self._find_checkout_missing_quota_claim(request, row)
+        for renewal in _select_reacquired_results(response):
+            checkout = self._find_checkout_missing_quota_claim(request, renewal)
             if checkout is None:
                 continue
-            wanted = self._filter_for_holder(checkout, request.nonce or "")
-            denial = await self.commit_claim(checkout.id, checkout.feature, checkout.count, wanted)
+            code_filter = self._filter_for_holder(checkout, request.nonce or "")
+            denial = await self.commit_claim(
+                checkout.id, checkout.feature, checkout.count, code_filter
+            )
             if denial is None:
                 continue
             if denial is DenialCode.NO_SEATS:
-                self._checkins.check_in(checkout, row.token or "")
-                row.status, row.code = "lost", denial
+                self._checkin_processor.check_in(checkout, renewal.token or "")
+                renewal.status, renewal.code = "lost", denial
             else:
-                row.status, row.retry_after = "pending", _RETRY_S
-            row.ttl = row.token = row.server = None
+                renewal.status, renewal.retry_after = "pending", _RETRY_S
+            renewal.ttl = renewal.token = renewal.server = None
         self._add_proof_to_renewals(request, response, is_forwarded)
         return status, response
 
     def _find_checkout_missing_quota_claim(
-        self, request: HeartbeatRequest, row: HeartbeatResult
+        self, request: HeartbeatRequest, result: HeartbeatResult
     ) -> LedgerCheckout | None:
         """Return a renewed checkout if it needs a quota claim before it gets a license proof."""
-        checkout = self._find_locally_renewed(row)
+        checkout = self._find_locally_renewed(result)
         if (
             checkout is None
             or not checkout.count
             or not self._needs_counting(request, checkout.feature)
         ):
             return None
-        return None if self._state.rights.held.get(row.id, _NO_CLAIM).proved else checkout
+        return None if self._state.quotas.claims.get(result.id, _NO_CLAIM).proved else checkout
 
     def _needs_counting(self, request: HeartbeatRequest, feature: str) -> bool:
         vendors = parse_vendor_fingerprints(request.nonce or "")
-        return self._signer.provable_seats(feature, vendors).needs_counting
+        return self._proof_signer.provable_seats(feature, vendors).needs_counting
 
     def _filter_for_holder(self, checkout: LedgerCheckout, nonce: str) -> CodeFilter:
         """Return what a license code must allow so that a running application can move to it."""
         fields = decode_trusted_token(checkout.token)
-        terms = self._codes.terms_of(checkout.id, fields)
+        terms = self._code_selector.terms_of(checkout.id, fields)
         return CodeFilter(
             fields.needs or None, vendors=parse_vendor_fingerprints(nonce), succeeds=terms
         )
@@ -412,16 +419,16 @@ class ProofIssuer:
         # A response that renews nothing, such as the first one of a failover, has nothing to prove.
         # Clients of the earlier formats were promised a signature on every response.
         if proved or (version < 3 and not is_forwarded):
-            response.proof = self._signer.sign_proof(nonce, proved)
+            response.proof = self._proof_signer.sign_proof(nonce, proved)
             response.proof.codes = list(codes.positions) or None
             for code in codes.codes:
-                self._signer.add_renewal(response.proof, nonce, code)
+                self._proof_signer.add_renewal(response.proof, nonce, code)
 
     def _prove_renewal(
         self,
         request: HeartbeatRequest,
         token: str,
-        row: HeartbeatResult,
+        result: HeartbeatResult,
         codes: _DeliveredCodes,
         vendors: tuple[str, ...],
         version: int,
@@ -429,71 +436,77 @@ class ProofIssuer:
     ) -> ProvedSeats | None:
         """Limit one renewal's TTL by its license codes, and return its entry in the proof."""
         nonce = request.nonce or ""
-        if row.ttl is None:
+        if result.ttl is None:
             return None
-        checkout = self._find_locally_renewed(row)
+        checkout = self._find_locally_renewed(result)
         if checkout is None:
-            fields = self._find_provable_remote_checkout(request, token, row)
+            fields = self._find_provable_remote_checkout(request, token, result)
         else:
             fields = decode_trusted_token(checkout.token)
             self._remember_first_nonce(checkout, nonce)
         if fields is None:
             return None
-        wanted = CodeFilter(fields.needs or None, (), vendors)
-        is_new = row.status == "converted"
-        group = self._find_seat_code(row.id, wanted, fields)
+        code_filter = CodeFilter(fields.needs or None, (), vendors)
+        is_new = result.status == "converted"
+        group = self._find_seat_code(result.id, code_filter, fields)
         if group is None and checkout is not None:
             self._propose_claim_if_room(checkout, nonce)
-        terms = group.terms if group else parse_terms(self._codes.terms_of(row.id, fields))
-        row.ttl = _limit_ttl(row.ttl, terms.max_ttl)
+        terms = (
+            group.terms if group else parse_terms(self._code_selector.terms_of(result.id, fields))
+        )
+        result.ttl = _limit_ttl(result.ttl, terms.max_ttl)
         shown: CodeGroup | LicensedPrice | None = group
         if fields.product is not None:
-            price = self._find_price(row.id, wanted, fields, may_succeed=not is_new)
-            row.ttl = _limit_ttl(row.ttl, price.code.max_ttl if price else None)
-            row.ttl = self._limit_ttl_by_group(row.ttl, fields)
+            price = self._find_price(result.id, code_filter, fields, may_succeed=not is_new)
+            result.ttl = _limit_ttl(result.ttl, price.code.max_ttl if price else None)
+            result.ttl = self._limit_ttl_by_group(result.ttl, fields)
             shown = price if group else None
         if is_forwarded or (is_new and shown is None and fields.product is not None):
             return None
         signature = ""
         if shown is not None and version >= 3:
-            row.license_code = codes.add(shown.code)
+            result.license_code = codes.add(shown.code)
             signature = shown.code_signature
-        seats = self._describe_renewal(token, row, fields, row.ttl, signature)
+        seats = self._describe_renewal(token, result, fields, result.ttl, signature)
         if fields.product is not None and shown and group and self._shows_units(nonce):
-            row.units_license_code = codes.add(group.code)
+            result.units_license_code = codes.add(group.code)
             seats = add_payment(seats, group.code_signature, 0)
         return seats
 
     def _describe_renewal(
-        self, token: str, row: HeartbeatResult, fields: TokenFields, ttl_s: float, signature: str
+        self, token: str, result: HeartbeatResult, fields: TokenFields, ttl_s: float, signature: str
     ) -> ProvedSeats:
         """Return what a proof states about one renewed checkout."""
-        before = self._grants.token_issuer.verify(token) if row.status == "converted" else None
-        asked, ttl_ms = before.id if before is not None else row.id, round(ttl_s * 1000)
-        return ProvedSeats(asked, row.status, row.id, *fields.requested, ttl_ms, signature)
+        before = self._grants.token_issuer.verify(token) if result.status == "converted" else None
+        requested_id, ttl_ms = before.id if before is not None else result.id, round(ttl_s * 1000)
+        return ProvedSeats(
+            requested_id, result.status, result.id, *fields.requested, ttl_ms, signature
+        )
 
-    def _find_locally_renewed(self, row: HeartbeatResult) -> LedgerCheckout | None:
+    def _find_locally_renewed(self, result: HeartbeatResult) -> LedgerCheckout | None:
         """Return the checkout of a heartbeat result, unless it failed or a peer renewed it."""
-        is_local = row.ttl is not None and row.server in (None, self._server)
-        return self._grants.ledger.get(row.id) if is_local else None
+        is_local = result.ttl is not None and result.server in (None, self._server)
+        return self._grants.ledger.get(result.id) if is_local else None
 
     def _find_provable_remote_checkout(
-        self, request: HeartbeatRequest, token: str, row: HeartbeatResult
+        self, request: HeartbeatRequest, token: str, result: HeartbeatResult
     ) -> TokenFields | None:
         """Decode the token of a checkout that a peer renewed, for a license proof.
 
         Return None if the checkout must not be included in the proof.
         """
-        fields = self._grants.token_issuer.verify(row.token or token)
-        if fields is None or row.server in (None, self._context.name):
+        fields = self._grants.token_issuer.verify(result.token or token)
+        if fields is None or result.server in (None, self._context.name):
             return None
         is_new = (
-            row.status == "converted"
+            result.status == "converted"
             and fields.count
             and self._needs_counting(request, fields.feature)
         )
         return (
-            None if is_new and not self._state.rights.held.get(row.id, _NO_CLAIM).proved else fields
+            None
+            if is_new and not self._state.quotas.claims.get(result.id, _NO_CLAIM).proved
+            else fields
         )
 
     # -- quota claims for proved seats --------------------------------------------------------
@@ -520,29 +533,29 @@ class ProofIssuer:
 
         If they have no room for it, it keeps its seats under the code that it has.
         """
-        id, feature, wanted = (
+        id, feature, code_filter = (
             checkout.id,
             checkout.feature,
             self._filter_for_holder(checkout, nonce),
         )
-        if self._codes.find_proving_group(
-            id, feature, wanted, decode_trusted_token(checkout.token)
+        if self._code_selector.find_proving_group(
+            id, feature, code_filter, decode_trusted_token(checkout.token)
         ):
             return
-        command = self._build_claim(id, feature, checkout.count, wanted)
+        command = self._build_claim(id, feature, checkout.count, code_filter)
         if command is not None and self._has_room(command):
             self._context.proposer.submit(command)
 
     def _has_room(self, command: TakeRight) -> bool:
         """Return whether a quota claim from `_build_claim` is likely to succeed."""
-        rights = self._state.rights
-        is_counted = rights.held.get(command.id, _NO_CLAIM).is_proved_for(command.signer)
-        room = (command.proofs or 0) - rights.count_proofs(command.feature, command.foreign)
+        quotas = self._state.quotas
+        is_counted = quotas.claims.get(command.id, _NO_CLAIM).is_proved_for(command.signer)
+        headroom = (command.proofs or 0) - quotas.count_proofs(command.feature, command.foreign)
         may_choose = command.terms is None or bool(command.terms and command.sequence)
-        return may_choose and (is_counted or command.count <= room)
+        return may_choose and (is_counted or command.count <= headroom)
 
     async def commit_claim(
-        self, id: str, feature: str, count: int, wanted: CodeFilter
+        self, id: str, feature: str, count: int, code_filter: CodeFilter
     ) -> DenialCode | None:
         """Commit the quota claim that existing seats need for a license proof, if they need one.
 
@@ -550,7 +563,7 @@ class ProofIssuer:
         """
         loop = asyncio.get_running_loop()
         until_s = loop.time() + COMMIT_TIMEOUT_S
-        while (command := self._build_claim(id, feature, count, wanted)) is not None:
+        while (command := self._build_claim(id, feature, count, code_filter)) is not None:
             outcome = await wait_for_outcome(self._context.proposer.submit(command))
             if outcome is None or loop.time() > until_s:
                 return DenialCode.NO_QUORUM
@@ -561,20 +574,20 @@ class ProofIssuer:
         return None
 
     def _build_claim(
-        self, id: str, feature: str, count: int, wanted: CodeFilter
+        self, id: str, feature: str, count: int, code_filter: CodeFilter
     ) -> TakeRight | None:
         """Build the command that counts existing seats as proved. Return None if none is needed."""
         if not count:
             return None
-        state, selection = self._state, self._codes.select(feature, wanted)
-        provable = self._signer.provable_seats(feature, wanted.vendors or ())
-        claim, seats = state.rights.held.get(id, _NO_CLAIM), state.table.features.get(feature)
+        state, selection = self._state, self._code_selector.select(feature, code_filter)
+        provable = self._proof_signer.provable_seats(feature, code_filter.vendors or ())
+        claim, seats = state.quotas.claims.get(id, _NO_CLAIM), state.table.features.get(feature)
         command = TakeRight(
             self._context.name,
             id,
             feature,
             count,
-            state.rights.policy,
+            state.quotas.policy,
             (),
             (),
             (),
@@ -582,14 +595,14 @@ class ProofIssuer:
         )
         if seats is None or selection.provable is None or selection.demand is None:
             return command if provable.needs_counting and not claim.proved else None
-        if is_counted_under(claim, provable, wanted):
+        if is_counted_under(claim, provable, code_filter):
             return None
-        demand, moves = selection.demand, bool(wanted.succeeds)
+        demand, moves = selection.demand, bool(code_filter.succeeds)
         if is_step_checkout(id) and not claim.terms:
-            demand = self._codes.restrict_to_booking(id, demand)
-        limits = self._codes.limits(feature, demand, id, moves=moves)
+            demand = self._code_selector.restrict_to_booking(id, demand)
+        limits = self._code_selector.limits(feature, demand, id, moves=moves)
         if not choose_terms(
-            self._codes.free_seats(feature, demand, id, moves=moves), count, proved=True
+            self._code_selector.free_seats(feature, demand, id, moves=moves), count, proved=True
         ):
             limits = ()
         # Limits from incomplete counts must not take effect, so they get no sequence number.
@@ -611,7 +624,7 @@ def _select_reacquired_results(response: HeartbeatAnswer | Problem) -> list[Hear
     """Return the heartbeat results in which a lost checkout was replaced by new seats."""
     if isinstance(response, Problem):
         return []
-    return [row for row in response.results if row.status == "converted"]
+    return [result for result in response.results if result.status == "converted"]
 
 
 def _grants_in_response(response: object) -> list[Authorization]:

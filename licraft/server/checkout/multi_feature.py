@@ -39,16 +39,16 @@ class MultiFeatureHandler:
         grants: GrantManager,
         admission: AdmissionController,
         responses: ResponseBuilder,
-        proofs: ProofIssuer,
+        proof_issuer: ProofIssuer,
         retries: RetryResolver,
     ) -> None:
         self._checkouts = checkouts
         self._grants = grants
         self._admission = admission
         self._responses = responses
-        self._proofs = proofs
+        self._proof_issuer = proof_issuer
         self._retries = retries
-        self._ids = IdGenerator()
+        self._id_generator = IdGenerator()
 
     def checkout(self, request: CheckoutsRequest) -> CheckoutsResult | Awaitable[CheckoutsResult]:
         """Grant seats of all requested features, and return the HTTP status and body.
@@ -63,7 +63,7 @@ class MultiFeatureHandler:
     def _checkout_once(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
         result = self._checkout_without_proof(request)
         if request.nonce:
-            return self._proofs.await_checkouts_and_add_proofs(request, result)
+            return self._proof_issuer.await_checkouts_and_add_proofs(request, result)
         return result
 
     async def _retry_checkout(self, request: CheckoutsRequest) -> CheckoutsResult:
@@ -73,7 +73,7 @@ class MultiFeatureHandler:
         return status, result if isinstance(result, Problem) else CheckoutsAnswer(result)
 
     def _checkout_without_proof(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
-        client = self._ids.ensure_client_id(client_fields(request.client))
+        client = self._id_generator.ensure_client_id(client_fields(request.client))
         parts, pricing = self._split_by_feature(request), self._admission.pricing
         has_prices = any(map(pricing.has_alternatives, parts))
         choices = pricing.list_choices(parts) if has_prices else ()
@@ -88,7 +88,7 @@ class MultiFeatureHandler:
         If `since` is set, the request is queued as if it had arrived at that Raft log index.
         `booked` has the seats that the booking already holds, which decide how more are paid.
         """
-        client = self._ids.ensure_client_id(client_fields(request.client))
+        client = self._id_generator.ensure_client_id(client_fields(request.client))
         choices, pricing = [], self._admission.pricing
         for part in self._split_by_feature(request):
             part.id = f"{BOOKING_PREFIX}{job}/{part.id}"
@@ -107,12 +107,14 @@ class MultiFeatureHandler:
 
         The policy is evaluated for the current time, or for `at_s` on the pool clock.
         """
-        client = self._ids.ensure_client_id(client_fields(request.client))
+        client = self._id_generator.ensure_client_id(client_fields(request.client))
         if (denial := self._responses.check_can_grant()) is not None:
             return denial
         for part in self._split_by_feature(request):
-            ways = self._admission.pricing.list_alternatives(part, may_level=False)
-            denials = [self._check_part(way, client, at_s) for way in ways]
+            alternatives = self._admission.pricing.list_alternatives(part, may_level=False)
+            denials = [
+                self._check_part(seat_request, client, at_s) for seat_request in alternatives
+            ]
             if all(denials):
                 return denials[0]
         return None
@@ -128,7 +130,9 @@ class MultiFeatureHandler:
 
     def _split_by_feature(self, request: CheckoutsRequest) -> list[CheckoutRequest]:
         """Split the request into one request per feature, sorted by feature name."""
-        sent = self._ids.make_checkout_id(request.id, request.client.id if request.client else "")
+        sent = self._id_generator.make_checkout_id(
+            request.id, request.client.id if request.client else ""
+        )
         return [
             CheckoutRequest(
                 feature,

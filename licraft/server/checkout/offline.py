@@ -94,7 +94,7 @@ _OFFLINE_RULE_CODES = (DenialCode.EXCLUDED, DenialCode.LIMIT_REACHED, DenialCode
 """The denials that can come from the rules for offline use, which no checkout has recorded."""
 _OFFLINE_S = attrgetter("max_offline_s")
 _FINGERPRINT_MIN_VERSION = 3
-"""The first state version in which `PoolHeldSeats.about` stores the machine fingerprint."""
+"""The first state version in which `PoolHeldSeats.held_for` stores the machine fingerprint."""
 
 CheckoutFunction = Callable[[SeatRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]]
 
@@ -106,30 +106,30 @@ class OfflineCheckoutHandler:
         self,
         context: ServerContext,
         grants: GrantManager,
-        rules: PolicyEvaluator,
+        policy_evaluator: PolicyEvaluator,
         responses: ResponseBuilder,
-        signer: ProofSigner,
-        proofs: ProofIssuer,
-        licenses: LicenseManager,
-        codes: CodeSelector,
+        proof_signer: ProofSigner,
+        proof_issuer: ProofIssuer,
+        license_manager: LicenseManager,
+        code_selector: CodeSelector,
         pricing: Pricing,
         checkout: CheckoutFunction,
-        remote: RemoteSeatBroker,
-        claimer: QuotaClaimer,
+        remote_seats: RemoteSeatBroker,
+        quota_claimer: QuotaClaimer,
         denials: DenialTracker,
     ) -> None:
-        self._remote = remote
-        self._claimer = claimer
+        self._remote_seats = remote_seats
+        self._quota_claimer = quota_claimer
         self._denials = denials
         self._pricing = pricing
         self._context = context
         self._grants = grants
-        self._rules = rules
+        self._policy_evaluator = policy_evaluator
         self._responses = responses
-        self._signer = signer
-        self._proofs = proofs
-        self._licenses = licenses
-        self._codes = codes
+        self._proof_signer = proof_signer
+        self._proof_issuer = proof_issuer
+        self._license_manager = license_manager
+        self._code_selector = code_selector
         self._checkout = checkout
         self._checkouts_in_progress: dict[str, asyncio.Task[tuple[int, OfflineSeat | Problem]]] = {}
 
@@ -144,7 +144,7 @@ class OfflineCheckoutHandler:
         retry that arrives while the original request is in progress gets the same seats.
         """
         before = self._checkouts_in_progress.get(request.id)
-        known = self._state.kept.get(request.id)
+        known = self._state.pool_held.get(request.id)
         if before is None and known is not None:
             return self._respond_to_retry(known, request)
         taking = before or self._start_checkout_task(request)
@@ -174,87 +174,105 @@ class OfflineCheckoutHandler:
             options=request.options,
         )
         proved = CodeFilter(request.version or None, tuple(request.options or ()), vendors=())
-        ways = self._pricing.list_alternatives(plain, may_level=False, wanted=proved)
+        alternatives = self._pricing.list_alternatives(plain, may_level=False, code_filter=proved)
         # Prices without a proof come last.
-        provable = {way.product for way in ways}
+        provable = {seat_request.product for seat_request in alternatives}
         licensed = self._pricing.list_alternatives(plain, may_level=False)
-        ways += [way for way in licensed if way.product and way.product not in provable]
+        alternatives += [
+            seat_request
+            for seat_request in licensed
+            if seat_request.product and seat_request.product not in provable
+        ]
         # With the ID from `checkout_for_offline`, a denial that it has recorded counts once.
         client = with_public_id(plain.client) if plain.client else None
         recorded, denials = structs.replace(plain, client=client), []
-        for way in ways:
-            status, response = await self._check_out_seats(request, way)
+        for seat_request in alternatives:
+            status, response = await self._check_out_seats(request, seat_request)
             if not isinstance(response, Problem):
                 self._denials.discard_refusal(recorded)
             if status not in (403, 409):
                 return status, response
-            denials.append((status, response, way))
-        status, response, way = max(denials, key=lambda each: each[0])  # A shortage may end soon.
+            denials.append((status, response, seat_request))
+        # A shortage may end soon.
+        status, response, seat_request = max(denials, key=lambda each: each[0])
         # The log must show the denial that the client gets, not that of the last way.
         if isinstance(response, Problem) and (
-            response.code in _OFFLINE_RULE_CODES or way is not ways[-1]
+            response.code in _OFFLINE_RULE_CODES or seat_request is not alternatives[-1]
         ):
-            units = 0 if response.cause == PRODUCT_CAP else way.count
-            paid = FeatureCount(way.feature, units) if way.product else None
+            units = 0 if response.cause == PRODUCT_CAP else seat_request.count
+            paid = FeatureCount(seat_request.feature, units) if seat_request.product else None
             self._denials.record_refusal(recorded, response, paid)
         return status, response
 
     async def _check_out_seats(
-        self, request: OfflineRequest, way: SeatRequest
+        self, request: OfflineRequest, seat_request: SeatRequest
     ) -> tuple[int, OfflineSeat | Problem]:
-        feature, product = way.feature, way.product
-        rule = self._rules.find_rule("offline", feature, request.client, product=way.product_name)
-        wanted = CodeFilter(way.version or None, tuple(way.options or ()))
-        longest_s, whose = self._max_duration("", feature, product, wanted, rule)
+        feature, product = seat_request.feature, seat_request.product
+        rule = self._policy_evaluator.find_rule(
+            "offline", feature, request.client, product=seat_request.product_name
+        )
+        code_filter = CodeFilter(seat_request.version or None, tuple(seat_request.options or ()))
+        longest_s, whose = self._max_duration("", feature, product, code_filter, rule)
         if not longest_s:
             detail = f"{request.feature}: offline use is forbidden by {whose}"
             return 403, Problem(403, DenialCode.EXCLUDED, detail)
         if request.seconds is not None and request.seconds > longest_s:
-            most = format_duration(longest_s)
-            detail = f"{request.feature}: offline use is limited to {most} by {whose}"
+            maximum = format_duration(longest_s)
+            detail = f"{request.feature}: offline use is limited to {maximum} by {whose}"
             return 403, Problem(403, DenialCode.LIMIT_REACHED, detail, field="seconds")
         client, group = client_fields(request.client), rule.people if rule else ""
         new = PoolHeldSeats(
-            HoldPurpose.OFFLINE, feature, way.count, client, 0, 0, group=group, product=product
+            HoldPurpose.OFFLINE,
+            feature,
+            seat_request.count,
+            client,
+            0,
+            0,
+            group=group,
+            product=product,
         )
         limits = self._find_policy_limits(new, request.client, rule)
         if check_offline_limit(self._state, new, limits) is not None:
             # Deny it before it takes any seats. This server may have missed a return.
             await self._commit_command(EndRights(self._context.name, ()))
             full = check_offline_limit(self._state, new, limits)
-            if full is not None and request.id not in self._state.kept:
+            if full is not None and request.id not in self._state.pool_held:
                 return 403, self._offline_limit_error(new, full.used, rule, limits)
-        wanted = await self._prefer_provable_seats(
-            way, structs.replace(wanted, offline_s=request.seconds or 1.0)
+        code_filter = await self._prefer_provable_seats(
+            seat_request, structs.replace(code_filter, offline_s=request.seconds or 1.0)
         )
-        result = self._checkout(way, wanted)
+        result = self._checkout(seat_request, code_filter)
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Problem):
             # The same request may have succeeded on another server, using up the seats.
-            kept = self._state.kept.get(request.id)
-            return (status, response) if kept is None else self._respond_to_retry(kept, request)
+            holding = self._state.pool_held.get(request.id)
+            return (
+                (status, response) if holding is None else self._respond_to_retry(holding, request)
+            )
         fields = decode_trusted_token(response.token)  # The price may have changed meanwhile.
         new.count, new.product = fields.count, fields.product
-        return await self._take_offline(request, new, wanted, rule, limits)
+        return await self._take_offline(request, new, code_filter, rule, limits)
 
     async def _take_offline(
         self,
         request: OfflineRequest,
         new: PoolHeldSeats,
-        wanted: CodeFilter,
+        code_filter: CodeFilter,
         rule: PolicyRule | None,
         limits: HoldLimits,
     ) -> tuple[int, OfflineSeat | Problem]:
         """Move the checkout that a request has got to the pool, for as long as it fits."""
         id, feature, count, product = request.id, new.feature, new.count, new.product
-        longest_s, _ = self._max_duration(id, feature, product, wanted, rule)
-        group: CodeGroup | LicensedPrice | None = self._codes.find_proving_group(
-            id, feature, wanted
+        longest_s, _ = self._max_duration(id, feature, product, code_filter, rule)
+        group: CodeGroup | LicensedPrice | None = self._code_selector.find_proving_group(
+            id, feature, code_filter
         )
         if product is not None and (group or not count):
             group = self._pricing.find_proving_price(feature, count, product, (), is_held=True)
-        vendor = vendor_of(group.code, self._licenses.vendor_keys) if group is not None else ""
-        checked = self._add_license_limits(limits, id, new, wanted, group)
+        vendor = (
+            vendor_of(group.code, self._license_manager.vendor_keys) if group is not None else ""
+        )
+        checked = self._add_license_limits(limits, id, new, code_filter, group)
         if isinstance(checked, Problem):
             self._grants.checkin(id)
             return checked.status, checked
@@ -275,20 +293,20 @@ class OfflineCheckoutHandler:
         )
         if isinstance(outcome, Problem):
             return outcome.status, outcome
-        kept = self._state.kept.get(request.id)
+        holding = self._state.pool_held.get(request.id)
         if outcome.code == DenialCode.LIMIT_REACHED:
             return 403, self._offline_limit_error(new, outcome.count, rule, limits)
         if outcome.code == DenialCode.NOT_LICENSED:
             return 403, _no_place_error(new)
-        if kept is None:
+        if holding is None:
             problem = self._responses.failover_error(
                 DenialCode.OVERLOADED, "too many seats are offline"
             )
             return problem.status, problem
         # The same request was committed first by another server.
         if outcome.effect is not CommandEffect.DONE:
-            return self._respond_to_retry(kept, request)
-        return 201, self._issue_offline_ticket(request.id, kept, request.machine)
+            return self._respond_to_retry(holding, request)
+        return 201, self._issue_offline_ticket(request.id, holding, request.machine)
 
     def _offline_limit_error(
         self, new: PoolHeldSeats, used: int, rule: PolicyRule | None, limits: HoldLimits
@@ -303,45 +321,53 @@ class OfflineCheckoutHandler:
         )
         return Problem(403, DenialCode.LIMIT_REACHED, detail)
 
-    async def _prefer_provable_seats(self, request: SeatRequest, wanted: CodeFilter) -> CodeFilter:
+    async def _prefer_provable_seats(
+        self, request: SeatRequest, code_filter: CodeFilter
+    ) -> CodeFilter:
         """Require a license proof if a seat with one is free, because applications may need it."""
-        feature, proved = request.feature, structs.replace(wanted, vendors=())
-        selection = self._codes.select(feature, proved)
+        feature, proved = request.feature, structs.replace(code_filter, vendors=())
+        selection = self._code_selector.select(feature, proved)
         provable = selection.provable
         user = client_fields(request.client).user
         if isinstance(find_place(self._state, feature, user, selection), Problem):
-            return wanted
+            return code_filter
         if provable is None or not (provable.is_partial or provable.other_seats):
             return proved
-        own = await self._remote.find_lingering_ids(request)
-        demand = self._claimer.required_claim(request, proved)
+        own = await self._remote_seats.find_lingering_ids(request)
+        demand = self._quota_claimer.required_claim(request, proved)
         if demand is None:
             return proved
         # The policy's quotas and the product's are the same with a proof as without.
         demand = replace(demand, limits=(), reserved=(), product=None)
-        return wanted if self._claimer.predict_denial(request, demand, own) else proved
+        return code_filter if self._quota_claimer.predict_denial(request, demand, own) else proved
 
-    def _filter_for_ticket(self, id: str, kept: PoolHeldSeats) -> CodeFilter:
+    def _filter_for_ticket(self, id: str, holding: PoolHeldSeats) -> CodeFilter:
         """Return what a license code must allow to prove offline seats for their remaining time."""
-        claim = self._state.rights.held.get(id)
-        left_s = max(1, kept.until_s - self._state.time_s)
+        claim = self._state.quotas.claims.get(id)
+        left_s = max(1, holding.until_s - self._state.time_s)
         version = (claim.version or None) if claim else None
-        key = self._codes.terms_of(id)
-        wanted = CodeFilter(version, vendors=(), offline_s=left_s, succeeds=key)
+        key = self._code_selector.terms_of(id)
+        code_filter = CodeFilter(version, vendors=(), offline_s=left_s, succeeds=key)
         # The machine keeps its old ticket if it distrusts the new one. While that ticket is valid,
         # the seats must therefore not move to a code that somebody else has signed.
         is_valid = parse_terms(key).expires >= self._state.pool_day.isoformat()
-        if kept.vendor and is_valid:
-            pinned = structs.replace(wanted, vendors=(kept.vendor,))
-            is_resigned = key in self._signer.provable_seats(kept.feature).groups
-            has_own = key in self._signer.provable_seats(kept.feature, (kept.vendor,)).groups
-            wanted = wanted if is_resigned and not has_own else pinned
-        if self._codes.select(kept.feature, wanted).provable is None and kept.vendor:
-            return structs.replace(wanted, succeeds="")  # The new ticket replaces the old options.
-        return wanted
+        if holding.vendor and is_valid:
+            pinned = structs.replace(code_filter, vendors=(holding.vendor,))
+            is_resigned = key in self._proof_signer.provable_seats(holding.feature).groups
+            has_own = (
+                key in self._proof_signer.provable_seats(holding.feature, (holding.vendor,)).groups
+            )
+            code_filter = code_filter if is_resigned and not has_own else pinned
+        if (
+            self._code_selector.select(holding.feature, code_filter).provable is None
+            and holding.vendor
+        ):
+            # The new ticket replaces the old options.
+            return structs.replace(code_filter, succeeds="")
+        return code_filter
 
     def _respond_to_retry(
-        self, known: PoolHeldSeats, request: OfflineRequest
+        self, existing: PoolHeldSeats, request: OfflineRequest
     ) -> tuple[int, OfflineSeat | Problem]:
         """Respond to a repeated offline checkout request whose first response was lost.
 
@@ -350,15 +376,15 @@ class OfflineCheckoutHandler:
         """
         user = client_fields(request.client)[1]
         same = (
-            known.purpose,
-            known.requested_feature,
-            known.requested_count,
-            sanitize_name(known.client.user),
+            existing.purpose,
+            existing.requested_feature,
+            existing.requested_count,
+            sanitize_name(existing.client.user),
         )
         asked = HoldPurpose.OFFLINE, request.feature, request.count, user
-        if same != asked or not self._is_same_machine(known, request.machine):
+        if same != asked or not self._is_same_machine(existing, request.machine):
             return 400, Problem(400, DenialCode.INVALID_REQUEST, "another request used this id")
-        return 200, self._issue_offline_ticket(request.id, known, request.machine)
+        return 200, self._issue_offline_ticket(request.id, existing, request.machine)
 
     def _in_progress_error(self) -> Problem:
         """Build the retryable error for an offline checkout whose outcome is not yet known."""
@@ -370,68 +396,72 @@ class OfflineCheckoutHandler:
         """Extend an offline checkout. The current rules may allow less time than requested."""
         if not self._is_holder_key(id, request.key):
             return _WRONG_KEY_ERROR
-        kept = await self._find_pool_held_seats(id)
-        if kept is None or kept.written_off or kept.purpose is not HoldPurpose.OFFLINE:
+        holding = await self._find_pool_held_seats(id)
+        if holding is None or holding.written_off or holding.purpose is not HoldPurpose.OFFLINE:
             return _ENDED_ERROR
-        if kept.about and not self._is_same_machine(kept, request.machine):
-            return _wrong_machine_error(kept)
-        extension = await self._plan_extension(id, kept, request)
+        if holding.held_for and not self._is_same_machine(holding, request.machine):
+            return _wrong_machine_error(holding)
+        extension = await self._plan_extension(id, holding, request)
         if isinstance(extension, Problem):
             return extension
         outcome = await self._commit_command(extension)
         if isinstance(outcome, Problem):
             return outcome
-        kept = self._state.kept.get(id)
-        if outcome.effect is CommandEffect.REFUSED and kept is not None:  # Another came first.
-            denial = await self._plan_extension(id, kept, request)
+        holding = self._state.pool_held.get(id)
+        if outcome.effect is CommandEffect.REFUSED and holding is not None:  # Another came first.
+            denial = await self._plan_extension(id, holding, request)
             return denial if isinstance(denial, Problem) else self._responses.commit_error()
-        if outcome.effect is not CommandEffect.DONE or kept is None:
+        if outcome.effect is not CommandEffect.DONE or holding is None:
             return _ENDED_ERROR
-        if not self._is_same_machine(kept, request.machine):  # Another machine renewed first.
-            return _wrong_machine_error(kept)
-        return self._issue_offline_ticket(id, kept, request.machine)
+        if not self._is_same_machine(holding, request.machine):  # Another machine renewed first.
+            return _wrong_machine_error(holding)
+        return self._issue_offline_ticket(id, holding, request.machine)
 
     async def _plan_extension(
-        self, id: str, kept: PoolHeldSeats, request: OfflineRenewal
+        self, id: str, holding: PoolHeldSeats, request: OfflineRenewal
     ) -> ExtendKept | Problem:
         """Return the command that adds as much of the requested time as fits, or a denial."""
-        client = ClientInfo(*kept.client)
-        product, name = kept.product, kept.requested_feature
+        client = ClientInfo(*holding.client)
+        product, name = holding.product, holding.requested_feature
         denied = (
-            self._rules.check_access(name, client)
+            self._policy_evaluator.check_access(name, client)
             if product is None
-            else self._rules.check_product_access(kept.feature, name, client)
+            else self._policy_evaluator.check_product_access(holding.feature, name, client)
         )
         if denied is not None and not denied.opens:
             return denied  # A holder keeps its seats outside opening hours.
-        if denied := check_named_user(self._state, kept.feature, client.user):
+        if denied := check_named_user(self._state, holding.feature, client.user):
             return denied
-        rule = self._rules.find_rule("offline", kept.feature, client, product=name)
-        wanted = self._filter_for_ticket(id, kept)
-        limits = self._find_policy_limits(kept, client, rule)
+        rule = self._policy_evaluator.find_rule("offline", holding.feature, client, product=name)
+        code_filter = self._filter_for_ticket(id, holding)
+        limits = self._find_policy_limits(holding, client, rule)
         # Seats that cannot be extended must not take a new code's room from those that can.
-        verdict = judge_period(self._state, id, kept, kept.until_s, limits)
+        verdict = judge_period(self._state, id, holding, holding.until_s, limits)
         if isinstance(verdict, Quota):
             return explain_refused_period(name, verdict)
         place = find_place(
-            self._state, kept.feature, client.user, self._codes.select(kept.feature, wanted), id
+            self._state,
+            holding.feature,
+            client.user,
+            self._code_selector.select(holding.feature, code_filter),
+            id,
         )
         if not isinstance(place, Problem):
-            await self._proofs.commit_claim(id, kept.feature, kept.count, wanted)
-        longest_s, whose = self._max_duration(id, kept.feature, product, wanted, rule)
+            await self._proof_issuer.commit_claim(id, holding.feature, holding.count, code_filter)
+        longest_s, whose = self._max_duration(id, holding.feature, product, code_filter, rule)
         if not longest_s:
             detail = f"{name}: offline use is now forbidden by {whose}"
             return Problem(403, DenialCode.EXCLUDED, detail)
-        group = self._codes.find_proving_group(id, kept.feature, wanted)
-        if kept.vendor and kept.count and group is None:
+        group = self._code_selector.find_proving_group(id, holding.feature, code_filter)
+        if holding.vendor and holding.count and group is None:
             detail = f"{name}: its vendor's license codes have no seat for this checkout now"
             return Problem(403, DenialCode.NOT_LICENSED, detail)
-        proving = self._find_proving_code(id, kept)
-        checked = self._add_license_limits(limits, id, kept, wanted, proving)
+        proving = self._find_proving_code(id, holding)
+        checked = self._add_license_limits(limits, id, holding, code_filter, proving)
         if isinstance(checked, Problem):
             return checked
-        until_s = self._latest_end_s(id, kept, request.seconds, longest_s)
-        verdict = judge_period(self._state, id, kept, until_s, checked)
+        until_s = self._latest_end_s(id, holding, request.seconds, longest_s)
+        verdict = judge_period(self._state, id, holding, until_s, checked)
         if isinstance(verdict, Quota):
             return explain_refused_period(name, verdict)
         return ExtendKept(id, verdict, self._encode_fingerprint(request.machine), checked)
@@ -445,9 +475,9 @@ class OfflineCheckoutHandler:
         if (denial := self._responses.check_can_serve()) is not None:
             return denial
         # Always commit, because this server may not have applied the offline checkout yet.
-        kept = self._state.kept.get(id)
+        holding = self._state.pool_held.get(id)
         outcome = await self._commit_command(
-            EndKept(id, kept.feature if kept else "", HoldEndReason.RETURNED)
+            EndKept(id, holding.feature if holding else "", HoldEndReason.RETURNED)
         )
         if not isinstance(outcome, Problem):
             return None
@@ -459,8 +489,8 @@ class OfflineCheckoutHandler:
 
         Wait briefly if they are not found, in case this server lags behind the Raft log.
         """
-        await self._context.wait_until(lambda: id in self._state.kept, _REPLICATION_LAG_S)
-        return self._state.kept.get(id)
+        await self._context.wait_until(lambda: id in self._state.pool_held, _REPLICATION_LAG_S)
+        return self._state.pool_held.get(id)
 
     def list_seats(self) -> OfflineList:
         """Return all offline checkouts, sorted by expiry time."""
@@ -472,44 +502,44 @@ class OfflineCheckoutHandler:
         Each view is built lazily, because there may be 100,000 offline checkouts.
         """
         found = [
-            item for item in self._state.kept.items() if item[1].purpose is HoldPurpose.OFFLINE
+            item for item in self._state.pool_held.items() if item[1].purpose is HoldPurpose.OFFLINE
         ]
         found.sort(key=lambda item: item[1].until_s)
         return (
             OfflineView(
                 id,
-                kept.feature,
-                kept.count or kept.written_off,
-                public_client_info(kept.client),
-                format_timestamp(kept.until_s),
-                kept.written_off,
-                format_timestamp(kept.since_s),
-                product_view(kept.product),
+                holding.feature,
+                holding.count or holding.written_off,
+                public_client_info(holding.client),
+                format_timestamp(holding.until_s),
+                holding.written_off,
+                format_timestamp(holding.since_s),
+                product_view(holding.product),
             )
-            for id, kept in found
+            for id, holding in found
         )
 
     # -- machine fingerprints -----------------------------------------------------------------
 
-    def _encode_fingerprint(self, machine: list[str]) -> str:
+    def _encode_fingerprint(self, fingerprint: list[str]) -> str:
         """Encode a machine fingerprint for the Raft log.
 
         Return "" while the pool still uses version 2 of the replicated state format, because
         servers of that version would show the fingerprint to everyone.
         """
         known = self._state.version >= _FINGERPRINT_MIN_VERSION
-        return " ".join(dict.fromkeys(machine)) if known else ""
+        return " ".join(dict.fromkeys(fingerprint)) if known else ""
 
-    def _is_same_machine(self, kept: PoolHeldSeats, machine: list[str]) -> bool:
-        """Return whether `machine` checked out the seats, allowing for some replaced hardware.
+    def _is_same_machine(self, holding: PoolHeldSeats, fingerprint: list[str]) -> bool:
+        """Return whether a machine checked out the seats, allowing for some replaced hardware.
 
         The comparison is always with the original fingerprint, so seats cannot migrate to another
         machine through many small changes. Version 2 of the replicated state format stores no
         fingerprint, so any machine matches there.
         """
-        if not kept.about:
+        if not holding.held_for:
             return self._state.version < _FINGERPRINT_MIN_VERSION
-        return is_same_machine(kept.about.split(), machine)
+        return is_same_machine(holding.held_for.split(), fingerprint)
 
     # -- duration and seat limits -------------------------------------------------------------
 
@@ -518,7 +548,7 @@ class OfflineCheckoutHandler:
         id: str,
         feature: str,
         product: Product | None,
-        wanted: CodeFilter,
+        code_filter: CodeFilter,
         rule: PolicyRule | None,
     ) -> tuple[float, str]:
         """Return the maximum offline duration, and a description of what sets that limit.
@@ -527,15 +557,15 @@ class OfflineCheckoutHandler:
         been granted yet.
         """
         longest_s, whose = DEFAULT_MAX_OFFLINE_S, "licraft's default limit"
-        fitting = self._codes.select(
-            feature, structs.replace(wanted, vendors=None, offline_s=0.0)
+        fitting = self._code_selector.select(
+            feature, structs.replace(code_filter, vendors=None, offline_s=0.0)
         ).groups
-        own = self._find_own_codes(id, feature, wanted) if id else []
+        own = self._find_own_codes(id, feature, code_filter) if id else []
         group = min(own, key=_OFFLINE_S) if own else max(fitting, key=_OFFLINE_S, default=None)
         if group is not None and OFFLINE in group.code.program_options:
             longest_s, whose = group.max_offline_s, "its license"
         if (
-            OFFLINE in (options := self._licenses.terms.options_of(feature, "", product))
+            OFFLINE in (options := self._license_manager.terms.options_of(feature, "", product))
             and product
         ):
             allowed_s = parse_duration_option(options, OFFLINE)
@@ -554,21 +584,24 @@ class OfflineCheckoutHandler:
         site = self._responses.site
         return math.inf if site is None else float(int(site.seconds_left(feature) or 0))
 
-    def _find_own_codes(self, id: str, feature: str, wanted: CodeFilter) -> list[CodeGroup]:
+    def _find_own_codes(self, id: str, feature: str, code_filter: CodeFilter) -> list[CodeGroup]:
         """Return the valid license codes under which a checkout has its seats, if that is known."""
-        if wanted.vendors is not None and (
-            group := self._codes.find_proving_group(id, feature, wanted)
+        if code_filter.vendors is not None and (
+            group := self._code_selector.find_proving_group(id, feature, code_filter)
         ):
             return [group]
-        claim, licensed = self._state.rights.held.get(id), self._licenses.terms.groups(feature)
+        claim, licensed = (
+            self._state.quotas.claims.get(id),
+            self._license_manager.terms.groups(feature),
+        )
         return [licensed[key] for key, _ in (claim.terms if claim else ()) if key in licensed]
 
     def _latest_end_s(
-        self, id: str, kept: PoolHeldSeats, asked_s: float | None, longest_s: float
+        self, id: str, holding: PoolHeldSeats, asked_s: float | None, longest_s: float
     ) -> int:
         """Return the requested end, or that of the code that the ticket shows if it is earlier."""
-        state, terms, feature = self._state, self._licenses.terms, kept.feature
-        price = kept.product and terms.price_of(feature, kept.product)
+        state, terms, feature = self._state, self._license_manager.terms, holding.feature
+        price = holding.product and terms.price_of(feature, holding.product)
         last_days = [price.code.expires] if price else []
         if len(terms.groups(feature)) > 1:
             last_days += (
@@ -578,43 +611,50 @@ class OfflineCheckoutHandler:
         return min([state.time_s + round(min(longest_s, asked_s or DEFAULT_OFFLINE_S)), *ends])
 
     def _find_policy_limits(
-        self, kept: PoolHeldSeats, client: ClientInfo | None, rule: PolicyRule | None
+        self, holding: PoolHeldSeats, client: ClientInfo | None, rule: PolicyRule | None
     ) -> HoldLimits:
         """Return the policy's limits on the seats of a holder, whose offline rule is `rule`."""
-        feature, name, rules = kept.feature, kept.requested_feature, self._rules
+        feature, name, policy_evaluator = (
+            holding.feature,
+            holding.requested_feature,
+            self._policy_evaluator,
+        )
         seats = self._state.table.features.get(feature)
-        demands = [rules.quota_demand(feature, client, name if kept.product else "")]
-        demands += [rules.product_demand(name, client)] if kept.product else []
+        demands = [policy_evaluator.quota_demand(feature, client, name if holding.product else "")]
+        demands += [policy_evaluator.product_demand(name, client)] if holding.product else []
         policy = tuple(limit for each in demands if each for limit in each.limits)
-        if rule is None or seats is None or (rule.seats == MAX_SEATS and not rule.kept):
+        if rule is None or seats is None or (rule.seats == MAX_SEATS and not rule.min_in_pool):
             return HoldLimits(policy=policy)
         # A rule for the product counts its seats, whether they are its own or paid for.
-        is_own_rule = rule is rules.find_rule("offline", name, client)
+        is_own_rule = rule is policy_evaluator.find_rule("offline", name, client)
         counts_product, total = is_own_rule and self._pricing.is_product(name), seats.deployed
-        paid = kept.product and self._licenses.terms.price_of(feature, kept.product)
+        paid = holding.product and self._license_manager.terms.price_of(feature, holding.product)
         if counts_product and paid:
             units = paid.price.units_for(1)
             total = min(paid.price.cap or MAX_SEATS, total // units if units else MAX_SEATS)
-        most = min(rule.seats, max(0, total - rule.kept)) if rule.kept else rule.seats
-        most -= self._count_under_earlier_rules(kept, rule, counts_product)
-        return HoldLimits(max(0, most), counts_product, policy)
+        maximum = (
+            min(rule.seats, max(0, total - rule.min_in_pool)) if rule.min_in_pool else rule.seats
+        )
+        maximum -= self._count_under_earlier_rules(holding, rule, counts_product)
+        return HoldLimits(max(0, maximum), counts_product, policy)
 
     def _count_under_earlier_rules(
-        self, kept: PoolHeldSeats, rule: PolicyRule | None, counts_product: bool
+        self, holding: PoolHeldSeats, rule: PolicyRule | None, counts_product: bool
     ) -> int:
-        """Count the offline seats that a rule covers, but that are not in the group of `kept`.
+        """Count the offline seats that a rule covers, but that are not in the group of `holding`.
 
         A seat stays in the group of the rule under which it was taken.
         """
-        total, name = 0, kept.requested_feature if counts_product else kept.feature
-        for other in self._state.kept.values():
+        total, name = 0, holding.requested_feature if counts_product else holding.feature
+        for other in self._state.pool_held.values():
             if (
-                other.group != kept.group
+                other.group != holding.group
                 and name == (other.requested_feature if counts_product else other.feature)
                 and other.purpose is HoldPurpose.OFFLINE
                 and not other.written_off
-                and other.until_s > kept.until_s
-                and self._rules.find_rule("offline", name, ClientInfo(*other.client)) is rule
+                and other.until_s > holding.until_s
+                and self._policy_evaluator.find_rule("offline", name, ClientInfo(*other.client))
+                is rule
             ):
                 total += other.requested_count if counts_product else other.count
         return total
@@ -623,22 +663,24 @@ class OfflineCheckoutHandler:
         self,
         limits: HoldLimits,
         id: str,
-        kept: PoolHeldSeats,
-        wanted: CodeFilter,
+        holding: PoolHeldSeats,
+        code_filter: CodeFilter,
         proving: CodeGroup | LicensedPrice | None,
     ) -> HoldLimits | Problem:
         """Add the holder's named place, and what follows from the code `proving` in its ticket."""
-        state, keys = self._state, self._licenses.vendor_keys
+        state, keys = self._state, self._license_manager.vendor_keys
         vendor = vendor_of(proving.code, keys) if proving else ""
-        wanted = structs.replace(wanted, vendors=(vendor,) if vendor else None)
-        selection = self._codes.select(kept.feature, wanted)
-        place = find_place(state, kept.feature, kept.client.user, selection, id)
+        code_filter = structs.replace(code_filter, vendors=(vendor,) if vendor else None)
+        selection = self._code_selector.select(holding.feature, code_filter)
+        place = find_place(state, holding.feature, holding.client.user, selection, id)
         if isinstance(place, Problem):
             return place
         if proving is None:
             return replace(limits, place=place)
         codes = (
-            c for c in state.license.codes if c.feature in (kept.feature, kept.requested_feature)
+            c
+            for c in state.license.codes
+            if c.feature in (holding.feature, holding.requested_feature)
         )
         signed = (short_signature(code) for code in codes if vendor_of(code, keys) == vendor)
         return replace(
@@ -648,7 +690,7 @@ class OfflineCheckoutHandler:
     def _describe_policy_rule(self, rule: PolicyRule | None) -> str:
         if rule is None:
             return "the policy"
-        source = f"`{rule}` in line {rule.line} of policy {self._rules.policy.number}"
+        source = f"`{rule}` in line {rule.line} of policy {self._policy_evaluator.policy.number}"
         return f"{source}: {rule.say}" if rule.say else source
 
     # -- committing -------------------------------------------------------------------------
@@ -656,7 +698,9 @@ class OfflineCheckoutHandler:
     async def _transfer_to_pool(self, command: KeepSeats) -> CommandOutcome | Problem:
         """Move a checkout's seats from this server to the replicated state, for offline use."""
         grants, ids = self._grants, [command.id]
-        future = transfer_checkouts(grants, self._context.proposer, ids, command, ends=True)
+        future = transfer_checkouts(
+            grants, self._context.proposer, ids, command, ends_checkouts=True
+        )
         if future is None:
             return self._in_progress_error()
         return await wait_for_outcome(future, None) or self._responses.commit_error()
@@ -668,33 +712,37 @@ class OfflineCheckoutHandler:
     # -- signed tickets -----------------------------------------------------------------------
 
     def _issue_offline_ticket(
-        self, id: str, kept: PoolHeldSeats, machine: list[str]
+        self, id: str, holding: PoolHeldSeats, fingerprint: list[str]
     ) -> OfflineSeat:
-        version, options = self._licenses.terms_for_checkout(id, kept.feature)
-        group, product = self._find_proving_code(id, kept), kept.product
-        selection = self._codes.select(kept.feature, self._filter_for_ticket(id, kept))
-        if not has_proved_place(self._state, kept.feature, kept.client.user, selection, id):
+        version, options = self._license_manager.terms_for_checkout(id, holding.feature)
+        group, product = self._find_proving_code(id, holding), holding.product
+        selection = self._code_selector.select(
+            holding.feature, self._filter_for_ticket(id, holding)
+        )
+        if not has_proved_place(self._state, holding.feature, holding.client.user, selection, id):
             group = None
         if product is not None:
-            price = self._licenses.terms.price_of(kept.feature, product)
+            price = self._license_manager.terms.price_of(holding.feature, product)
             version, options = (price.code.version, price.options) if price else (None, {})
         if group is not None:
             version, options = group.code.version, group.code.program_options
-        key = self._signer.key
+        key = self._proof_signer.key
         # After an outage, the pool clock lags, and a site's lease does not.
-        until_s = int(min(kept.until_s, self._state.time_s + self._lease_left_s(kept.feature)))
+        until_s = int(
+            min(holding.until_s, self._state.time_s + self._lease_left_s(holding.feature))
+        )
         ticket = Ticket(
             id,
-            kept.requested_feature,
-            kept.requested_count,
+            holding.requested_feature,
+            holding.requested_count,
             self._state.pool,
             key.public,
             self._derive_holder_key(id),
-            kept.about.split() or machine,
+            holding.held_for.split() or fingerprint,
             self._state.time_s,
             until_s,
-            kept.client.user,
-            kept.client.host,
+            holding.client.user,
+            holding.client.host,
             version or "",
             options,
             group.code.code if group is not None else "",
@@ -702,27 +750,32 @@ class OfflineCheckoutHandler:
         text = sign_ticket(ticket, key.sign)
         seat = OfflineSeat(id, ticket.feature, ticket.count, format_timestamp(until_s), text)
         if product is not None:
-            seat.paid = FeatureCount(kept.feature, kept.count)
+            seat.paid = FeatureCount(holding.feature, holding.count)
         return seat
 
-    def _find_proving_code(self, id: str, kept: PoolHeldSeats) -> CodeGroup | LicensedPrice | None:
+    def _find_proving_code(
+        self, id: str, holding: PoolHeldSeats
+    ) -> CodeGroup | LicensedPrice | None:
         """Return the license code that a ticket shows: for a product, its price code."""
-        wanted = self._filter_for_ticket(id, kept)
-        group = self._codes.find_proving_group(id, kept.feature, wanted)
-        if kept.product is not None and (group or not kept.count):
-            return self._find_proving_price(kept, kept.product, wanted)
+        code_filter = self._filter_for_ticket(id, holding)
+        group = self._code_selector.find_proving_group(id, holding.feature, code_filter)
+        if holding.product is not None and (group or not holding.count):
+            return self._find_proving_price(holding, holding.product, code_filter)
         return group
 
     def _find_proving_price(
-        self, kept: PoolHeldSeats, product: Product, wanted: CodeFilter
+        self, holding: PoolHeldSeats, product: Product, code_filter: CodeFilter
     ) -> LicensedPrice | None:
         """Return the price for a ticket. Seats keep an old price only under the same vendor."""
-        vendors = wanted.vendors or ()
-        price = self._pricing.find_successor(kept.feature, product, vendors)
-        if price is None or vendor_of(price.code, self._licenses.vendor_keys) == kept.vendor:
+        vendors = code_filter.vendors or ()
+        price = self._pricing.find_successor(holding.feature, product, vendors)
+        if (
+            price is None
+            or vendor_of(price.code, self._license_manager.vendor_keys) == holding.vendor
+        ):
             return price
         return self._pricing.find_proving_price(
-            kept.feature, kept.count, product, vendors, is_held=True
+            holding.feature, holding.count, product, vendors, is_held=True
         )
 
     def _derive_holder_key(self, id: str) -> str:
@@ -740,16 +793,16 @@ _WRONG_KEY_ERROR = Problem(404, DenialCode.NOT_FOUND, "this pool has no such off
 _ENDED_ERROR = Problem(409, DenialCode.REMOVED, "this offline checkout has ended")
 
 
-def _no_place_error(kept: PoolHeldSeats) -> Problem:
-    summary = f"licensed to named users, and no place is free for {kept.client.user}"
+def _no_place_error(holding: PoolHeldSeats) -> Problem:
+    summary = f"licensed to named users, and no place is free for {holding.client.user}"
     return build_feature_denial(
-        403, DenialCode.NOT_LICENSED, kept.feature, summary, cause=NAMED_USERS
+        403, DenialCode.NOT_LICENSED, holding.feature, summary, cause=NAMED_USERS
     )
 
 
-def _wrong_machine_error(kept: PoolHeldSeats) -> Problem:
+def _wrong_machine_error(holding: PoolHeldSeats) -> Problem:
     detail = (
-        f"{kept.requested_feature}: this seat was checked out on another machine; check one "
+        f"{holding.requested_feature}: this seat was checked out on another machine; check one "
         "out for offline use on this machine"
     )
     return Problem(403, DenialCode.EXCLUDED, detail)

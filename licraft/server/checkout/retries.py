@@ -124,10 +124,10 @@ class RetryResolver:
         context: ServerContext,
         grants: GrantManager,
         responses: ResponseBuilder,
-        rules: PolicyEvaluator,
-        steps: JobStepManager,
+        policy_evaluator: PolicyEvaluator,
+        job_steps: JobStepManager,
         acquirer: SeatAcquirer,
-        proofs: ProofIssuer,
+        proof_issuer: ProofIssuer,
         direct_claims: DirectClaims,
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
         sharing: SharedSeatManager,
@@ -140,10 +140,10 @@ class RetryResolver:
         self._context = context
         self._grants = grants
         self._responses = responses
-        self._rules = rules
-        self._steps = steps
+        self._policy_evaluator = policy_evaluator
+        self._job_steps = job_steps
         self._acquirer = acquirer
-        self._proofs = proofs
+        self._proof_issuer = proof_issuer
         self._batcher = RpcBatcher(context, RETRY_RPC)
         context.peers.register(RETRY_RPC, lambda _, retries: self._find_all_locally(retries))
 
@@ -164,7 +164,7 @@ class RetryResolver:
         is_unrelated = retry.is_unmarked and self._find_record(retry) is None
         # A server that is about to refuse the request must not withdraw it elsewhere.
         if is_anonymous or is_unrelated or self._responses.check_can_grant() is not None:
-            await self._rules.wait_until_loaded()
+            await self._policy_evaluator.wait_until_loaded()
             return await _await_result(execute(request))
         record = self._record_retry(retry)
         record.running += not retry.is_unmarked
@@ -179,7 +179,7 @@ class RetryResolver:
                 if found.has_ended:
                     return _ENDED.status, _ENDED
                 record.has_overtaken = True
-            await self._rules.wait_until_loaded()
+            await self._policy_evaluator.wait_until_loaded()
             waited_s = max(float(request.waited or 0.0), found.waited_s)
             response = execute(structs.replace(request, waited=waited_s or UNSET))
             result = await _await_result(response)
@@ -274,18 +274,20 @@ class RetryResolver:
             )
         for each in acquired:
             self._grants.renew(each.checkout)
-        answer = CheckoutsAnswer([self._acquirer.build_response(each) for each in acquired])
+        response = CheckoutsAnswer([self._acquirer.build_response(each) for each in acquired])
         if retry.parts[0].nonce:
             # Only the granting server knows the first nonce, and refuses a proof for another one.
-            await self._proofs.add_proofs(structs.replace(retry.parts[0], id=retry.id), answer)
-        return _EarlierAttempt(answer.authorizations)
+            await self._proof_issuer.add_proofs(
+                structs.replace(retry.parts[0], id=retry.id), response
+            )
+        return _EarlierAttempt(response.authorizations)
 
     def _find_checkout(
         self, part: CheckoutRequest, client: ClientIdentity
     ) -> LedgerCheckout | None:
         id = part.id or ""
         if part.booking and part.booking in self._grants.state.bookings:
-            step = self._steps.step_checkout_id(part.booking, id)
+            step = self._job_steps.step_checkout_id(part.booking, id)
             id = step if self._grants.ledger.get(step) else id
         found = (
             self._sharing.find_repeated(each, feature, part.count, client)

@@ -37,12 +37,14 @@ class BackgroundTasks:
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._detached: set[asyncio.Task[None]] = set()
 
-    def start(self, work: Coroutine[Any, Any, None], key: Hashable = None) -> asyncio.Task[None]:
+    def start(
+        self, coroutine: Coroutine[Any, Any, None], key: Hashable = None
+    ) -> asyncio.Task[None]:
         """Start a task that is cancelled when the server stops.
 
         A `key` names the task for `is_running` and `cancel`. It must not belong to a running task.
         """
-        task = log_task_failure(asyncio.create_task(work))
+        task = log_task_failure(asyncio.create_task(coroutine))
         name = task if key is None else key
         self._tasks[name] = task
 
@@ -53,9 +55,9 @@ class BackgroundTasks:
         task.add_done_callback(forget)
         return task
 
-    def start_detached(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def start_detached(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a short task that may still finish while the server stops."""
-        task = log_task_failure(asyncio.create_task(work))
+        task = log_task_failure(asyncio.create_task(coroutine))
         self._detached.add(task)
         task.add_done_callback(self._detached.discard)
         return task

@@ -53,22 +53,22 @@ class SkewTracker(msgspec.Struct, omit_defaults=True):
         return len(self.shown), self.ran_s + self.agreed_s
 
     def record_reading(
-        self, wall_s: float, ahead_s: float, stood_s: float, believed_after_s: float
+        self, wall_s: float, ahead_s: float, stalled_s: float, believed_after_s: float
     ) -> None:
         """Record that the wall clock reads `wall_s`, which is `ahead_s` ahead of the pool clock.
 
-        `stood_s` is how long the wall clock has run steadily since the previous reading: 0 if it
+        `stalled_s` is how long the wall clock has run steadily since the previous reading: 0 if it
         jumped. A wall clock that is behind the pool clock must be wrong, so such readings are
         ignored.
         """
         if ahead_s < -SKEW_TOLERANCE_S:
             return
         if ahead_s <= SKEW_TOLERANCE_S:
-            self.agreed_s += stood_s
+            self.agreed_s += stalled_s
             if self.agreed_s >= self.ran_s or self.ran_s >= believed_after_s:
                 self.ran_s, self.agreed_s, self.shown = 0.0, 0.0, []
             return
-        self.ran_s += stood_s
+        self.ran_s += stalled_s
         offset_s = wall_s - self.ran_s
         shown = self.shown
         while shown and offset_s <= shown[-1].offset_s + SKEW_TOLERANCE_S:

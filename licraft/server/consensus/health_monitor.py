@@ -137,11 +137,13 @@ class HealthMonitor:
         )
         slow_s = SLOW_SYNC_S / 2 if self.slow_disk else SLOW_SYNC_S  # Hysteresis.
         self.slow_disk = status.syncs is not None and status.syncs.latency_s >= slow_s
-        withholds = not (self.may_renew() if up else self.may_propose_server_up())
-        if withholds:
+        declines_lease = not (self.may_renew() if up else self.may_propose_server_up())
+        if declines_lease:
             self._start_probe_if_due(status)
-        if status.leads and (why := self._step_down_reason(status, withholds=withholds)):
-            self._step_down_if_due(why)
+        if status.leads and (
+            reason := self._step_down_reason(status, declines_lease=declines_lease)
+        ):
+            self._step_down_if_due(reason)
         else:
             self._unfit_leader_since_s = math.inf
 
@@ -194,7 +196,7 @@ class HealthMonitor:
         if reason and reason != logged:
             log.warning("%s stops renewing its lease because %s", self._context.name, reason)
 
-    def _step_down_reason(self, status: EngineStatus, *, withholds: bool) -> str:
+    def _step_down_reason(self, status: EngineStatus, *, declines_lease: bool) -> str:
         """Return why the pool would be better off with a different leader, or "" if not."""
         others = [s for s in self._other_voters() if s.name in status.connected]
         if not self._is_majority(others):
@@ -202,7 +204,7 @@ class HealthMonitor:
         compares_disks = self.slow_disk and self._context.state.version >= flap_damping.SINCE
         if compares_disks and self._is_majority([s for s in others if not s.slow_disk]):
             return "its disk is slow"
-        if withholds:
+        if declines_lease:
             return "it cannot hold its lease"
         # If the leader's links are slow, a follower's renewal takes twice as long as the leader's
         # own. That one needs only the fastest follower, so it is often in time by chance.
@@ -212,7 +214,7 @@ class HealthMonitor:
             return "it commits so slowly that followers lose their leases"
         return ""
 
-    def _step_down_if_due(self, why: str) -> None:
+    def _step_down_if_due(self, reason: str) -> None:
         """Give up leadership after being unhealthy for a whole lease period.
 
         This is necessary because a leader never marks itself as down.
@@ -220,6 +222,6 @@ class HealthMonitor:
         now, lease_s = self._context.now(), self._context.state.lease_s
         self._unfit_leader_since_s = min(self._unfit_leader_since_s, now)
         if now >= max(self._unfit_leader_since_s + lease_s, self._step_down_due_s):
-            log.warning("%s steps down as the leader: %s", self._context.name, why)
+            log.warning("%s steps down as the leader: %s", self._context.name, reason)
             self._step_down_due_s = now + _STEP_ASIDE * lease_s
             self._context.engine.step_down(_STEP_ASIDE * lease_s)

@@ -61,7 +61,7 @@ class PoolTimeEstimator:
         # The wall clock minus the monotonic clock at the last reading, and the license at the last
         # jump.
         self._offset_s = float("inf")
-        self._looked_s = 0.0
+        self._checked_s = 0.0
         self._license = context.state.license
 
     def time_to_report_s(self, now_s: float) -> int:
@@ -70,17 +70,17 @@ class PoolTimeEstimator:
         This must be called frequently, so that jumps of the wall clock are detected.
         """
         state, wall_s = self._context.state, self._clock.wall()
-        stood_s = now_s - self._looked_s
+        stood_s = now_s - self._checked_s
         if abs(wall_s - now_s - self._offset_s) > SKEW_TOLERANCE_S:
             stood_s, self._license = 0.0, state.license
-        self._offset_s, self._looked_s = wall_s - now_s, now_s
+        self._offset_s, self._checked_s = wall_s - now_s, now_s
         if not state.clock_s:
             return int(wall_s)
         counted_s = self._pool_s + (now_s - self._at_s) * (1 - _SLOWER)
         if state.clock_s > counted_s:
             self._pool_s, self._at_s = state.clock_s, now_s
             counted_s = state.clock_s
-        ahead_s = wall_s + state.taken_off_s - counted_s
+        ahead_s = wall_s + state.set_back_s - counted_s
         self._skew.record_reading(wall_s, ahead_s, stood_s, self._believed_after_s)
         self._save_if_due(now_s)
         if ahead_s > SKEW_TOLERANCE_S:
@@ -88,7 +88,7 @@ class PoolTimeEstimator:
                 self._confirmed_start_time_s(wall_s),
                 self._skew.trusted_time_s(self._believed_after_s),
             )
-        return int(max(counted_s, wall_s + state.taken_off_s))
+        return int(max(counted_s, wall_s + state.set_back_s))
 
     def seconds_until_trusted(self) -> float:
         """Return the seconds until a wall clock that disagrees with the pool clock is trusted."""
@@ -109,8 +109,8 @@ class PoolTimeEstimator:
         text = msgspec.json.encode(self._skew)
         try:
             await asyncio.to_thread(write_atomically, self._path, text)
-        except OSError as fault:
-            log.warning("%s cannot be written: %s", self._path, fault.strerror)
+        except OSError as error:
+            log.warning("%s cannot be written: %s", self._path, error.strerror)
         finally:
             self._writing = None
 
@@ -158,6 +158,6 @@ def _load_skew_tracker(path: Path) -> SkewTracker:
     """Load the saved skew tracker, or return a new one if the file is missing or corrupt."""
     try:
         return msgspec.json.decode(read_file_or_none(SYSTEM_DISK, path) or b"{}", type=SkewTracker)
-    except (OSError, msgspec.DecodeError) as fault:
-        log.warning("ignoring %s, which cannot be read: %s", path, fault)
+    except (OSError, msgspec.DecodeError) as error:
+        log.warning("ignoring %s, which cannot be read: %s", path, error)
         return SkewTracker()

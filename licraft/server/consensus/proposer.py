@@ -124,13 +124,13 @@ class Proposer:
             return future
         name, version = type(unwrap_audited(command)).__name__, self._version()
         if _minimum_state_version(command) > version:
-            why = f"{name} has to wait until every server of the pool is upgraded"
-            future.set_exception(NotExecuted(why))
+            reason = f"{name} has to wait until every server of the pool is upgraded"
+            future.set_exception(NotExecuted(reason))
             return future
         written = encode_command(command, version)
         if len(written) > _MAX_BYTES:
-            why = f"{name} is {len(written)} bytes, but a log entry holds at most {_MAX_BYTES}"
-            future.set_exception(TooLarge(why))
+            reason = f"{name} is {len(written)} bytes, but a log entry holds at most {_MAX_BYTES}"
+            future.set_exception(TooLarge(reason))
             return future
         queue.append(_PendingCommand(written, version, future))
         return future
@@ -271,34 +271,34 @@ class Proposer:
                 each.future.set_result(outcome)
         self._propose_next_entry()
 
-    def _fail_all_commands(self, kind: type[ProposalError], why: str) -> None:
+    def _fail_all_commands(self, kind: type[ProposalError], reason: str) -> None:
         """Fail all submitted commands, both in flight and queued."""
-        self._fail_current_entry(kind, why)
+        self._fail_current_entry(kind, reason)
         self._move_batch_to_queue()
         while self._queue:
-            _fail_command(self._queue.popleft(), kind, why)
+            _fail_command(self._queue.popleft(), kind, reason)
 
-    def _fail_current_entry(self, kind: type[ProposalError], why: str) -> None:
+    def _fail_current_entry(self, kind: type[ProposalError], reason: str) -> None:
         """Fail the commands in the entry that is being proposed."""
         entry, self._entry = self._entry, []
         for each in entry:
-            _fail_command(each, kind, why)
+            _fail_command(each, kind, reason)
 
     def _cancel_commit_attempts(self) -> None:
         if self._attempts is not None:
             self._attempts.cancel()
             self._attempts = None
 
-    def _spawn_task(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(work)
+    def _spawn_task(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
 
-def _fail_command(submitted: _PendingCommand, kind: type[ProposalError], why: str) -> None:
+def _fail_command(submitted: _PendingCommand, kind: type[ProposalError], reason: str) -> None:
     if not submitted.future.done():
-        submitted.future.set_exception(kind(why))
+        submitted.future.set_exception(kind(reason))
 
 
 def _minimum_state_version(command: Command) -> int:

@@ -50,14 +50,14 @@ class ReplicatedState:
         """Apply the committed entry at a log index, and return its outcomes and events."""
         try:
             entry = decode_entry(command)
-        except VersionTooNew as fault:
+        except VersionTooNew as error:
             raise InvariantBroken(
-                f"log index {index}: {fault}; a newer licraft wrote it: upgrade this server"
-            ) from fault
-        except CodecError as fault:
+                f"log index {index}: {error}; a newer licraft wrote it: upgrade this server"
+            ) from error
+        except CodecError as error:
             # licraft never writes such an entry. It is in every server's log, so every server skips
             # it. Stopping instead would stop the whole pool, and again on every restart.
-            log.error("log index %d has no effect: %s", index, fault)
+            log.error("log index %d has no effect: %s", index, error)
             entry = _NOTHING
         applied = apply(self.state, index, entry)
         for event in applied.events:
@@ -172,8 +172,8 @@ class ReplicatedState:
         """Replace the state with a snapshot that was taken at log index `index`."""
         try:
             state = decode_state(snapshot)
-        except CodecError as fault:
-            raise InvariantBroken(f"snapshot of log index {index}: {fault}") from fault
+        except CodecError as error:
+            raise InvariantBroken(f"snapshot of log index {index}: {error}") from error
         faults = check_invariants(state)
         if faults:
             raise InvariantBroken(f"snapshot of log index {index}: {'; '.join(faults)}")

@@ -92,7 +92,7 @@ class PeerRpc:
     def supports(self, server: str, rpc: Rpc[Any, Any]) -> bool:
         """Return whether a server is a pool member whose release handles an RPC."""
         member = self._replicated.state.servers.get(server)
-        return member is not None and member.knows >= rpc.since
+        return member is not None and member.max_state_version >= rpc.since
 
     async def call(
         self, server: str, rpc: Rpc[_Request, _Response], request: _Request, timeout_s: float

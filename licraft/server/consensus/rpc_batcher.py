@@ -33,12 +33,12 @@ class RpcBatcher(Generic[_Item, _Result]):
     def _timeout_s(self) -> float:
         return min(_MAX_TIMEOUT_S, self._context.state.lease_s / 3)
 
-    async def run_in_time(self, work: Iterable[Coroutine[Any, Any, None]]) -> None:
+    async def run_in_time(self, coroutines: Iterable[Coroutine[Any, Any, None]]) -> None:
         """Do the work for a received batch, but return in time for its sender.
 
         One slow item must not fail the whole batch. Its work continues, but its result is None.
         """
-        if tasks := [self._context.tasks.start_detached(each) for each in work]:
+        if tasks := [self._context.tasks.start_detached(each) for each in coroutines]:
             await asyncio.wait(tasks, timeout=self._timeout_s / 2)
 
     def can_reach(self, server: str) -> bool:

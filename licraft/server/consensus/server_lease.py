@@ -78,14 +78,14 @@ class LeaseExpiry:
 class ServerLease:
     """This server's lease and lifecycle state, which decide if it may renew and grant seats."""
 
-    def __init__(self, context: ServerContext, time: PoolTimeEstimator) -> None:
+    def __init__(self, context: ServerContext, pool_time: PoolTimeEstimator) -> None:
         self._config = context.config
         self._replicated = context.replicated
         self._engine = context.engine
         self._proposer = context.proposer
         self._now = context.clock.now
-        self._time = time
-        self.health = HealthMonitor(context)
+        self._pool_time = pool_time
+        self.health_monitor = HealthMonitor(context)
         self._lease = LeaseExpiry()
         self._up_due_s = _NEVER
         self._up_proposed_s = float("inf")
@@ -188,7 +188,7 @@ class ServerLease:
     def tick(self, status: EngineStatus) -> None:
         """Update the health and draining status, and propose `ServerUp` if not yet in service."""
         if not self.stopping:
-            self.health.tick(status, up=self.is_up)
+            self.health_monitor.tick(status, up=self.is_up)
         me = self.member
         witness = self.is_witness
         draining = witness or (me is not None and me.status is ServerStatus.DRAINING)
@@ -200,7 +200,12 @@ class ServerLease:
 
     def should_renew(self) -> bool:
         """Return whether this server should keep renewing its lease."""
-        return self.is_up and not self._stopped and not self.leaving and self.health.may_renew()
+        return (
+            self.is_up
+            and not self._stopped
+            and not self.leaving
+            and self.health_monitor.may_renew()
+        )
 
     def build_renewal(
         self,
@@ -211,8 +216,12 @@ class ServerLease:
     ) -> RenewLease:
         """Build the next `RenewLease` command, which also reports usage and waiting requests."""
         now = self._now()
-        serial, time_s = self._lease.record_proposal(now), self._time.time_to_report_s(now)
-        name, real_s, slow_disk = self._config.server, self._time.wall_s, self.health.slow_disk
+        serial, time_s = self._lease.record_proposal(now), self._pool_time.time_to_report_s(now)
+        name, real_s, slow_disk = (
+            self._config.server,
+            self._pool_time.wall_s,
+            self.health_monitor.slow_disk,
+        )
         return RenewLease(
             name,
             self.incarnation,
@@ -231,7 +240,7 @@ class ServerLease:
         if self.is_up:
             proposed_s = self._lease.extend(serial, self.state.lease_s)
             if proposed_s is not None:
-                self.health.record_round_trip(proposed_s)
+                self.health_monitor.record_round_trip(proposed_s)
             self.valid_since_s = min(self.valid_since_s, self._now())
 
     def is_event_about_this_process(self, event: ServerCameUp) -> bool:
@@ -255,7 +264,7 @@ class ServerLease:
         The server can serve clients once its first lease renewal is committed.
         """
         self._proposer.begin_incarnation(incarnation)
-        self.health.record_round_trip(min(self._up_proposed_s, self._now()))
+        self.health_monitor.record_round_trip(min(self._up_proposed_s, self._now()))
         self._up_proposed_s = float("inf")
         self._lease.reset()
         self.incarnation = incarnation
@@ -321,14 +330,14 @@ class ServerLease:
                 f"licraft supports only up to {state_version.LATEST_STATE_VERSION}: install the "
                 "release that the other servers run"
             )
-        if not self.health.may_propose_server_up():
+        if not self.health_monitor.may_propose_server_up():
             return
         self._up_due_s = now + _UP_RETRY_S
         self._up_proposed_s = min(self._up_proposed_s, now)
         incarnation, knows, real_s = (
             me.next_incarnation,
             state_version.LATEST_STATE_VERSION,
-            self._time.wall_s,
+            self._pool_time.wall_s,
         )
         self._proposer.try_commit_once(
             ServerUp(config.server, incarnation, config.threshold, self._nonce, knows, real_s)

@@ -93,16 +93,18 @@ class AuditLog:
             while self._waiting:
                 lines, self._waiting = self._waiting, []
                 self._end = await asyncio.to_thread(self._append_lines, lines)
-        except OSError as fault:
+        except OSError as error:
             # The records are still in the replicated state, and are written after the next log
             # entry.
             self._waiting = []
             self._end = self._find_last_record()
             self._number = self._end.number
-            why = str(fault.strerror)
-            self._raise_alert("audit_unwritable", f"cannot write the audit log: {why}", detail=why)
+            reason = str(error.strerror)
+            self._raise_alert(
+                "audit_unwritable", f"cannot write the audit log: {reason}", detail=reason
+            )
         else:
-            self.alerts = [found for found in self.alerts if found.code != "audit_unwritable"]
+            self.alerts = [alert for alert in self.alerts if alert.code != "audit_unwritable"]
         finally:
             self._writing = None
 
@@ -154,9 +156,11 @@ class AuditLog:
         """Find the last record on disk, ignoring a partially written final line."""
         try:
             ends = [_read_last_lines(path) for path in (self._path, _rotated_path(self._path, 1))]
-        except OSError as fault:
-            why = str(fault.strerror)
-            self._raise_alert("audit_unreadable", f"cannot read the audit log: {why}", detail=why)
+        except OSError as error:
+            reason = str(error.strerror)
+            self._raise_alert(
+                "audit_unreadable", f"cannot read the audit log: {reason}", detail=reason
+            )
             return _LogTail(0, INITIAL_HASH, 0)
         (whole, lines), (_, older) = ends
         for text in [*reversed(lines), *reversed(older)]:
@@ -173,10 +177,10 @@ class AuditLog:
         return _LogTail(0, INITIAL_HASH, whole)
 
     def _raise_alert(self, code: str, problem: str, **params: Value) -> None:
-        found = make_alert(code, f"{self._path}: {problem}", path=str(self._path), **params)
-        if found not in self.alerts:
-            log.error("%s", found.text)
-            self.alerts = [*(other for other in self.alerts if other.code != code), found]
+        alert = make_alert(code, f"{self._path}: {problem}", path=str(self._path), **params)
+        if alert not in self.alerts:
+            log.error("%s", alert.text)
+            self.alerts = [*(other for other in self.alerts if other.code != code), alert]
 
 
 def audit_files(path: Path) -> list[Path]:

@@ -87,7 +87,7 @@ class DenialTracker:
         self._clock = clock
         self._help = help
         self._pending: dict[_RequestKey, _PendingRefusal] = {}
-        self._counting = IntervalTimer(0.5)
+        self._count_timer = IntervalTimer(0.5)
         self._unknown = 0
         self._minute_s = float("-inf")
         """When the current one-minute aggregation window started."""
@@ -106,7 +106,7 @@ class DenialTracker:
         """
         self.product_counts: Counter[tuple[str, str]] = Counter()
         """The part of `counts` that was for products, by counted feature and product."""
-        self._waits = WaitTimeTracker(events, clock)
+        self._wait_times = WaitTimeTracker(events, clock)
         events.listeners.append(self._update_denials_from_event)
 
     def record_refusal(
@@ -123,7 +123,7 @@ class DenialTracker:
             # Without client information, there is no way to tell whether two requests are the same.
             self._unknown += 1
             asker = (request.id or f"?{self._unknown}", *asker[1:])
-        now, waited_s = self._clock.now(), self._waits.record_refused_request(request)
+        now, waited_s = self._clock.now(), self._wait_times.record_refused_request(request)
         before = self._pending.get(asker)
         if before is not None:
             before.problem, before.request, before.last_s = problem, request, now
@@ -145,7 +145,7 @@ class DenialTracker:
         A waiting client resends its request whenever a long poll times out. The refusal that ended
         the previous poll is therefore not counted as a denial.
         """
-        waited_s = self._waits.record_waiting_request(request)
+        waited_s = self._wait_times.record_waiting_request(request)
         if waited_s:
             client = with_public_id(request.client) if request.client else None
             self._pending.pop(_request_key(client, request), None)
@@ -179,7 +179,7 @@ class DenialTracker:
         The period gives the client time to get the seats from another server.
         """
         now = self._clock.now()
-        if not (self._pending or self._aggregated) or not self._counting.start_if_due(now):
+        if not (self._pending or self._aggregated) or not self._count_timer.start_if_due(now):
             return
         if now >= self._minute_s + MINUTE_S:
             self.close()
@@ -232,7 +232,7 @@ class DenialTracker:
             **_describe_seats(request, refusal.paid),
         )
 
-    def _update_denials_from_event(self, told: StoredEvent) -> None:
+    def _update_denials_from_event(self, stored: StoredEvent) -> None:
         """Update the denial statistics from an event of any server in the pool.
 
         A denial event is added to the recent denials.
@@ -240,7 +240,7 @@ class DenialTracker:
         An event may also show that a request refused here was later granted or refused elsewhere.
         This server's refusal was then not the final outcome, and is discarded.
         """
-        event = told.event
+        event = stored.event
         if event.kind is EventKind.DENIED:
             self.recent.append(event)
         elif self._pending and event.kind in (EventKind.GRANTED, EventKind.REFUSED):

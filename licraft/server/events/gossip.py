@@ -64,7 +64,7 @@ class EventGossip:
         me = self._events.server
         try:
             news = list(islice(self._events.events_after(after), EVENTS_PER_BATCH))
-            lines = [told.line for told in news if told.event.server == me]
+            lines = [stored.line for stored in news if stored.event.server == me]
             if lines:
                 await self._context.peers.call(server, EVENTS_RPC, lines, _RPC_TIMEOUT_S)
             if news:
@@ -103,4 +103,4 @@ class EventGossip:
         Newer releases put only a hash of the ID there.
         """
         known = self._context.state.servers.get(server)
-        return known is None or known.knows < _NAMES_SINCE
+        return known is None or known.max_state_version < _NAMES_SINCE

@@ -44,11 +44,11 @@ class QueueStats:
 
     def __init__(self, events: EventStream) -> None:
         self._waits: dict[str, deque[_CompletedWait]] = defaultdict(lambda: deque(maxlen=_WAITS))
-        self._held: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=_HOLDS))
+        self._hold_times: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=_HOLDS))
         self._non_competing: OrderedDict[ClientInfo | None, None] = OrderedDict()
         """The clients that were not competing for seats when their latest wait began."""
-        for told in events.events_after(0):
-            self._record_wait_or_checkout_duration(told)
+        for stored in events.events_after(0):
+            self._record_wait_or_checkout_duration(stored)
         events.listeners.append(self._record_wait_or_checkout_duration)
 
     @property
@@ -63,7 +63,7 @@ class QueueStats:
 
     def checkout_durations_s(self, feature: str) -> list[float]:
         """Return the durations of a feature's most recent checkouts in seconds, shortest first."""
-        return sorted(round(seconds, 1) for seconds in self._held.get(feature, ()))
+        return sorted(round(seconds, 1) for seconds in self._hold_times.get(feature, ()))
 
     def average_wait_per_seat_s(self, feature: str, since_s: float, now_s: float) -> float | None:
         """Return how many seconds a feature's queue took, on average, to advance by one seat.
@@ -84,8 +84,8 @@ class QueueStats:
             return None
         return round(busy_s / sum(wait.seats for wait in waits), 2)
 
-    def _record_wait_or_checkout_duration(self, told: StoredEvent) -> None:
-        event = told.event
+    def _record_wait_or_checkout_duration(self, stored: StoredEvent) -> None:
+        event = stored.event
         if event.kind is EventKind.WAITING:
             self._non_competing.pop(event.client, None)
             if event.reason in NON_COMPETING_REASONS:
@@ -100,4 +100,4 @@ class QueueStats:
                 _CompletedWait(end_s, event.seconds, max(1, event.count))
             )
         elif event.kind in _ENDS and not event.checkout.startswith(LINGERING):
-            self._held[event.feature].append(event.seconds)
+            self._hold_times[event.feature].append(event.seconds)

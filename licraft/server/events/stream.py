@@ -97,7 +97,7 @@ class EventStream:
         self._older_skipped_index: set[str] = set()
         self._retained: deque[StoredEvent] = deque(maxlen=MAX_RETAINED)
         self._missed = 0
-        self._missed_reports = IntervalTimer(1.0)
+        self._missed_report_timer = IntervalTimer(1.0)
         self.count = 0
         """The sequence number of the latest event."""
         self.latest: dict[str, str] = {}
@@ -224,7 +224,7 @@ class EventStream:
         self._older_backlog_size = sum(map(len, self._older_backlog))
         self._missed += self.skipped_brief
         self.skipped_brief = 0
-        if self._missed and self._missed_reports.start_if_due(self._clock.now()):
+        if self._missed and self._missed_report_timer.start_if_due(self._clock.now()):
             text = f"{self._missed} events were dropped because there were too many"
             self.emit(EventKind.MISSED, text, count=self._missed)
             self._missed = 0
@@ -283,12 +283,12 @@ class EventStream:
     def append(self, event: PoolEvent, line: bytes) -> None:
         """Append an event from this server or a peer to the stream, and invoke the listeners."""
         self.count += 1
-        told = StoredEvent(self.count, event, line)
-        self._retained.append(told)
+        stored = StoredEvent(self.count, event, line)
+        self._retained.append(stored)
         self.latest.pop(event.server, None)
         self.latest[event.server] = event.id
         for listener in self.listeners:
-            listener(told)
+            listener(stored)
 
     @property
     def oldest_sequence_number(self) -> int:
@@ -322,18 +322,18 @@ class StreamCursor:
         self._events = events
         self._context = events.count
 
-    def has_seen(self, told: StoredEvent) -> bool:
+    def has_seen(self, stored: StoredEvent) -> bool:
         """Return whether the subscriber has already seen an event. Call this for events in stream
         order.
         """
-        server = told.event.server
+        server = stored.event.server
         last = self._last.get(server)
         if last is None:
             return False
-        number = _parse_event_id(told.event.id)
+        number = _parse_event_id(stored.event.id)
         # If a clock was set back, a later process has a lower start time. Its events are the ones
         # that arrive after the cursor was opened.
-        if number <= last and (number[0] == last[0] or told.number <= self._context):
+        if number <= last and (number[0] == last[0] or stored.number <= self._context):
             return True
         del self._last[server]  # All later events from this server are new as well.
         return False

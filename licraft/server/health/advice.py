@@ -116,7 +116,7 @@ class AdviceCollector:
         return [_format_advice(topic, found) for topic, found in self._found.items() if found]
 
 
-def _format_advice(topic: _AdviceTopic, found: dict[str, Value]) -> Concern:
-    items = [topic.item.format(feature=feature, value=value) for feature, value in found.items()]
-    params = multi_feature_alert_params(list(found), **{topic.param: list(found.values())})
+def _format_advice(topic: _AdviceTopic, values: dict[str, Value]) -> Concern:
+    items = [topic.item.format(feature=feature, value=value) for feature, value in values.items()]
+    params = multi_feature_alert_params(list(values), **{topic.param: list(values.values())})
     return make_alert(topic.code, topic.text.format(format_truncated_list(items)), **params)

@@ -54,86 +54,88 @@ class AlertDiff:
     """The current alert for each notice that still applies."""
     new: dict[str, RaisedAlert] = field(default_factory=dict)
     """Alerts that are new, have recurred or have escalated, keyed by alert identity."""
-    gone: list[str] = field(default_factory=list)
+    resolved_keys: list[str] = field(default_factory=list)
     """The keys of open notices whose alert no longer applies."""
     superseded: set[str] = field(default_factory=set)
     """The keys of resolved notices whose alert is open again under a different key."""
 
 
-def alert_from_notice(notice: TrackedAlert) -> Concern:
+def alert_from_notice(tracked: TrackedAlert) -> Concern:
     """Reconstruct an alert as it was when raised, from its record in the replicated state."""
-    if (d := notice.details) is None:
-        return legacy_alerts.parse_legacy_alert(notice.text)
-    concern = Concern(notice.text, d.topic, d.subject, d.code, params=json.loads(d.params))
-    return replace(concern, severity=d.severity, fix=d.fix)
+    if (d := tracked.details) is None:
+        return legacy_alerts.parse_legacy_alert(tracked.text)
+    alert = Concern(tracked.text, d.topic, d.subject, d.code, params=json.loads(d.params))
+    return replace(alert, severity=d.severity, fix=d.fix)
 
 
-def diff_alerts(state: PoolState, concerns: Iterable[Concern]) -> AlertDiff:
+def diff_alerts(state: PoolState, current_alerts: Iterable[Concern]) -> AlertDiff:
     """Compare the current alerts and advice with those stored in the replicated state."""
-    stored = {key: alert_from_notice(notice) for key, notice in state.notices.items()}
+    stored = {key: alert_from_notice(tracked) for key, tracked in state.tracked_alerts.items()}
     keys_by_identity: dict[tuple[str, bool], list[str]] = {}
-    for key, concern in stored.items():
-        is_old = state.notices[key].details is None
-        keys_by_identity.setdefault((alerts.alert_identity_key(concern), is_old), []).append(key)
+    for key, alert in stored.items():
+        is_old = state.tracked_alerts[key].details is None
+        keys_by_identity.setdefault((alerts.alert_identity_key(alert), is_old), []).append(key)
     has_old = any(is_old for _, is_old in keys_by_identity)
-    found = AlertDiff()
+    diff = AlertDiff()
     taken = set(stored)
-    for concern in alerts.deduplicate_alerts(concerns):
-        forms = {False: concern}
+    for alert in alerts.deduplicate_alerts(current_alerts):
+        forms = {False: alert}
         if has_old:  # Compare like with like: the old wording loses some parameters.
-            forms[True] = legacy_alerts.parse_legacy_alert(legacy_alerts.legacy_text(concern))
+            forms[True] = legacy_alerts.parse_legacy_alert(legacy_alerts.legacy_text(alert))
         matches = {
             key: form
             for is_old, form in forms.items()
             for key in keys_by_identity.get((alerts.alert_identity_key(form), is_old), ())
         }
-        found.current |= dict.fromkeys(matches, concern)
+        diff.current |= dict.fromkeys(matches, alert)
         is_news = all(
-            state.notices[key].over or alerts.has_escalated(form, stored[key])
+            state.tracked_alerts[key].is_resolved or alerts.has_escalated(form, stored[key])
             for key, form in matches.items()
         )
-        if is_news and _should_notify(state, concern):
-            raised = _choose_storage_key_and_text(state, concern, list(matches), taken)
+        if is_news and _should_notify(state, alert):
+            raised = _choose_storage_key_and_text(state, alert, list(matches), taken)
             taken.add(raised.key)
-            found.new[alerts.alert_identity_key(concern)] = raised
+            diff.new[alerts.alert_identity_key(alert)] = raised
     still_open = {
-        alerts.alert_identity_key(stored[key]) for key, n in state.notices.items() if not n.over
+        alerts.alert_identity_key(stored[key])
+        for key, n in state.tracked_alerts.items()
+        if not n.is_resolved
     }
-    for key, notice in state.notices.items():
-        if notice.over:
+    for key, tracked in state.tracked_alerts.items():
+        if tracked.is_resolved:
             if alerts.alert_identity_key(stored[key]) in still_open:
-                found.superseded.add(key)
-        elif _is_resolved(state, notice, stored[key], is_current=key in found.current):
-            found.gone.append(key)
-    return found
+                diff.superseded.add(key)
+        elif _is_resolved(state, tracked, stored[key], is_current=key in diff.current):
+            diff.resolved_keys.append(key)
+    return diff
 
 
-def _should_notify(state: PoolState, concern: Concern) -> bool:
-    is_sent = alerts.needs_attention(concern) or alerts.alert_type_of(concern).advice
-    return is_sent and concern.topic not in state.muted
+def _should_notify(state: PoolState, alert: Concern) -> bool:
+    is_sent = alerts.needs_attention(alert) or alerts.alert_type_of(alert).advice
+    return is_sent and alert.topic not in state.muted
 
 
 def _is_resolved(
-    state: PoolState, notice: TrackedAlert, concern: Concern, *, is_current: bool
+    state: PoolState, tracked: TrackedAlert, alert: Concern, *, is_current: bool
 ) -> bool:
     # The stored notice prevents the advice from being repeated for a week.
-    if alerts.alert_type_of(concern).advice:
-        return state.time_s >= notice.since_s + ADVICE_INTERVAL_S
+    if alerts.alert_type_of(alert).advice:
+        return state.time_s >= tracked.since_s + ADVICE_INTERVAL_S
     down = {s.name for s in state.servers.values() if s.status is ServerStatus.DOWN}
-    return not is_current and not down & alerts.reporting_servers(concern)
+    return not is_current and not down & alerts.reporting_servers(alert)
 
 
 def _choose_storage_key_and_text(
-    state: PoolState, concern: Concern, own_keys: list[str], taken: set[str]
+    state: PoolState, alert: Concern, own_keys: list[str], taken: set[str]
 ) -> RaisedAlert:
     if state.version >= DETAILS_SINCE:
         return RaisedAlert(
-            own_keys[0] if own_keys else alerts.alert_identity_key(concern), concern.text, concern
+            own_keys[0] if own_keys else alerts.alert_identity_key(alert), alert.text, alert
         )
-    key = legacy_alerts.legacy_key(concern)
+    key = legacy_alerts.legacy_key(alert)
     if key in taken and key not in own_keys:  # Legacy keys do not distinguish `2dcad` from `3dcad`.
-        key = alerts.alert_identity_key(concern)
-    return RaisedAlert(key, legacy_alerts.legacy_text(concern), concern)
+        key = alerts.alert_identity_key(alert)
+    return RaisedAlert(key, legacy_alerts.legacy_text(alert), alert)
 
 
 class AlertDebouncer:
@@ -161,5 +163,8 @@ def select_resolved_alerts_to_evict(state: PoolState, needed: int) -> list[str]:
 
     The oldest resolved alerts are dropped, even though their notifications have not been sent.
     """
-    resolved = sorted((n.index, key) for key, n in state.notices.items() if n.over)
-    return [key for _, key in resolved[: max(0, len(state.notices) + needed - MAX_TRACKED_ALERTS)]]
+    resolved = sorted((n.index, key) for key, n in state.tracked_alerts.items() if n.is_resolved)
+    return [
+        key
+        for _, key in resolved[: max(0, len(state.tracked_alerts) + needed - MAX_TRACKED_ALERTS)]
+    ]

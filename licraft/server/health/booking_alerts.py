@@ -22,7 +22,7 @@ def idle_booking_alerts(state: PoolState) -> Iterator[Concern]:
         for job, booking in state.bookings.items()
         if booking.is_held
         and booking.last_active_s + _IDLE_S <= state.time_s
-        and not any(state.kept[booked_seats_id(job, name)].lent for name in booking.features)
+        and not any(state.pool_held[booked_seats_id(job, name)].lent for name in booking.features)
     )
     if jobs:
         text = (

@@ -49,28 +49,28 @@ class HealthChecks:
         self,
         context: ServerContext,
         lease: ServerLease,
-        keeper: LicenseManager,
+        license_manager: LicenseManager,
         audit_log: AuditLog,
-        time: PoolTimeEstimator,
-        rules: PolicyEvaluator,
-        prover: ProofSigner,
+        pool_time: PoolTimeEstimator,
+        policy_evaluator: PolicyEvaluator,
+        proof_signer: ProofSigner,
         usage_log: UsageLog,
         events: EventStream,
         advice: Callable[[], list[Concern]],
         deadlocks: Callable[[], list[Concern]],
-        leased: LeasedSeats,
+        leased_seats: LeasedSeats,
     ) -> None:
         self._context = context
-        self._keeper = keeper
+        self._license_manager = license_manager
         self._audit_log = audit_log
-        self._time = time
-        self._rules = rules
-        self._prover = prover
+        self._pool_time = pool_time
+        self._policy_evaluator = policy_evaluator
+        self._proof_signer = proof_signer
         self._usage_log = usage_log
         self._advice = advice
         self._deadlocks = deadlocks
-        self._leased = leased
-        self._parent = ParentAlerts(context, leased)
+        self._leased_seats = leased_seats
+        self._parent = ParentAlerts(context, leased_seats)
         self._named_users = NamedUserAlerts(context, events)
         self.gossip = HealthGossip(context, self.build_local_report)
         self._servers = ServerAlerts(context, lease, self.gossip)
@@ -94,9 +94,9 @@ class HealthChecks:
         if ends_s is not None:
             self._certificates[setting] = ends_s
 
-    def set_file_alerts(self, found: Sequence[Concern]) -> None:
+    def set_file_alerts(self, alerts: Sequence[Concern]) -> None:
         """Replace the alerts about the files that this server's configuration refers to."""
-        self._files = found
+        self._files = alerts
 
     def set_access_tokens(self, tokens: Iterable[str]) -> None:
         """Record this server's access tokens, so that they can be compared with its peers'."""
@@ -122,7 +122,7 @@ class HealthChecks:
             *self._local_certificate_alerts(),
             *self._peer_certificate_alerts(),
             *self._old_ca_alerts(),
-            *(concern for _, told in self.gossip.peer_reports() for concern in told.alerts or ()),
+            *(alert for _, report in self.gossip.peer_reports() for alert in report.alerts or ()),
         ]
         return deduplicate_alerts(_merge_ca_alerts(found))
 
@@ -167,44 +167,44 @@ class HealthChecks:
             yield make_alert("restore_pending", text)
             return
         yield from license_alerts.invalid_license_alerts(
-            state, self._keeper.expiry.invalid_products
+            state, self._license_manager.expiry.invalid_products
         )
-        yield from self._keeper.expiry.alerts()
+        yield from self._license_manager.expiry.alerts()
         if state.uplink is None:  # At a site, these would depend on what happens to be leased.
-            yield from license_alerts.unverifiable_seat_alerts(self._prover)
-        yield from license_alerts.excess_seat_alerts(state, self._leased.count_lasting_excess)
+            yield from license_alerts.unverifiable_seat_alerts(self._proof_signer)
+        yield from license_alerts.excess_seat_alerts(state, self._leased_seats.count_lasting_excess)
         yield from site_alerts(state)
         yield from license_alerts.offline_write_off_alerts(state)
-        yield from license_alerts.policy_alerts(self._rules)
-        yield from license_alerts.overbooked_reservation_alerts(self._rules, state)
+        yield from license_alerts.policy_alerts(self._policy_evaluator)
+        yield from license_alerts.overbooked_reservation_alerts(self._policy_evaluator, state)
         yield from ldap_alerts(state)
         yield from license_alerts.license_conflict_alerts(state)
 
     def _configuration_alerts(self) -> Iterator[Concern]:
         """Yield alerts where this server's addresses or timings differ from the pool's."""
-        me, state, config = self._context.name, self._context.state, self._context.config
+        own_name, state, config = self._context.name, self._context.state, self._context.config
         if not state.is_formed:
             return
-        known = state.servers.get(me)
+        known = state.servers.get(own_name)
         for member in config.members:
-            if known is not None and member.name == me and member.api != known.api:
+            if known is not None and member.name == own_name and member.api != known.api:
                 text = (
-                    f"{me} is configured with the URL {member.api}, but the pool directs clients "
-                    f"to {known.api}: the pool adopts a new URL only if the server listens on "
-                    "that URL's port"
+                    f"{own_name} is configured with the URL {member.api}, but the pool directs "
+                    f"clients to {known.api}: the pool adopts a new URL only if the server listens "
+                    "on that URL's port"
                 )
-                yield make_alert("url_mismatch", text, me, url=member.api, pool_url=known.api)
+                yield make_alert("url_mismatch", text, own_name, url=member.api, pool_url=known.api)
         urls = {s.name: s.public_url or "none" for s in state.servers.values() if s.is_active}
         if len(set(urls.values())) > 1:
             listed = ", ".join(f"{name} has {url}" for name, url in urls.items())
             text = f"`public_url` differs between the servers: {listed}"
             yield make_alert("public_url_differs", text, detail=listed)
-        if config.witness and not state.has_seat_server_besides(me):
+        if config.witness and not state.has_seat_server_besides(own_name):
             text = (
-                f"{me} is configured as a witness, but the setting is ignored because no other "
-                "server can hold seats: remove `witness` from one server's configuration"
+                f"{own_name} is configured as a witness, but the setting is ignored because no "
+                "other server can hold seats: remove `witness` from one server's configuration"
             )
-            yield make_alert("only_witnesses", text, me)
+            yield make_alert("only_witnesses", text, own_name)
         for setting, own, pools in (
             ("lease", config.lease_s, state.lease_s),
             ("ttl", state.ttl_s if state.ttl_index else config.ttl_s, state.ttl_s),
@@ -212,43 +212,46 @@ class HealthChecks:
         ):
             if own != pools:
                 text = (
-                    f"{me} is configured with {setting} {own:g}, but the pool uses {pools:g}, the "
+                    f"{own_name} is configured with {setting} {own:g}, but the pool uses "
+                    f"{pools:g}, the "
                     "value that it was created with"
                 )
                 values = {"value": f"{own:g}", "pool_value": f"{pools:g}"}
-                yield make_alert("setting_mismatch", text, me, setting=setting, **values)
+                yield make_alert("setting_mismatch", text, own_name, setting=setting, **values)
 
     def _clock_alerts(self) -> Iterator[Concern]:
         """Yield an alert if this server's wall clock and the pool clock disagree."""
-        me, time = self._context.name, self._time
+        own_name, pool_time = self._context.name, self._pool_time
         if not self._context.state.clock_s:
             return
         clock, offset = (
             format_timestamp(self._context.state.time_s),
-            _format_rounded_duration(abs(time.pool_clock_lag_s())),
+            _format_rounded_duration(abs(pool_time.pool_clock_lag_s())),
         )
-        if time.is_pool_clock_ahead():
+        if pool_time.is_pool_clock_ahead():
             settable = can_set_clock_back(self._context.state)
-            text = f"the pool clock reads {clock}, {offset} ahead of the clock on {me}: " + (
-                f"if the clock on {me} is correct, run `licraft license set-clock` to set the "
-                "pool clock from it"
+            text = f"the pool clock reads {clock}, {offset} ahead of the clock on {own_name}: " + (
+                f"if the clock on {own_name} is correct, run `licraft license set-clock` to set "
+                "the pool clock from it"
                 if settable
-                else f"correct the clock on {me}. The pool clock has not jumped recently, so "
+                else f"correct the clock on {own_name}. The pool clock has not jumped recently, so "
                 "it cannot be set back"
             )
-            ahead = make_alert("pool_clock_ahead", text, me, clock=clock, offset=offset)
+            ahead = make_alert("pool_clock_ahead", text, own_name, clock=clock, offset=offset)
             yield ahead if settable else structs.replace(ahead, fix="")
-        elif time.pool_clock_lag_s() > _CLOCK_NOTICE_S:
+        elif pool_time.pool_clock_lag_s() > _CLOCK_NOTICE_S:
             wait = (
-                _format_rounded_duration(left_s) if (left_s := time.seconds_until_trusted()) else ""
+                _format_rounded_duration(left_s)
+                if (left_s := pool_time.seconds_until_trusted())
+                else ""
             )
             text = (
-                f"the pool clock reads {clock}, {offset} behind the clock on {me}: correct the "
-                f"clock on {me} if it is wrong"
+                f"the pool clock reads {clock}, {offset} behind the clock on {own_name}: correct "
+                f"the clock on {own_name} if it is wrong"
             )
             text += f"; otherwise the pool accepts its time in {wait}" if wait else ""
             yield make_alert(
-                "pool_clock_behind", text, me, clock=clock, offset=offset, accepted_in=wait
+                "pool_clock_behind", text, own_name, clock=clock, offset=offset, accepted_in=wait
             )
 
     def _token_mismatch_alerts(self) -> Iterator[Concern]:
@@ -258,8 +261,8 @@ class HealthChecks:
         """
         servers = self._context.state.servers
         tokens = {
-            name: told.tokens
-            for name, told in self.gossip.peer_reports()
+            name: report.tokens
+            for name, report in self.gossip.peer_reports()
             if servers[name].is_active
         }
         tokens[self._context.name] = self._hash_tokens()
@@ -293,26 +296,28 @@ class HealthChecks:
         """Yield the alerts of this server's components. An alert without a subject gets this
         server's name.
         """
-        me = self._context.name
+        own_name = self._context.name
         for source in self._sources:
             yield from source()
-        for found in (
-            *self._keeper.alerts,
+        for alert in (
+            *self._license_manager.alerts,
             *self._audit_log.alerts,
             *self._usage_log.alerts,
             *self._files,
         ):
-            if found.about:
-                yield found
+            if alert.about:
+                yield alert
             else:
-                yield make_alert(found.code, f"server {me}: {found.text}", me, **found.params)
+                yield make_alert(
+                    alert.code, f"server {own_name}: {alert.text}", own_name, **alert.params
+                )
 
     def _local_certificate_alerts(self) -> Iterator[Concern]:
-        me, ends = self._context.name, self._context.raft_status().certificate_ends_s
-        if me in ends:
-            yield from self._certificate_expiry_alerts(me, "peer_tls", ends[me])
+        own_name, ends = self._context.name, self._context.raft_status().certificate_ends_s
+        if own_name in ends:
+            yield from self._certificate_expiry_alerts(own_name, "peer_tls", ends[own_name])
         for setting, ends_s in self._certificates.items():
-            yield from self._certificate_expiry_alerts(me, setting, ends_s)
+            yield from self._certificate_expiry_alerts(own_name, setting, ends_s)
 
     def _peer_certificate_alerts(self) -> Iterator[Concern]:
         """Yield certificate expiry alerts for peers that send no health report.
@@ -342,8 +347,8 @@ class HealthChecks:
             " clients that still use it: give them the new one, then run"
             " `licraft renew --dismiss-old-ca`"
         )
-        found = make_alert("client_ca_expiry", text, day=day, days=days, expired=int(days < 0))
-        yield found if days <= _CERTIFICATE_NOTICE_DAYS else replace(found, severity="info")
+        alert = make_alert("client_ca_expiry", text, day=day, days=days, expired=int(days < 0))
+        yield alert if days <= _CERTIFICATE_NOTICE_DAYS else replace(alert, severity="info")
 
     def _certificate_expiry_alerts(
         self, server: str, setting: str, ends_s: float
@@ -368,13 +373,13 @@ class HealthChecks:
             yield make_alert("certificate_expiry", text, server, certificate=setting, **params)
 
 
-def _merge_ca_alerts(concerns: Sequence[Concern]) -> list[Concern]:
+def _merge_ca_alerts(alerts: Sequence[Concern]) -> list[Concern]:
     """Merge the servers' alerts about their shared CA certificate into one alert.
 
     The merged alert has the earliest expiry.
     """
-    others = [concern for concern in concerns if concern.code != "ca_expiry"]
-    reports = [concern for concern in concerns if concern.code == "ca_expiry"]
+    others = [alert for alert in alerts if alert.code != "ca_expiry"]
+    reports = [alert for alert in alerts if alert.code == "ca_expiry"]
     if not reports:
         return others
     first = min(reports, key=lambda report: str(report.params.get("day", "")))

@@ -15,28 +15,42 @@ from licraft.server.context import ServerContext
 class DegradationAlerts:
     """Converts the findings of this server's `HealthMonitor` into alerts."""
 
-    def __init__(self, context: ServerContext, health: HealthMonitor) -> None:
+    def __init__(self, context: ServerContext, health_monitor: HealthMonitor) -> None:
         self._context = context
-        self._health = health
+        self._health_monitor = health_monitor
         # Look this up now, because the disk may hang later.
         self._device = mount_source(context.config.data_dir)
 
     def current_alerts(self) -> Iterator[Concern]:
         """Yield the slow-disk and out-of-service alerts that currently apply."""
-        me, health, syncs = self._context.name, self._health, self._context.raft_status().syncs
-        if health.slow_disk and syncs is not None:
+        own_name, health_monitor, fsync_latency = (
+            self._context.name,
+            self._health_monitor,
+            self._context.raft_status().syncs,
+        )
+        if health_monitor.slow_disk and fsync_latency is not None:
             # Rounded down to a bucket, because each change of an alert is sent to all peers.
-            seconds = max((bound for bound in BUCKETS_S if bound <= syncs.latency_s), default=0.0)
+            seconds = max(
+                (bound for bound in BUCKETS_S if bound <= fsync_latency.latency_s), default=0.0
+            )
             directory = str(self._context.config.data_dir)
             disk = f"{self._device} ({directory})" if self._device else directory
-            text = f"server {me} has a slow disk: a sync of {disk} takes more than {seconds:g} s"
-            yield make_alert(
-                "disk_slow", text, me, directory=directory, device=self._device, seconds=seconds
-            )
-        if cause := health.out_of_service_cause():
             text = (
-                f"server {me} is out of service because {health.out_of_service_reason()}; its "
+                f"server {own_name} has a slow disk: a sync of {disk} takes more than {seconds:g} s"
+            )
+            yield make_alert(
+                "disk_slow",
+                text,
+                own_name,
+                directory=directory,
+                device=self._device,
+                seconds=seconds,
+            )
+        if cause := health_monitor.out_of_service_cause():
+            text = (
+                f"server {own_name} is out of service because "
+                f"{health_monitor.out_of_service_reason()}; its "
                 "clients move to the other servers, and it returns by itself when it has "
                 "recovered"
             )
-            yield make_alert("server_unhealthy", text, me, cause=cause)
+            yield make_alert("server_unhealthy", text, own_name, cause=cause)

@@ -64,9 +64,9 @@ class Notification:
     """
 
 
-def to_outgoing_alert(pool: str, concern: Concern, id: str, since: str, time: str) -> NotifiedAlert:
+def to_outgoing_alert(pool: str, alert: Concern, id: str, since: str, time: str) -> NotifiedAlert:
     """Convert an alert to the form in which notification channels send it."""
-    c = concern
+    c = alert
     key = f"{pool}.{c.code}.{sha256(alerts.alert_identity_key(c).encode()).hexdigest()[:16]}"
     return NotifiedAlert(id, key, c.text, since, time, c.code, c.about, c.severity, c.params, c.fix)
 

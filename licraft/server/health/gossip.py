@@ -59,10 +59,12 @@ ALERTS_RPC = Rpc(b"trouble:", msgpack_codec(HealthReport), EMPTY, since=3)
 class HealthGossip:
     """Sends this server's health report to its peers, and caches the reports that they send."""
 
-    def __init__(self, context: ServerContext, own: Callable[[], HealthReport]) -> None:
+    def __init__(
+        self, context: ServerContext, build_local_report: Callable[[], HealthReport]
+    ) -> None:
         self._context = context
-        self._build_local_report = own
-        self._gossip = IntervalTimer(_INTERVAL_S)
+        self._build_local_report = build_local_report
+        self._gossip_timer = IntervalTimer(_INTERVAL_S)
         self._last_sent: dict[str, tuple[int, bytes]] = {}
         """For each peer: its incarnation when it was last sent a report, and that report."""
         self._received: dict[str, HealthReport] = {}
@@ -70,12 +72,14 @@ class HealthGossip:
 
     def tick(self, status: EngineStatus) -> None:
         """Start sending the current health report to the connected peers that lack it."""
-        if not self._gossip.start_if_due(self._context.now()):
+        if not self._gossip_timer.start_if_due(self._context.now()):
             return
-        own = _with_legacy_fields(self._build_local_report(), self._context.name)
-        body = ALERTS_RPC.encode(own)
+        own_report = _with_legacy_fields(self._build_local_report(), self._context.name)
+        body = ALERTS_RPC.encode(own_report)
         servers = self._context.state.servers
-        self._received = {name: told for name, told in self._received.items() if name in servers}
+        self._received = {
+            name: report for name, report in self._received.items() if name in servers
+        }
         for name in sorted(status.connected & servers.keys()):
             news = servers[name].incarnation, body
             key = "send alerts", name
@@ -84,19 +88,23 @@ class HealthGossip:
             ):
                 continue
             if self._last_sent.get(name) != news:
-                self._context.tasks.start(self._send_report(name, own, news), key)
+                self._context.tasks.start(self._send_report(name, own_report, news), key)
 
-    async def _send_report(self, server: str, own: HealthReport, news: tuple[int, bytes]) -> None:
+    async def _send_report(
+        self, server: str, own_report: HealthReport, news: tuple[int, bytes]
+    ) -> None:
         with suppress(PeerUnreachable):  # The peer is down or overloaded. The next tick retries.
-            await self._context.peers.call(server, ALERTS_RPC, own, _RPC_TIMEOUT_S)
+            await self._context.peers.call(server, ALERTS_RPC, own_report, _RPC_TIMEOUT_S)
             self._last_sent[server] = news
 
-    def receive_report(self, server: str, told: HealthReport) -> None:
+    def receive_report(self, server: str, report: HealthReport) -> None:
         """Cache a peer's health report. Raises MsgspecError if the message is malformed."""
-        if told.alerts is None:
-            told = _from_legacy_fields(told, server)
-        told.alerts = [replace(c, text=c.text[:MAX_CHARS]) for c in told.alerts or ()][:_MAX_ALERTS]
-        self._received[server] = told
+        if report.alerts is None:
+            report = _from_legacy_fields(report, server)
+        report.alerts = [replace(c, text=c.text[:MAX_CHARS]) for c in report.alerts or ()][
+            :_MAX_ALERTS
+        ]
+        self._received[server] = report
 
     def peer_reports(self) -> Iterator[tuple[str, HealthReport]]:
         """Yield the name and health report of each peer that is up or still connected."""
@@ -112,7 +120,7 @@ class HealthGossip:
         Return None if the peer is serving normally or has no current health report.
         """
         return next(
-            (told.state_alert for name, told in self.peer_reports() if name == server), None
+            (report.state_alert for name, report in self.peer_reports() if name == server), None
         )
 
     def last_report(self, server: str) -> HealthReport:
@@ -124,24 +132,27 @@ class HealthGossip:
         if server == self._context.name:
             return __version__
         member = self._context.state.servers[server]
-        if member.incarnation and member.knows < _VERSION_SINCE:
-            return f"0.{member.knows}"  # Releases 0.1 to 0.4 have the state versions 1 to 4.
+        if member.incarnation and member.max_state_version < _VERSION_SINCE:
+            # Releases 0.1 to 0.4 have the state versions 1 to 4.
+            return f"0.{member.max_state_version}"
         return self.last_report(server).version
 
 
-def _with_legacy_fields(own: HealthReport, server: str) -> HealthReport:
-    state = legacy_alerts.legacy_text(own.state_alert) if own.state_alert else ""
+def _with_legacy_fields(own_report: HealthReport, server: str) -> HealthReport:
+    state = legacy_alerts.legacy_text(own_report.state_alert) if own_report.state_alert else ""
     return replace(
-        own,
+        own_report,
         state=state.removeprefix(f"server {server} "),
-        lines=[legacy_alerts.legacy_text(concern) for concern in own.alerts or ()],
-        topics=[concern.topic for concern in own.alerts or ()],
+        lines=[legacy_alerts.legacy_text(alert) for alert in own_report.alerts or ()],
+        topics=[alert.topic for alert in own_report.alerts or ()],
     )
 
 
-def _from_legacy_fields(told: HealthReport, server: str) -> HealthReport:
+def _from_legacy_fields(report: HealthReport, server: str) -> HealthReport:
     state = (
-        legacy_alerts.parse_legacy_alert(f"server {server} {told.state}") if told.state else None
+        legacy_alerts.parse_legacy_alert(f"server {server} {report.state}")
+        if report.state
+        else None
     )
-    found = [legacy_alerts.parse_legacy_alert(line, server) for line in told.lines[:_MAX_ALERTS]]
-    return replace(told, state="", lines=[], alerts=found, state_alert=state)
+    found = [legacy_alerts.parse_legacy_alert(line, server) for line in report.lines[:_MAX_ALERTS]]
+    return replace(report, state="", lines=[], alerts=found, state_alert=state)

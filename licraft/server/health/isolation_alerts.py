@@ -48,11 +48,11 @@ class IsolationAlerter:
 
         Return the latest notification about it, or None if there is none.
         """
-        context, latest, concern = self._context, self._latest, self._find_alert()
-        if concern is not None and not alerts.needs_attention(concern):
-            concern = None
+        context, latest, current_alert = self._context, self._latest, self._find_alert()
+        if current_alert is not None and not alerts.needs_attention(current_alert):
+            current_alert = None
         is_raised = latest is not None and latest.state == "begun"
-        if (concern is not None) == is_raised:
+        if (current_alert is not None) == is_raised:
             self._changed_s = None
             return latest
         if self._changed_s is None:
@@ -61,24 +61,26 @@ class IsolationAlerter:
         if lasted_s < max(_MIN_DELAY_S, context.config.notify_after_s):
             return latest and replace(latest, on_hold=True)
         time = format_timestamp(context.clock.wall() - lasted_s)
-        if concern is None and latest is not None:
+        if current_alert is None and latest is not None:
             alert = replace(latest.alert, id=f"{latest.alert.id}.over", time=time)
             self._latest, self._changed_s = Notification("over", alert), None
         elif (
-            concern
-            and concern.topic not in context.state.muted
+            current_alert
+            and current_alert.topic not in context.state.muted
             and self._is_designated_sender(status)
         ):
             pool = context.config.pool
             # Servers that were cut off together have the same term and membership number. One of
             # these increases before the servers rejoin the pool.
             id = f"{pool}.cut-off.{status.term}.{context.state.membership}"
-            alert = to_outgoing_alert(pool, concern, id, time, time)
-            if concern.code == "quorum_lost":  # One incident, whichever server reports it.
-                alert = replace(alert, key=f"{pool}.{concern.code}")
+            alert = to_outgoing_alert(pool, current_alert, id, time, time)
+            if current_alert.code == "quorum_lost":  # One incident, whichever server reports it.
+                alert = replace(alert, key=f"{pool}.{current_alert.code}")
             self._latest, self._changed_s = Notification("begun", alert), None
         return self._latest
 
     def _is_designated_sender(self, status: EngineStatus) -> bool:
-        me = self._context.name
-        return me not in self._context.state.voters or all(me < other for other in status.connected)
+        own_name = self._context.name
+        return own_name not in self._context.state.voters or all(
+            own_name < other for other in status.connected
+        )

@@ -54,14 +54,14 @@ def license_conflict_alerts(state: PoolState) -> Iterator[Concern]:
         yield make_alert("license_conflict", text, name, sequence=sequence)
 
 
-def unverifiable_seat_alerts(prover: ProofSigner) -> Iterator[Concern]:
+def unverifiable_seat_alerts(proof_signer: ProofSigner) -> Iterator[Concern]:
     """Yield alerts for features with seats that an application cannot verify as licensed.
 
     An application can ask the pool for a signature that proves that its vendor licensed the seat.
     That fails for seats whose license code is not bound to this pool's key or was signed with
     another vendor key, so such an application can use only some of the feature's seats.
     """
-    for feature, seats, unbound in prover.partly_provable_features():
+    for feature, seats, unbound in proof_signer.partly_provable_features():
         bound = sum(seats.values())
         if unbound and bound < UNCOUNTED_SEATS:
             text = (
@@ -113,14 +113,14 @@ def offline_write_off_alerts(state: PoolState) -> Iterator[Concern]:
     The offline holders may still be using those seats.
     """
     counts: dict[tuple[str, str, str], int] = {}
-    for kept in state.kept.values():
-        if kept.written_off > 0:
+    for holding in state.pool_held.values():
+        if holding.written_off > 0:
             holder = (
-                " on ".join(name for name in (kept.client.user, kept.client.host) if name)
+                " on ".join(name for name in (holding.client.user, holding.client.host) if name)
                 or "somebody"
             )
-            identity = kept.feature, holder, format_timestamp(kept.until_s)[:10]
-            counts[identity] = counts.get(identity, 0) + kept.written_off
+            identity = holding.feature, holder, format_timestamp(holding.until_s)[:10]
+            counts[identity] = counts.get(identity, 0) + holding.written_off
     for (feature, holder, until), count in counts.items():
         text = (
             f"{count} {'seat' if count == 1 else 'seats'} of {feature} may be in use beyond the "
@@ -131,10 +131,14 @@ def offline_write_off_alerts(state: PoolState) -> Iterator[Concern]:
         )
 
 
-def policy_alerts(rules: PolicyEvaluator) -> Iterator[Concern]:
+def policy_alerts(policy_evaluator: PolicyEvaluator) -> Iterator[Concern]:
     """Yield an alert if the installed policy has lines that are ambiguous or have no effect."""
-    policy = rules.policy
-    if found := [*rules.find_unsupported_rules(policy), *policy.errors, *policy.ambiguities]:
+    policy = policy_evaluator.policy
+    if found := [
+        *policy_evaluator.find_unsupported_rules(policy),
+        *policy.errors,
+        *policy.ambiguities,
+    ]:
         first, more = found[0], len(found) - 1
         text = f"policy {policy.number}, {first}" + (f", and {more} more" if more else "")
         yield make_alert(
@@ -147,12 +151,14 @@ def policy_alerts(rules: PolicyEvaluator) -> Iterator[Concern]:
         )
 
 
-def overbooked_reservation_alerts(rules: PolicyEvaluator, state: PoolState) -> Iterator[Concern]:
+def overbooked_reservation_alerts(
+    policy_evaluator: PolicyEvaluator, state: PoolState
+) -> Iterator[Concern]:
     """Yield an alert if the policy reserves more seats of a feature than currently exist."""
     if state.uplink is not None:
         return  # The parent compares the policy with the license.
     rows = []
-    for feature, count in rules.reserved_seats_by_feature().items():
+    for feature, count in policy_evaluator.reserved_seats_by_feature().items():
         seats = state.table.features.get(feature)
         if (
             seats
@@ -161,7 +167,7 @@ def overbooked_reservation_alerts(rules: PolicyEvaluator, state: PoolState) -> I
         ):
             rows.append((feature, count, seats.deployed - seats.excess_seats))
     if rows:
-        policy = rules.policy.number
+        policy = policy_evaluator.policy.number
         items = [
             f"{feature} ({count} reserved, {there} available)" for feature, count, there in rows
         ]

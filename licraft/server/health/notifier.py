@@ -70,13 +70,13 @@ class Notifier:
         self,
         context: ServerContext,
         events: EventStream,
-        trouble: AlertSource,
+        alert_source: AlertSource,
         advice: AlertSource,
         cut_off: Callable[[], Concern | None],
     ) -> None:
         self._context = context
         self._events = events
-        self._alert_source = trouble
+        self._alert_source = alert_source
         self._advice = advice if context.config.notify_advice else list
         self._isolation = IsolationAlerter(context, cut_off)
         self._queues = {
@@ -150,16 +150,16 @@ class Notifier:
         self._due_s = context.now() + _CHECK_S
         self._reset_recovered_channels()
         leads = status.leads and context.state.version >= NoteTrouble.SINCE
-        found = (
+        diff = (
             diff_alerts(context.state, [*self._alert_source(), *self._advice()]) if leads else None
         )
-        self._update_channel_queues(status, found)
-        raised, resolved = self._select_due_alert_changes(found or AlertDiff())
+        self._update_channel_queues(status, diff)
+        raised, resolved = self._select_due_alert_changes(diff or AlertDiff())
         if context.tasks.is_running(_COMMIT_TASK):
             return
         # Commit progress first, because deleting resolved notices makes room for new ones.
         if command := self._build_delivery_progress_command(
-            found, raised
+            diff, raised
         ) or self._build_alert_change_command(raised, resolved):
             self._start_commit(command)
 
@@ -175,12 +175,17 @@ class Notifier:
             for name, q in self._queues.items()
         ]
         notices = []
-        for notice in context.state.notices.values():
-            c = alert_from_notice(notice)
-            since, is_advice = format_timestamp(notice.since_s), alerts.alert_type_of(c).advice
+        for tracked in context.state.tracked_alerts.values():
+            c = alert_from_notice(tracked)
+            since, is_advice = format_timestamp(tracked.since_s), alerts.alert_type_of(c).advice
             notices.append(
                 NoticeView(
-                    c.text, since, notice.over, is_advice, not notice.needs_notification, c.code
+                    c.text,
+                    since,
+                    tracked.is_resolved,
+                    is_advice,
+                    not tracked.needs_notification,
+                    c.code,
                 )
             )
         muted, mail_to = list(context.state.muted), list(context.state.mail_to)
@@ -191,22 +196,22 @@ class Notifier:
     def _unresolved_channel_alerts(self) -> dict[str, Concern]:
         stored = {
             key: alert_from_notice(n)
-            for key, n in self._context.state.notices.items()
-            if not n.over
+            for key, n in self._context.state.tracked_alerts.items()
+            if not n.is_resolved
         }
-        return {key: concern for key, concern in stored.items() if concern.code in _CHANNEL_CODES}
+        return {key: alert for key, alert in stored.items() if alert.code in _CHANNEL_CODES}
 
     def _reset_recovered_channels(self) -> None:
         """Clear the delivery error of each channel whose failure alert was resolved.
 
         For example, a test notification from another server may have resolved the alert.
         """
-        reported = {concern.about for concern in self._unresolved_channel_alerts().values()}
+        reported = {alert.about for alert in self._unresolved_channel_alerts().values()}
         for name in (self._reported_channels - reported) & self._queues.keys():
             self._queues[name].reset_health()
         self._reported_channels = reported
 
-    def _update_channel_queues(self, status: EngineStatus, found: AlertDiff | None) -> None:
+    def _update_channel_queues(self, status: EngineStatus, diff: AlertDiff | None) -> None:
         """Pass the current notifications to the delivery queue of each notification channel.
 
         Only the leader sends them. On a follower the queues are paused, but they still record the
@@ -215,73 +220,78 @@ class Notifier:
         if not self._queues:
             return
         own = self._isolation.update(status)
-        notifications = [*filter(None, [own]), *self._pending_notifications(found)]
+        notifications = [*filter(None, [own]), *self._pending_notifications(diff)]
         for queue in self._queues.values():
             queue.update(notifications)
-            if found is None and (own is None or queue.remaining_recipients(own.alert.id) == ()):
+            if diff is None and (own is None or queue.remaining_recipients(own.alert.id) == ()):
                 queue.reset_health()
 
-    def _pending_notifications(self, found: AlertDiff | None) -> Iterator[Notification]:
+    def _pending_notifications(self, diff: AlertDiff | None) -> Iterator[Notification]:
         state = self._context.state
-        for key, notice in state.notices.items():
-            if not notice.needs_notification:
+        for key, tracked in state.tracked_alerts.items():
+            if not tracked.needs_notification:
                 continue
-            concern = alert_from_notice(notice)
-            is_advice = alerts.alert_type_of(concern).advice
-            if found is None:
+            current_alert = alert_from_notice(tracked)
+            is_advice = alerts.alert_type_of(current_alert).advice
+            if diff is None:
                 on_hold = True
-            elif notice.over:
+            elif tracked.is_resolved:
                 on_hold = (
                     is_advice
-                    or key in found.superseded
-                    or alerts.alert_identity_key(concern) in found.new
+                    or key in diff.superseded
+                    or alerts.alert_identity_key(current_alert) in diff.new
                 )
             else:
-                concern = self._append_delivery_error(found.current.get(key, concern))
-                on_hold = key in found.gone or concern.topic in state.muted
-            kind: NotificationState = "advice" if is_advice else "over" if notice.over else "begun"
+                current_alert = self._append_delivery_error(diff.current.get(key, current_alert))
+                on_hold = key in diff.resolved_keys or current_alert.topic in state.muted
+            kind: NotificationState = (
+                "advice" if is_advice else "over" if tracked.is_resolved else "begun"
+            )
             time = format_timestamp(
-                notice.changed_s or (self._context.clock.wall() if notice.over else notice.since_s)
+                tracked.changed_s
+                or (self._context.clock.wall() if tracked.is_resolved else tracked.since_s)
             )
-            since = format_timestamp(notice.since_s) if notice.over else time
+            since = format_timestamp(tracked.since_s) if tracked.is_resolved else time
             alert = to_outgoing_alert(
-                state.pool, concern, self._notification_id(key, notice), since, time
+                state.pool, current_alert, self._notification_id(key, tracked), since, time
             )
-            yield Notification(kind, alert, notice.progress, on_hold, concern.topic == "notices")
+            yield Notification(
+                kind, alert, tracked.progress, on_hold, current_alert.topic == "notices"
+            )
 
-    def _append_delivery_error(self, concern: Concern) -> Concern:
+    def _append_delivery_error(self, alert: Concern) -> Concern:
         """Add the error details to the notification about a failing notification channel.
 
         The details name hosts and recipients, so they are left out of the alert itself, which
         clients can read.
         """
-        queue = self._queues.get(concern.about) if concern.code in _CHANNEL_CODES else None
+        queue = self._queues.get(alert.about) if alert.code in _CHANNEL_CODES else None
         if queue is None or queue.error is None:
-            return concern
-        return replace(concern, text=f"{concern.text}: {queue.error}")
+            return alert
+        return replace(alert, text=f"{alert.text}: {queue.error}")
 
-    def _notification_id(self, key: str, notice: TrackedAlert) -> str:
-        id = f"{self._context.state.pool}.{notice.index}.{sha256(key.encode()).hexdigest()[:8]}"
-        return f"{id}.over" if notice.over else id
+    def _notification_id(self, key: str, tracked: TrackedAlert) -> str:
+        id = f"{self._context.state.pool}.{tracked.index}.{sha256(key.encode()).hexdigest()[:8]}"
+        return f"{id}.over" if tracked.is_resolved else id
 
-    def _select_due_alert_changes(self, found: AlertDiff) -> tuple[list[RaisedAlert], list[str]]:
-        now_s, notices = self._context.now(), self._context.state.notices
-        by_urgency = sorted(found.new, key=lambda i: found.new[i].concern.severity != "critical")
-        gone = found.gone
+    def _select_due_alert_changes(self, diff: AlertDiff) -> tuple[list[RaisedAlert], list[str]]:
+        now_s, tracked_alerts = self._context.now(), self._context.state.tracked_alerts
+        by_urgency = sorted(diff.new, key=lambda i: diff.new[i].concern.severity != "critical")
+        resolved_keys = diff.resolved_keys
         if any(queue.error for queue in self._queues.values()):
             # An earlier release's generic alert about failing notifications still applies.
-            gone = [
+            resolved_keys = [
                 key
-                for key in gone
-                if alert_from_notice(notices[key]).code != "notifications_failing"
+                for key in resolved_keys
+                if alert_from_notice(tracked_alerts[key]).code != "notifications_failing"
             ]
         raised = [
-            found.new[identity] for identity in self._raising.select_due_changes(by_urgency, now_s)
+            diff.new[identity] for identity in self._raising.select_due_changes(by_urgency, now_s)
         ]
-        return raised, self._resolving.select_due_changes(gone, now_s)
+        return raised, self._resolving.select_due_changes(resolved_keys, now_s)
 
     def _build_delivery_progress_command(
-        self, found: AlertDiff | None, raised: list[RaisedAlert]
+        self, diff: AlertDiff | None, raised: list[RaisedAlert]
     ) -> NoteTrouble | None:
         """Return the Raft command that records what each notification channel has sent.
 
@@ -291,27 +301,31 @@ class Notifier:
         told: list[tuple[str, bool]] = []
         receipts: list[DeliveryReceipt] = []
         obsolete = set()
-        if found is not None:
-            needed = sum(each.key not in state.notices for each in raised)
-            obsolete = {*found.superseded, *select_resolved_alerts_to_evict(state, needed)}
-        for key, notice in state.notices.items():
-            if not notice.needs_notification:
+        if diff is not None:
+            needed = sum(each.key not in state.tracked_alerts for each in raised)
+            obsolete = {*diff.superseded, *select_resolved_alerts_to_evict(state, needed)}
+        for key, tracked in state.tracked_alerts.items():
+            if not tracked.needs_notification:
                 continue
-            id = self._notification_id(key, notice)
+            id = self._notification_id(key, tracked)
             progress = {
                 name: queue.remaining_recipients(id) for name, queue in self._queues.items()
             }
             # Without a channel, the alert stays pending so that a later leader with one can send
             # it.
-            is_sent = all(left == () for left in progress.values()) and (progress or notice.over)
-            is_old_advice = notice.over and alerts.alert_type_of(alert_from_notice(notice)).advice
-            if found is not None and (is_sent or is_old_advice or key in obsolete):
-                told.append((key, notice.over))
+            is_sent = all(left == () for left in progress.values()) and (
+                progress or tracked.is_resolved
+            )
+            is_old_advice = (
+                tracked.is_resolved and alerts.alert_type_of(alert_from_notice(tracked)).advice
+            )
+            if diff is not None and (is_sent or is_old_advice or key in obsolete):
+                told.append((key, tracked.is_resolved))
             elif state.version >= DETAILS_SINCE:
                 receipts += (
-                    DeliveryReceipt(key, notice.index, notice.over, name, left)
+                    DeliveryReceipt(key, tracked.index, tracked.is_resolved, name, left)
                     for name, left in progress.items()
-                    if left is not None and left != notice.progress.get(name)
+                    if left is not None and left != tracked.progress.get(name)
                 )
         if not (told or receipts):
             return None
@@ -323,11 +337,11 @@ class Notifier:
         self, raised: list[RaisedAlert], resolved: list[str]
     ) -> NoteTrouble | None:
         """Return the Raft command that raises and resolves the given alerts, if there are any."""
-        context, notices = self._context, self._context.state.notices
-        added = [each for each in raised if each.key not in notices][
-            : MAX_TRACKED_ALERTS - len(notices)
+        context, tracked_alerts = self._context, self._context.state.tracked_alerts
+        added = [each for each in raised if each.key not in tracked_alerts][
+            : MAX_TRACKED_ALERTS - len(tracked_alerts)
         ]
-        raised = [each for each in raised if each.key in notices] + added
+        raised = [each for each in raised if each.key in tracked_alerts] + added
         if not (raised or resolved):
             return None
         begun = tuple((each.key, each.text) for each in raised)
@@ -342,7 +356,9 @@ class Notifier:
     async def _commit_and_emit_events(self, command: NoteTrouble) -> None:
         state = self._context.state
         resolved = [
-            alert_from_notice(state.notices[key]) for key in command.over if key in state.notices
+            alert_from_notice(state.tracked_alerts[key])
+            for key in command.over
+            if key in state.tracked_alerts
         ]
         # The next check, on this or another server, finds the same changes again.
         with suppress(ProposalError):
@@ -350,13 +366,13 @@ class Notifier:
             if outcome != DONE:
                 return
             self._schedule_alert_check()
-            notices = self._context.state.notices
-            raised = [notices[key] for key, _ in command.begun if key in notices]
-            for concern in map(alert_from_notice, raised):
-                if not alerts.alert_type_of(concern).admin_only:
-                    self._events.emit(EventKind.TROUBLE, concern.text)
-            for concern in resolved:
+            tracked_alerts = self._context.state.tracked_alerts
+            raised = [tracked_alerts[key] for key, _ in command.begun if key in tracked_alerts]
+            for alert in map(alert_from_notice, raised):
+                if not alerts.alert_type_of(alert).admin_only:
+                    self._events.emit(EventKind.TROUBLE, alert.text)
+            for alert in resolved:
                 if not (
-                    alerts.alert_type_of(concern).admin_only or alerts.alert_type_of(concern).advice
+                    alerts.alert_type_of(alert).admin_only or alerts.alert_type_of(alert).advice
                 ):
-                    self._events.emit(EventKind.TROUBLE, f"resolved: {concern.text}", reason="over")
+                    self._events.emit(EventKind.TROUBLE, f"resolved: {alert.text}", reason="over")

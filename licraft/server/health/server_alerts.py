@@ -22,34 +22,38 @@ _JOINING = "has been added to the pool but has not caught up yet; if it is not r
 class ServerAlerts:
     """Builds alerts about the state of each server in the pool, as seen from this server."""
 
-    def __init__(self, context: ServerContext, lease: ServerLease, peers: HealthGossip) -> None:
+    def __init__(self, context: ServerContext, lease: ServerLease, gossip: HealthGossip) -> None:
         self._context = context
         self._lease = lease
-        self._peers = peers
+        self._gossip = gossip
 
     def all_alerts(self) -> Iterator[Concern]:
         """Yield an alert for each server that is not serving normally, this server first."""
         if own := self.local_alert():
             yield own
         for server in self._context.state.servers.values():
-            if server.name != self._context.name and (found := self._peer_alert(server)):
-                yield found
+            if server.name != self._context.name and (alert := self._peer_alert(server)):
+                yield alert
 
     def local_alert(self) -> Concern | None:
         """Return an alert about this server's state, or None if it is serving normally."""
-        me, (code, predicate) = self._context.name, self._local_alert_code_and_text()
-        text = f"server {me} {predicate}"
+        own_name, (code, predicate) = self._context.name, self._local_alert_code_and_text()
+        text = f"server {own_name} {predicate}"
         match code:
             case "":
                 return None
             case "server_recovering":
-                return make_alert(code, text, me, seconds=round(self._lease.recovery_remaining_s()))
+                return make_alert(
+                    code, text, own_name, seconds=round(self._lease.recovery_remaining_s())
+                )
             case "server_refused":
-                return make_alert(code, text, me, detail=self._context.raft_status().turned_away)
+                return make_alert(
+                    code, text, own_name, detail=self._context.raft_status().turned_away
+                )
             case "server_removing":
-                return make_alert(code, text, me, self_reported=1)
+                return make_alert(code, text, own_name, self_reported=1)
             case _:
-                return make_alert(code, text, me)
+                return make_alert(code, text, own_name)
 
     def describe_local_state(self) -> str:
         """Describe this server's state in a phrase that follows its name, such as "is stopping"."""
@@ -57,7 +61,7 @@ class ServerAlerts:
 
     def isolation_alert(self) -> Concern | None:
         """Return an alert that says why this server is cut off from the pool, if it is."""
-        me, state = self._context.name, self._lease.state_name()
+        own_name, state = self._context.name, self._lease.state_name()
         if state in ("refused", "removed"):
             return self.local_alert()
         if state not in ("starting", "no_quorum"):
@@ -66,14 +70,14 @@ class ServerAlerts:
         known = self._context.state.voters or [
             member.name for member in self._context.config.members
         ]
-        absent = [name for name in known if name not in {me, *status.connected}]
+        absent = [name for name in known if name not in {own_name, *status.connected}]
         is_heard = status.leader in status.connected or 2 * len(absent) < len(known)
-        if is_heard and self._lease.health.out_of_service_cause():
+        if is_heard and self._lease.health_monitor.out_of_service_cause():
             return None  # The leader will report that this server is out of service.
         missing = format_truncated_list(absent)
-        text = f"server {me} cannot grant seats: it cannot reach a majority of the pool"
+        text = f"server {own_name} cannot grant seats: it cannot reach a majority of the pool"
         text += f"; unreachable: {missing}" if missing else ""
-        return make_alert("quorum_lost", text, me, missing=missing)
+        return make_alert("quorum_lost", text, own_name, missing=missing)
 
     def _local_alert_code_and_text(self) -> tuple[str, str]:
         """Return the alert code and the description of this server's state.
@@ -92,7 +96,9 @@ class ServerAlerts:
                     f"{left_s:.0f} s; no action is needed"
                 )
                 return "server_recovering", predicate
-            case "no_quorum" | "starting" if reason := self._lease.health.out_of_service_reason():
+            case "no_quorum" | "starting" if (
+                reason := self._lease.health_monitor.out_of_service_reason()
+            ):
                 return "", f"is out of service because {reason}"  # See `degradation_alerts`.
             case "no_quorum":
                 predicate = "has lost its lease: it cannot reach a majority of the pool"
@@ -134,11 +140,11 @@ class ServerAlerts:
                 seats = "it is a witness, and the pool needs its vote to survive another failure"
             text = f"server {name} is down: {'; '.join([*reasons, seats])}"
             detail = "; ".join(reasons)
-            found = make_alert(
+            alert = make_alert(
                 "server_down", text, name, detail=detail, reclaimed=int(server.reclaimed)
             )
             is_running = name in self._context.raft_status().connected
-            return replace(found, fix="") if is_running else found
+            return replace(alert, fix="") if is_running else alert
         if name not in self._context.raft_status().connected and self._has_no_quorum():
             # Without a quorum the peer cannot be marked as down, so the replicated state is stale.
             detail = "; ".join(self._likely_outage_causes(name)) or "there is no connection to it"
@@ -146,7 +152,7 @@ class ServerAlerts:
             return make_alert("server_unreachable", text, name, detail=detail)
         if server.status is ServerStatus.DRAINING and not server.witness:
             return make_alert("server_draining", f"server {name} {_DRAINING}", name)
-        return self._peers.peer_state_alert(name)
+        return self._gossip.peer_state_alert(name)
 
     def _has_no_quorum(self) -> bool:
         return self._lease.state_name() in ("starting", "no_quorum")
@@ -156,7 +162,7 @@ class ServerAlerts:
 
         They are based on the peer's last health report and on a test connection to its port.
         """
-        last, status = self._peers.last_report(server), self._context.raft_status()
+        last, status = self._gossip.last_report(server), self._context.raft_status()
         if last.lacks_room:
             yield "its disk was nearly full"
         if server in status.silent and server not in status.connected:

@@ -24,7 +24,7 @@ from licraft.util.clock import format_timestamp
 
 MAX_SITES_PER_ALERT = 10
 """How many sites get an alert of the same kind. One more alert counts the others."""
-_ENDING_SHARE = 1 / 3
+_ENDING_FRACTION = 1 / 3
 """The last part of a lease, in which a second alert is raised: 24 hours by default."""
 
 _Describe = Callable[[PoolState, str, Site], Concern]
@@ -69,17 +69,21 @@ def _lease_alerts(state: PoolState, names: list[str]) -> Iterator[Concern]:
     yield from found
 
 
-def _limit(state: PoolState, names: list[str], describe: _Describe, what: str) -> Iterator[Concern]:
+def _limit(
+    state: PoolState, names: list[str], describe: _Describe, description: str
+) -> Iterator[Concern]:
     """Yield an alert for each of the first sites, and one for the rest."""
     found = [describe(state, name, state.sites[name]) for name in names[:MAX_SITES_PER_ALERT]]
     yield from found
     if rest := names[MAX_SITES_PER_ALERT:]:
-        text = f"more sites have {what}: {format_truncated_list(rest)}; run `licraft site list`"
+        text = (
+            f"more sites have {description}: {format_truncated_list(rest)}; run `licraft site list`"
+        )
         yield make_alert("more_sites", text, alert=found[0].code, count=len(rest))
 
 
 def _is_ending(age_s: float, length_s: float) -> bool:
-    return age_s >= length_s * (1 - _ENDING_SHARE)
+    return age_s >= length_s * (1 - _ENDING_FRACTION)
 
 
 def _describe_silence(state: PoolState, name: str, site: Site) -> Concern:
@@ -138,26 +142,26 @@ def _withheld_seat_alerts(state: PoolState) -> Iterator[Concern]:
 class ParentAlerts:
     """A site's alerts about its parent. Other pools have none."""
 
-    def __init__(self, context: ServerContext, leased: LeasedSeats) -> None:
+    def __init__(self, context: ServerContext, leased_seats: LeasedSeats) -> None:
         self._context = context
-        self._leased = leased
+        self._leased_seats = leased_seats
 
     def pool_alerts(self) -> Iterator[Concern]:
         """Yield the alerts about the connection and the lease."""
         uplink = self._context.state.uplink
         if uplink is None or self._context.state.site_membership.has_left:
             return
-        parent, state = uplink.connection.parent, find_parent_state(self._leased)
-        why = f" ({uplink.error})" if uplink.error else ""
+        parent, state = uplink.connection.parent, find_parent_state(self._leased_seats)
+        reason = f" ({uplink.error})" if uplink.error else ""
         if state in (ParentState.REVOKED, ParentState.SUPERSEDED):
             yield self._describe_refusal(state)
         elif state is ParentState.JOINING:
-            text = f"this site has no seats until its parent pool {parent} answers{why}"
+            text = f"this site has no seats until its parent pool {parent} answers{reason}"
             yield make_alert("parent_not_reached", text, parent, detail=uplink.error)
         elif uplink.error or state in (ParentState.NO_CONTACT, ParentState.LEASE_ENDED):
             text = (
                 f"no contact with the parent pool {parent} since "
-                f"{_format_time(uplink.accepted_at_s)}{self._describe_remaining_seats()}{why}"
+                f"{_format_time(uplink.accepted_at_s)}{self._describe_remaining_seats()}{reason}"
             )
             since = format_timestamp(uplink.accepted_at_s)
             yield make_alert("parent_no_contact", text, parent, since=since, detail=uplink.error)
@@ -166,29 +170,30 @@ class ParentAlerts:
 
     def local_alerts(self) -> Iterator[Concern]:
         """Yield an alert if this server cannot tell how old the lease is, and cannot find out."""
-        me, uplink = self._context.name, self._context.state.uplink
-        if uplink and uplink.accepted and uplink.error and self._leased.clock.age_s() is None:
+        own_name, uplink = self._context.name, self._context.state.uplink
+        if uplink and uplink.accepted and uplink.error and self._leased_seats.clock.age_s() is None:
             text = (
-                f"server {me} grants no seats until the parent pool {uplink.connection.parent} "
+                f"server {own_name} grants no seats until the parent pool "
+                f"{uplink.connection.parent} "
                 "answers, because it cannot tell whether the lease has ended: its clock has gone "
                 "backward, or its file `site-clock` is lost"
             )
-            yield make_alert("lease_clock_unknown", text, me)
+            yield make_alert("lease_clock_unknown", text, own_name)
 
     def _describe_refusal(self, state: ParentState) -> Concern:
-        link = self._leased.uplink.connection
-        why = "it was revoked, or the site file is for another pool"
+        link = self._leased_seats.uplink.connection
+        reason = "it was revoked, or the site file is for another pool"
         if state is ParentState.SUPERSEDED:
-            why = (
+            reason = (
                 f"another pool is the site {link.site}, so shut this one down, or take its place "
                 "with `licraft site join FILE --replace`"
             )
-        text = f"the parent pool {link.parent} refuses this site: {why}"
+        text = f"the parent pool {link.parent} refuses this site: {reason}"
         text += self._describe_remaining_seats()
         return make_alert("parent_refused", text, link.parent, reason=state.value)
 
     def _describe_remaining_seats(self) -> str:
-        uplink, age_s = self._leased.uplink, self._leased.clock.age_s()
+        uplink, age_s = self._leased_seats.uplink, self._leased_seats.clock.age_s()
         if age_s is None:
             return ""
         began_s = self._context.clock.wall() - age_s
@@ -200,7 +205,7 @@ class ParentAlerts:
         return f"; this site runs on its own with {_format_seats_until(usable)}" if usable else ""
 
     def _lease_end_alerts(self) -> Iterator[Concern]:
-        uplink, age_s = self._leased.uplink, self._leased.clock.age_s()
+        uplink, age_s = self._leased_seats.uplink, self._leased_seats.clock.age_s()
         lengths = list_lease_lengths(uplink)
         if age_s is None or not _is_ending(age_s, min(lengths)):
             return

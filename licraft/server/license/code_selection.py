@@ -105,24 +105,27 @@ class CodeSelector:
     """Finds the license codes that fit a checkout, and the terms that a checkout has."""
 
     def __init__(
-        self, replicated: ReplicatedState, licenses: LicenseManager, signer: ProofSigner
+        self,
+        replicated: ReplicatedState,
+        license_manager: LicenseManager,
+        proof_signer: ProofSigner,
     ) -> None:
         self._replicated = replicated
-        self._licenses = licenses
-        self._signer = signer
+        self._license_manager = license_manager
+        self._proof_signer = proof_signer
         self._cache: dict[tuple[str, CodeFilter], CodeSelection] = {}
         self._cached_for: tuple[object, ...] = ()
         self._latest: tuple[CodeRequest, CodeSelection] | None = None
 
-    def select(self, feature: str, wanted: CodeFilter) -> CodeSelection:
+    def select(self, feature: str, code_filter: CodeFilter) -> CodeSelection:
         """Return the codes that fit. If none that fit can give a proof, return those without."""
         self._drop_outdated_selections()
         known = self._cache
-        found = known.get((feature, wanted))
+        found = known.get((feature, code_filter))
         if found is None:
             if len(known) > _MAX_CACHE_ENTRIES:
                 known.clear()
-            found = known[feature, wanted] = self._compute_selection(feature, wanted)
+            found = known[feature, code_filter] = self._compute_selection(feature, code_filter)
         return found
 
     def select_for_request(self, request: CodeRequest) -> CodeSelection:
@@ -136,41 +139,47 @@ class CodeSelector:
         return selection
 
     def _drop_outdated_selections(self) -> None:
-        licenses = self._licenses
-        source = licenses.terms, licenses.vendor_keys, self._replicated.state.members_index
+        license_manager = self._license_manager
+        source = (
+            license_manager.terms,
+            license_manager.vendor_keys,
+            self._replicated.state.members_index,
+        )
         if source != self._cached_for:
             self._cached_for, self._latest = source, None
             self._cache.clear()
 
-    def _compute_selection(self, feature: str, wanted: CodeFilter) -> CodeSelection:
-        terms = self._licenses.terms
+    def _compute_selection(self, feature: str, code_filter: CodeFilter) -> CodeSelection:
+        terms = self._license_manager.terms
         licensed = terms.groups(feature)
         provable = None
-        if wanted.vendors is not None:
-            provable = self._signer.provable_seats(feature, wanted.vendors)
+        if code_filter.vendors is not None:
+            provable = self._proof_signer.provable_seats(feature, code_filter.vendors)
         offered = licensed if provable is None else provable.groups
-        groups = self._keep_fitting_groups(list(offered.values()), wanted)
+        groups = self._keep_fitting_groups(list(offered.values()), code_filter)
         if not groups and provable is not None:
-            return self.select(feature, structs.replace(wanted, vendors=None))
+            return self.select(feature, structs.replace(code_filter, vendors=None))
         needs_claim = feature in terms.different_options
         needs_claim |= provable is not None and provable.needs_counting
-        needs_claim |= wanted.terms not in ("", ANY_TERMS) and len(licensed) > 1
+        needs_claim |= code_filter.terms not in ("", ANY_TERMS) and len(licensed) > 1
         # Offline seats have no token, so only a claim can record their terms.
-        needs_claim |= bool(wanted.offline_s) and (provable is not None or feature in terms.modes)
+        needs_claim |= bool(code_filter.offline_s) and (
+            provable is not None or feature in terms.modes
+        )
         if not groups or self._replicated.state.version < COUNTING_MIN_VERSION:
             return CodeSelection(groups, provable, None, bool(provable and provable.needs_counting))
-        demand = self._build_terms_demand(feature, wanted, groups, provable)
+        demand = self._build_terms_demand(feature, code_filter, groups, provable)
         return CodeSelection(groups, provable, demand, needs_claim)
 
     def _build_terms_demand(
         self,
         feature: str,
-        wanted: CodeFilter,
+        code_filter: CodeFilter,
         groups: Sequence[CodeGroup],
         provable: ProvableSeats | None,
     ) -> TermsDemand:
         """Return the part of a quota claim that counts seats under the terms of `groups`."""
-        licensed = self._licenses.terms.groups(feature)
+        licensed = self._license_manager.terms.groups(feature)
         offered = licensed if provable is None else provable.groups
         # A code that the customer signed may have superseded the vendor's.
         seats = {key: group.seats for key, group in licensed.items()}
@@ -183,7 +192,9 @@ class CodeSelector:
         demand = TermsDemand(keys, tuple(seats.items()), proved, name)
         if provable is not None and self._replicated.state.version >= admission.SINCE:
             # A client that names no key may be shown the codes of another one by the next server.
-            signer = provable.signers[0] if wanted.vendors and len(provable.signers) == 1 else ""
+            signer = (
+                provable.signers[0] if code_filter.vendors and len(provable.signers) == 1 else ""
+            )
             foreign = self._list_foreign_seats(feature, provable)
             name += signer if foreign else ""
             demand = replace(demand, name=name, signer=signer, foreign=foreign)
@@ -192,8 +203,8 @@ class CodeSelector:
     def _list_foreign_seats(self, feature: str, provable: ProvableSeats) -> SeatsByTerms:
         """Return the bound seats of other keys, unless they have replaced any provable ones."""
         own, foreign = 0, dict[str, int]()
-        for code in self._licenses.terms.valid_codes(feature):
-            signer = vendor_of(code, self._licenses.vendor_keys) if code.pool_key else ""
+        for code in self._license_manager.terms.valid_codes(feature):
+            signer = vendor_of(code, self._license_manager.vendor_keys) if code.pool_key else ""
             if signer in provable.signers:
                 own += code.count + code.overdraft
             elif signer:
@@ -202,28 +213,28 @@ class CodeSelector:
         return tuple(foreign.items()) if own == provable.seats else ()
 
     def _keep_fitting_groups(
-        self, groups: list[CodeGroup], wanted: CodeFilter
+        self, groups: list[CodeGroup], code_filter: CodeFilter
     ) -> tuple[CodeGroup, ...]:
         fitting = tuple(
             group
             for group in groups
-            if covers_version(group.code.version, wanted.version)
-            and has_options(group.code.program_options, wanted.options)
-            and group.max_offline_s >= wanted.offline_s
-            and (wanted.terms in ("", ANY_TERMS) or group.key in wanted.terms.split("\n"))
+            if covers_version(group.code.version, code_filter.version)
+            and has_options(group.code.program_options, code_filter.options)
+            and group.max_offline_s >= code_filter.offline_s
+            and (code_filter.terms in ("", ANY_TERMS) or group.key in code_filter.terms.split("\n"))
         )
-        if wanted.offline_s:
+        if code_filter.offline_s:
             # Prefer the codes that do not expire while the machine is away.
-            days = math.ceil(max(wanted.offline_s, DEFAULT_OFFLINE_S) / 86_400)
+            days = math.ceil(max(code_filter.offline_s, DEFAULT_OFFLINE_S) / 86_400)
             back = str(self._replicated.state.pool_day + timedelta(days=days))
             fitting = tuple(sorted(fitting, key=lambda group: group.terms.expires < back))
-        if not wanted.succeeds:
+        if not code_filter.succeeds:
             return fitting
-        old = parse_terms(wanted.succeeds)
+        old = parse_terms(code_filter.succeeds)
         successors = tuple(group for group in fitting if group.terms.can_succeed(old))
         # A client with a proof could go on under its old code while it is counted under another.
         is_expired = old.expires < self._replicated.state.pool_day.isoformat()
-        return successors or (fitting if is_expired or wanted.vendors is None else ())
+        return successors or (fitting if is_expired or code_filter.vendors is None else ())
 
     # -- counters -----------------------------------------------------------------------------
 
@@ -235,7 +246,7 @@ class CodeSelector:
         The seats of the claims `old_ids` count as free. If a claim `moves` to other terms, so do
         those of all other claims that need to move: the first to claim the new terms gets them.
         """
-        held, proved = _count_without(self._replicated.state.rights, feature, demand, old_ids)
+        held, proved = _count_without(self._replicated.state.quotas, feature, demand, old_ids)
         if moves:
             options = {parse_terms(key).options for key in demand.eligible}
             for counter, seats in ((held, demand.licensed), (proved, demand.provable)):
@@ -248,7 +259,7 @@ class CodeSelector:
         self, feature: str, demand: TermsDemand, *old_ids: str, moves: bool = False
     ) -> list[tuple[str, int]]:
         """Return the free seats of the eligible terms. See `limits` for the arguments."""
-        held, proved = _count_without(self._replicated.state.rights, feature, demand, old_ids)
+        held, proved = _count_without(self._replicated.state.quotas, feature, demand, old_ids)
         return free_seats_within_limits(
             self.limits(feature, demand, *old_ids, moves=moves),
             held if demand.licensed else None,
@@ -259,31 +270,31 @@ class CodeSelector:
 
     def terms_of(self, id: str, fields: TokenFields | None = None) -> str:
         """Return the key of the terms that a checkout has now, or "" if they are unknown."""
-        claim = self._replicated.state.rights.held.get(id)
+        claim = self._replicated.state.quotas.claims.get(id)
         seats = claim and (claim.proved_terms or claim.terms)
         return seats[0][0] if seats else fields.license_terms if fields else ""
 
     def find_proving_group(
-        self, id: str, feature: str, wanted: CodeFilter, fields: TokenFields | None = None
+        self, id: str, feature: str, code_filter: CodeFilter, fields: TokenFields | None = None
     ) -> CodeGroup | None:
         """Return the codes under which a checkout can get a license proof now, or None.
 
         If the checkout's own code has been renewed, that is the renewal, unless the seats must
         first be counted under it.
         """
-        state, selection = self._replicated.state, self.select(feature, wanted)
-        provable, claim = selection.provable, state.rights.held.get(id)
+        state, selection = self._replicated.state, self.select(feature, code_filter)
+        provable, claim = selection.provable, state.quotas.claims.get(id)
         if provable is None:
             return None
         key = self.terms_of(id, fields)
         own = selection.by_key.get(key)
-        if claim is not None and is_counted_under(claim, provable, wanted):
+        if claim is not None and is_counted_under(claim, provable, code_filter):
             return own
         if provable.needs_counting and (selection.demand or not (claim and claim.proved)):
             return None
         if own is not None:
             return own
-        successors = self.select(feature, structs.replace(wanted, succeeds=key))
+        successors = self.select(feature, structs.replace(code_filter, succeeds=key))
         if successors.provable is None:
             return None
         group = successors.groups[0]
@@ -301,23 +312,23 @@ class CodeSelector:
         has_room = seats is not None and not seats.excess_seats
         return is_same and has_room and old.expires < state.pool_day.isoformat()
 
-    def has_fitting_terms(self, id: str, feature: str, wanted: CodeFilter) -> bool:
+    def has_fitting_terms(self, id: str, feature: str, code_filter: CodeFilter) -> bool:
         """Return whether a request could take over a checkout's seats without changing terms."""
         key = self.terms_of(id)
-        return not key or key in self.select(feature, wanted).by_key
+        return not key or key in self.select(feature, code_filter).by_key
 
     def restrict_to_booking(self, id: str, demand: TermsDemand) -> TermsDemand:
         """Limit a job step to the options of those booked seats that no other step has proved."""
         state = self._replicated.state
         booking = state.find_lending_entry(id)
-        claim, kept = state.rights.held.get(booking), state.kept.get(booking)
-        if claim is None or kept is None or not claim.terms:
+        claim, holding = state.quotas.claims.get(booking), state.pool_held.get(booking)
+        if claim is None or holding is None or not claim.terms:
             return replace(demand, licensed=())
         left: Counter[str] = Counter()
         for key, seats in claim.terms:
             left[parse_terms(key).options] += seats
-        for step in (step for step in kept.lent if step != id and step in state.rights.held):
-            for key, seats in state.rights.held[step].proved_terms:
+        for step in (step for step in holding.lent if step != id and step in state.quotas.claims):
+            for key, seats in state.quotas.claims[step].proved_terms:
                 left[parse_terms(key).options] -= seats
         eligible = tuple(key for key in demand.eligible if left[parse_terms(key).options] > 0)
         return replace(demand, eligible=eligible, licensed=())
@@ -326,8 +337,8 @@ class CodeSelector:
         """Return False if `terms_to_backfill` has nothing for any checkout of a feature."""
         return (
             bool(seats.excess_seats)
-            or seats.feature in self._licenses.terms.different_options
-            or self._signer.counts_proved_seats(seats.feature)
+            or seats.feature in self._license_manager.terms.different_options
+            or self._proof_signer.counts_proved_seats(seats.feature)
         )
 
     def terms_to_backfill(
@@ -337,12 +348,12 @@ class CodeSelector:
 
         Return None if its terms are already recorded or do not matter.
         """
-        state, terms = self._replicated.state, self._licenses.terms
+        state, terms = self._replicated.state, self._license_manager.terms
         seats = state.table.features.get(feature)
         if claim.terms or seats is None or state.version < COUNTING_MIN_VERSION:
             return None
         key, is_proved = (fields.license_terms, fields.is_proved) if fields else ("", False)
-        if is_proved and (seats.excess_seats or self._signer.counts_proved_seats(feature)):
+        if is_proved and (seats.excess_seats or self._proof_signer.counts_proved_seats(feature)):
             return key, True
         if feature not in terms.different_options:
             return None
@@ -351,20 +362,20 @@ class CodeSelector:
         return key or seats.plain_terms or likely.key, is_proved
 
 
-def is_counted_under(claim: QuotaClaim, provable: ProvableSeats, wanted: CodeFilter) -> bool:
+def is_counted_under(claim: QuotaClaim, provable: ProvableSeats, code_filter: CodeFilter) -> bool:
     """Return whether a claim counts its seats against the codes that a client trusts."""
-    if claim.signer and not claim.is_proved_for(*(wanted.vendors or provable.signers)):
+    if claim.signer and not claim.is_proved_for(*(code_filter.vendors or provable.signers)):
         return False
     return bool(claim.proved_terms) and all(key in provable.groups for key, _ in claim.proved_terms)
 
 
 def _count_without(
-    rights: QuotaState, feature: str, demand: TermsDemand, ids: tuple[str, ...]
+    quotas: QuotaState, feature: str, demand: TermsDemand, ids: tuple[str, ...]
 ) -> tuple[Counter[str], Counter[str]]:
     """Return the feature's seats per terms, in total and with a proof, without these claims."""
-    others = rights.copy_counters(feature, (), "")
-    for claim in map(rights.held.get, ids):
+    other_claims = quotas.copy_counters(feature, (), "")
+    for claim in map(quotas.claims.get, ids):
         if claim is not None and claim.feature == feature:
-            others.adjust_counters(claim, -1)
-    proved = others.count_proved_terms(feature, demand.foreign)
-    return Counter(others.terms.get(feature)), Counter(proved)
+            other_claims.adjust_counters(claim, -1)
+    proved = other_claims.count_proved_terms(feature, demand.foreign)
+    return Counter(other_claims.terms.get(feature)), Counter(proved)

@@ -106,7 +106,7 @@ class ExpiryMonitor:
             group_codes_by_feature(replace(state.license, codes=renewed)),
             {},
         )
-        soon = {(e.feature, e.day, e.notice): e for e in self._list_upcoming()}
+        soon = {(e.feature, e.day, e.warning_days): e for e in self._list_upcoming()}
         gone = {(feature, day, _EXPIRED): feature for feature, day in self._expired.items()}
         logged, self._logged = self._logged, soon.keys() | gone.keys()
         for alert in self._expiring_alerts(soon[key] for key in soon.keys() - logged):
@@ -187,7 +187,7 @@ class ExpiryMonitor:
         return end_s
 
     def reject_expired_in_heartbeat(
-        self, request: HeartbeatRequest, mint: TokenIssuer, renew: RenewFunction
+        self, request: HeartbeatRequest, token_issuer: TokenIssuer, renew: RenewFunction
     ) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
         """Answer `lost` for the checkouts in a heartbeat whose license has expired.
 
@@ -198,7 +198,7 @@ class ExpiryMonitor:
         ends_s: dict[int, float] = {}
         now_s = self.state.time_s
         for index, token in enumerate(request.tokens):
-            if (fields := mint.verify(token)) is None:
+            if (fields := token_issuer.verify(token)) is None:
                 continue
             end_s = self._checkout_end_s(fields)
             if end_s <= now_s:
@@ -248,8 +248,8 @@ class ExpiryMonitor:
         products = sorted(paid.difference(features))
         return f"; this also affects {format_truncated_list(products)}" if products else ""
 
-    def _expiring_alerts(self, soon: Iterable[UpcomingExpiry]) -> list[Concern]:
-        by_day = sorted(soon, key=lambda e: (e.day, not e.seats, e.feature))
+    def _expiring_alerts(self, expiries: Iterable[UpcomingExpiry]) -> list[Concern]:
+        by_day = sorted(expiries, key=lambda e: (e.day, not e.seats, e.feature))
         found = []
         for day, group in groupby(by_day, lambda e: e.day):
             rows = list(group)
@@ -281,11 +281,11 @@ class ExpiryMonitor:
             found.append(make_alert("license_expiry", text, features[0], expired=1, **params))
         return found
 
-    def _describe_expiring_seats(self, soon: UpcomingExpiry) -> str:
-        if soon.is_uncounted:
+    def _describe_expiring_seats(self, expiry: UpcomingExpiry) -> str:
+        if expiry.is_uncounted:
             return "uncounted"
-        unit = UNIT if self._products.get(soon.feature) else SEAT
-        return format_count(soon.seats, unit) if soon.seats else "price code"
+        unit = UNIT if self._products.get(expiry.feature) else SEAT
+        return format_count(expiry.seats, unit) if expiry.seats else "price code"
 
 
 def _insert_lost_results(

@@ -76,9 +76,9 @@ class LeaseClock:
         self._checkpoint = self._load_checkpoint()
         self._origin: _Origin | None = None
         self._own_request: _Origin | None = None
-        self._asking = IntervalTimer(_ASK_AGAIN_S)
+        self._query_timer = IntervalTimer(_ASK_AGAIN_S)
         self._asked_for = 0
-        self._saving = IntervalTimer(_SAVE_INTERVAL_S)
+        self._save_timer = IntervalTimer(_SAVE_INTERVAL_S)
         self._saved: tuple[_Origin | None, float] = None, context.clock.wall() - context.now()
         """The origin in the last checkpoint, and the wall clock's offset then, or at startup."""
         self._on_disk = self._checkpoint
@@ -145,7 +145,7 @@ class LeaseClock:
         now = context.now()
         is_best = origin is not None and origin.is_exact and origin.serial == accepted
         if not (is_best or context.tasks.is_running(_ASK_TASK)) and (
-            self._asking.start_if_due(now) or self._asked_for != accepted
+            self._query_timer.start_if_due(now) or self._asked_for != accepted
         ):
             self._asked_for = accepted
             context.tasks.start(self._recover_age(), _ASK_TASK)
@@ -154,7 +154,7 @@ class LeaseClock:
         age = self._describe_age()
         if age is None or context.tasks.is_running(_SAVE_TASK):
             return
-        if self._saving.start_if_due(now) or is_outdated:
+        if self._save_timer.start_if_due(now) or is_outdated:
             self._saved, state = (origin, offset_s), context.state
             saved = _Checkpoint(
                 state.instances[-1].id, age, self._boot, now, now + offset_s, state.clock_s
@@ -200,12 +200,12 @@ class LeaseClock:
         try:
             text = read_file_or_none(SYSTEM_DISK, self._path)
             return msgspec.json.decode(text, type=_Checkpoint) if text else None
-        except (OSError, msgspec.DecodeError) as fault:
-            log.warning("ignoring %s, which cannot be read: %s", self._path, fault)
+        except (OSError, msgspec.DecodeError) as error:
+            log.warning("ignoring %s, which cannot be read: %s", self._path, error)
             return None
 
     async def _save_checkpoint(self, checkpoint: _Checkpoint) -> None:
         try:
             await asyncio.to_thread(write_atomically, self._path, msgspec.json.encode(checkpoint))
-        except OSError as fault:
-            log.warning("%s cannot be written: %s", self._path, fault.strerror)
+        except OSError as error:
+            log.warning("%s cannot be written: %s", self._path, error.strerror)

@@ -50,7 +50,7 @@ class VendorLeaseLimits:
         if limits is None or seats is None:
             return inf
         fields = decode_trusted_token(token)
-        claim = state.rights.held.get(fields.id)
+        claim = state.quotas.claims.get(fields.id)
         keys = [key for key, _ in claim.terms] if claim else []
         keys = keys or [fields.license_terms or seats.plain_terms]
         own = (limits.get(parse_terms(key).options, inf) for key in keys)

@@ -27,7 +27,7 @@ from licraft.util.memoization import memoize_by
 MIN_TTL_S = 1.0
 """A lease with less time left counts as ended, or heartbeats would become ever more frequent."""
 _LAPSED_TTL_S = 0.001
-_WARNING_SHARE = 0.25
+_WARNING_FRACTION = 0.25
 _RETRY_S = 1.0
 _LAPSING_S = 30.0
 """How long before their vendor's limit seats leave service, so that checkouts get other ones."""
@@ -47,11 +47,11 @@ class LeasedClass:
 
 @dataclass(frozen=True, slots=True)
 class LeasableFeature:
-    """A feature that a site can lease. It can never have more than `most` seats of it."""
+    """A feature that a site can lease. It can never have more than `max_seats` seats of it."""
 
     classes: tuple[LeasedClass, ...]
     limits: EffectiveLimits
-    most: int
+    max_seats: int
 
 
 class LeasedSeats:
@@ -107,14 +107,14 @@ class LeasedSeats:
             limits = resolve_limits(catalog.limits, name)
             if self.membership.is_leaving:
                 limits = EffectiveLimits(0, 0, limits.lease_s)
-            most = min(limits.cap, sum(each.licensed for each in classes.values()))
-            features[name] = LeasableFeature(tuple(classes.values()), limits, most)
+            maximum = min(limits.cap, sum(each.licensed for each in classes.values()))
+            features[name] = LeasableFeature(tuple(classes.values()), limits, maximum)
         return features
 
-    def most_seats(self, feature: str) -> int:
+    def max_leasable_seats(self, feature: str) -> int:
         """Return the most seats of a feature that the site could lease."""
         found = self.features().get(feature)
-        return 0 if found is None else found.most
+        return 0 if found is None else found.max_seats
 
     def count_obtainable(self, feature: str) -> int:
         """Return how many more seats the parent would lease, judging by its last answer."""
@@ -123,7 +123,7 @@ class LeasedSeats:
         if found is None or seats is None or uplink.error or feature in uplink.scarce:
             return 0
         left = sum(each.licensed for each in found.classes) - uplink.taken.get(feature, 0)
-        return max(0, min(found.most, left) - seats.entitled)
+        return max(0, min(found.max_seats, left) - seats.entitled)
 
     def count_lasting_excess(self, seats: FeatureSeats) -> int:
         """Return the excess seats that are worth reporting. This works in any pool.
@@ -134,7 +134,9 @@ class LeasedSeats:
         if not excess or uplink is None:
             return excess
         lease = uplink.leases.get(seats.feature)
-        allowed = min(sum(lease.kept.values()) if lease else 0, self.most_seats(seats.feature))
+        allowed = min(
+            sum(lease.kept.values()) if lease else 0, self.max_leasable_seats(seats.feature)
+        )
         return max(0, min(excess, seats.deployed - allowed))
 
     def seconds_left(self, feature: str, limit_s: float = math.inf) -> float | None:
@@ -251,10 +253,10 @@ class LeasedSeats:
         if left_s:
             return self._check_renewal(feature if product is None else product.feature, feature)
         uplink = self.uplink
-        why = f": {uplink.error}" if uplink.error else ""
+        reason = f": {uplink.error}" if uplink.error else ""
         summary = (
             f"the lease of the site {uplink.connection.site} has ended, and its parent pool "
-            f"{uplink.connection.parent} has not renewed it{why}"
+            f"{uplink.connection.parent} has not renewed it{reason}"
         )
         detail = f"{feature}: {summary}"
         return Problem(403, DenialCode.NOT_LICENSED, detail, cause=SITE_LEASE, summary=summary)
@@ -344,7 +346,7 @@ class LeasedSeats:
 
     def _warn_if_ending(self, result: HeartbeatResult, length_s: float, left_s: float) -> None:
         uplink = self.uplink
-        if left_s <= min(WARNING_S, length_s * _WARNING_SHARE):
+        if left_s <= min(WARNING_S, length_s * _WARNING_FRACTION):
             site = f"site {uplink.connection.site}"
             text = f"the {site} has no contact with its parent pool, and its seats end"
             EndWarning(SITE_LEASE, str(uplink.accepted), site, text).add_to(result, left_s)

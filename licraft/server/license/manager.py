@@ -522,12 +522,12 @@ class LicenseManager:
                         await asyncio.to_thread(write_with_backup, self._copy_path, installed.text)
                     self._alerts.pop("copy", None)
                 except OSError as error:
-                    why = error.strerror or str(error)
-                    text = f"{self._copy_path}: the license copy cannot be written: {why}"
-                    found = make_alert(
-                        "license_copy_unwritable", text, path=str(self._copy_path), detail=why
+                    reason = error.strerror or str(error)
+                    text = f"{self._copy_path}: the license copy cannot be written: {reason}"
+                    alert = make_alert(
+                        "license_copy_unwritable", text, path=str(self._copy_path), detail=reason
                     )
-                    self._set_alert("copy", found)
+                    self._set_alert("copy", alert)
                     self._is_copy_stale = True
                 await self._verify_codes(installed)
                 if self._is_copy_stale and "copy" in self._alerts:
@@ -555,16 +555,16 @@ class LicenseManager:
                 make_alert("vendor_key_missing", text, me, **multi_feature_alert_params(features)),
             )
 
-    def _alert_file_rejected(self, source: Path, why: str) -> None:
-        text = f"license file {source} was not installed: {why}"
+    def _alert_file_rejected(self, source: Path, reason: str) -> None:
+        text = f"license file {source} was not installed: {reason}"
         self._set_alert(
-            str(source), make_alert("license_file_rejected", text, path=str(source), detail=why)
+            str(source), make_alert("license_file_rejected", text, path=str(source), detail=reason)
         )
 
-    def _set_alert(self, source: str, found: Concern) -> None:
-        if self._alerts.get(source) != found:
-            log.error("%s", found.text)
-        self._alerts[source] = found
+    def _set_alert(self, source: str, alert: Concern) -> None:
+        if self._alerts.get(source) != alert:
+            log.error("%s", alert.text)
+        self._alerts[source] = alert
 
 
 def _log_sync_failure(task: asyncio.Task[None]) -> None:

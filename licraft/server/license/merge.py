@@ -83,10 +83,10 @@ def merge_file(
             "with other content " if comparison is FileComparison.CONFLICTING else ""
         )
         raise stale_sequence_error(file.sequence, number, whose)
-    kept = [] if alone else others
-    if not kept and file.sequence > installed.sequence:
+    retained = [] if alone else others
+    if not retained and file.sequence > installed.sequence:
         return file
-    rows = [*kept, *zip(file.codes, file_numbers(file), strict=True)]
+    rows = [*retained, *zip(file.codes, file_numbers(file), strict=True)]
     return _build_license_file(
         installed.pool or file.pool, max(installed.sequence + 1, file.sequence), rows
     )
@@ -121,7 +121,9 @@ def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:
     known = {code.code for code in state.license.codes}
     for code in file.codes:
         if code.code not in known and (names := find_newer_fields(code)):
-            older = [s.name for s in list(state.servers.values()) if s.knows < LIMITS_SINCE]
+            older = [
+                s.name for s in list(state.servers.values()) if s.max_state_version < LIMITS_SINCE
+            ]
             what = (
                 f"has vendor limits ({', '.join(names)})"
                 if code.price is None

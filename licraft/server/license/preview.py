@@ -57,13 +57,14 @@ class _Licensed(NamedTuple):
 
 
 def preview_license_change(
-    state: PoolState, new: LicenseFile, used: Mapping[str, int], what: str
+    state: PoolState, new: LicenseFile, used: Mapping[str, int], description: str
 ) -> LicensePreview:
     """Compare the seats of the installed license with those of `new`, for today and all later days.
 
     The result lists features that would have fewer seats or a worse price on any day, features for
     which only some seats expire, likely mistakes in the new codes, and new policy warnings. `used`
-    gives the seats in use by feature. `what` is the messages' word for `new`: "file" or "code".
+    gives the seats in use by feature. `description` is the messages' word for `new`: "file" or
+    "code".
     """
     pool, today, key, rules = state.pool, state.pool_day, state.pool_key, state.version
     before = licensed_seat_schedules(state.license, pool, today, key, rules)
@@ -75,13 +76,13 @@ def preview_license_change(
         old, its = (_cap_schedule(each.get(feature, ((today, 0),))) for each in (before, after))
         if _reduces_seats(old, its):
             unit = UNIT if feature in had.products else SEAT
-            line = _describe_reduction(feature, old, its, used.get(feature, 0), what, unit)
+            line = _describe_reduction(feature, old, its, used.get(feature, 0), description, unit)
             paid = format_prices(prices_on_date(prices.get(feature, ()), today))
             less.append(f"{line}; it can be paid for instead: {paid}" if paid else line)
         elif old != its and any(0 < then < now for (_, now), (_, then) in pairwise(its)):
             later.append(f"{feature}: {_format_seat_schedule(its)}")
-    less += _describe_fewer_named_users(state, new, what)
-    less += _describe_worse_prices(old_prices, prices, what)
+    less += _describe_fewer_named_users(state, new, description)
+    less += _describe_worse_prices(old_prices, prices, description)
     lines = less + later
     more = len(lines) - _MAX_LISTED
     lines[_MAX_LISTED:] = (
@@ -105,12 +106,12 @@ def seats_in_use(
     state: PoolState, current: Mapping[str, Mapping[str, int]] | None = None
 ) -> Counter[str]:
     """Return the seats in use or booked by feature. `current` replaces servers' last reports."""
-    held, found = sum_pool_held_seats(state), Counter[str]()
+    pool_held, found = sum_pool_held_seats(state), Counter[str]()
     for name, seats in state.table.features.items():
         use = list_reported_use(state, seats)
         for server, own in (current or {}).items():
             use[server] = own.get(name, 0)
-        if used := count_seats(state, seats, use, held).in_use_or_booked:
+        if used := count_seats(state, seats, use, pool_held).in_use_or_booked:
             found[name] = used
     return found
 
@@ -129,7 +130,9 @@ def _cap_schedule(plan: SeatSchedule) -> SeatSchedule:
     return (steps[0], *(step for before, step in pairwise(steps) if step[1] != before[1]))
 
 
-def _describe_fewer_named_users(state: PoolState, new: LicenseFile, what: str) -> Iterator[str]:
+def _describe_fewer_named_users(
+    state: PoolState, new: LicenseFile, description: str
+) -> Iterator[str]:
     """Yield a line for each feature that fewer people could use on some day."""
     named = {code.feature for code in new.codes if code.named_users}
 
@@ -149,14 +152,14 @@ def _describe_fewer_named_users(state: PoolState, new: LicenseFile, what: str) -
             if 0 < has < min(had, UNCOUNTED_SEATS):
                 since = f" from {day} on" if day > state.pool_day else ""
                 yield (
-                    f"{feature}: {format_count(has, 'named user')}{since} with this {what}, "
+                    f"{feature}: {format_count(has, 'named user')}{since} with this {description}, "
                     f"instead of {'any number of users' if had >= UNCOUNTED_SEATS else had}"
                 )
                 break
 
 
 def _describe_worse_prices(
-    before: Mapping[str, PriceSchedule], after: Mapping[str, PriceSchedule], what: str
+    before: Mapping[str, PriceSchedule], after: Mapping[str, PriceSchedule], description: str
 ) -> Iterator[str]:
     """Yield a line for each product that would cost more, or lose a price code, on some day."""
     for product, old in before.items():
@@ -166,9 +169,9 @@ def _describe_worse_prices(
             if _is_worse(has, had):
                 was, now = (format_prices(each) or "no price" for each in (had, has))
                 if day == today:
-                    yield f"{product}: {was} now; {now} with this {what}"
+                    yield f"{product}: {was} now; {now} with this {description}"
                 else:
-                    yield f"{product}: from {day} on, {now}; without this {what} {was}"
+                    yield f"{product}: from {day} on, {now}; without this {description} {was}"
                 break
 
 
@@ -187,7 +190,7 @@ def _is_worse(new: PriceCodes, old: PriceCodes) -> bool:
 
 
 def _warn_about_other_pools(
-    state: PoolState, new: LicenseFile, known: Container[str]
+    state: PoolState, new: LicenseFile, known_names: Container[str]
 ) -> Iterator[str]:
     """Yield a warning for each new license code that is bound to a different pool.
 
@@ -195,7 +198,7 @@ def _warn_about_other_pools(
     """
     for code in new.codes:
         status = code.status(state.pool, state.pool_day, state.pool_key)
-        if status is CodeStatus.OTHER_POOL and code.code not in known:
+        if status is CodeStatus.OTHER_POOL and code.code not in known_names:
             by_key = code.pool in (None, state.pool)
             whose = "the key of another pool" if by_key else f"the pool `{code.pool}`"
             yield f"{code.feature}: code {code.id} is bound to {whose}, and grants no seats here"
@@ -252,19 +255,19 @@ def _reduces_seats(old: SeatSchedule, new: SeatSchedule) -> bool:
 
 
 def _describe_reduction(
-    feature: str, old: SeatSchedule, new: SeatSchedule, used: int, what: str, unit: str
+    feature: str, old: SeatSchedule, new: SeatSchedule, used: int, description: str, unit: str
 ) -> str:
     """Describe how a feature loses seats, now or later."""
     had, has = old[0][1], new[0][1]
     if has >= had:
         return (
-            f"{feature}: {_format_seat_schedule(new)}; without this {what} "
+            f"{feature}: {_format_seat_schedule(new)}; without this {description} "
             f"{_format_seat_schedule(old)}"
         )
     stay = format_count(used, "stays in use until it is", "stay in use until they are")
-    kept = f"; {stay} checked in" if used > has else ""
+    retained = f"; {stay} checked in" if used > has else ""
     now = f"{f'uncounted {unit}s' if had >= UNCOUNTED_SEATS else format_count(had, unit)} now"
-    return f"{feature}: {now}, {_format_seat_schedule(new, f' with this {what}')}{kept}"
+    return f"{feature}: {now}, {_format_seat_schedule(new, f' with this {description}')}{retained}"
 
 
 def _format_count(seats: int) -> str:

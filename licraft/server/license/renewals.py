@@ -29,7 +29,7 @@ class RenewalFinder:
             c for c in state.license.codes if c.feature in renewed and c.pool_key == state.pool_key
         )
         self._codes = group_codes_by_feature(replace(state.license, codes=tuple(codes)))
-        self._found: dict[tuple[str, frozenset[str]], LicenseCode | None] = {}
+        self._renewal_cache: dict[tuple[str, frozenset[str]], LicenseCode | None] = {}
 
     def is_renewed(self, feature: str) -> bool:
         """Return whether any of the feature's codes starts later."""
@@ -38,7 +38,7 @@ class RenewalFinder:
     def find_last_renewal(self, code: LicenseCode, vendors: Sequence[str]) -> LicenseCode | None:
         """Return the last of the vendors' codes that continue `code` without a gap, if any do."""
         key = code.code, self._fingerprints.intersection(vendors)
-        if key not in self._found:
+        if key not in self._renewal_cache:
             own = [
                 each
                 for each in self._codes.get(code.feature, ())
@@ -49,8 +49,8 @@ class RenewalFinder:
                 if (renewal := self._find_renewal(last or code, own)) is None:
                     break
                 last = renewal
-            self._found[key] = last
-        return self._found[key]
+            self._renewal_cache[key] = last
+        return self._renewal_cache[key]
 
     def _find_renewal(self, code: LicenseCode, codes: list[LicenseCode]) -> LicenseCode | None:
         """Return a code that replaces `code` on the day after its last, or sells its seats again.

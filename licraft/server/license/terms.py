@@ -226,12 +226,12 @@ class LicensedTerms:
 
         If it combines seats with different terms, it gets what they have in common.
         """
-        versions, claim = self.by_version.get(feature), state.rights.held.get(id)
+        versions, claim = self.by_version.get(feature), state.quotas.claims.get(id)
         if versions is None:
             return None, {}
         has_own = claim and (claim.terms or claim.version)
         if feature in self.different_options and is_step_checkout(id) and not has_own:
-            claim = state.rights.held.get(state.find_lending_entry(id), claim)
+            claim = state.quotas.claims.get(state.find_lending_entry(id), claim)
         if claim is not None and claim.terms:
             options = [self.options_under(feature, key).items() for key, _ in claim.terms]
             named = (parse_terms(key).version for key, _ in claim.terms)
@@ -283,10 +283,10 @@ def share_limit(options: dict[str, str]) -> float:
     return int(text) if text.isdecimal() else inf
 
 
-def parse_duration_option(options: dict[str, str], name: str, otherwise: float = 0.0) -> float:
-    """Return a license option in seconds: `otherwise` if it is missing, 0 if malformed."""
+def parse_duration_option(options: dict[str, str], name: str, default: float = 0.0) -> float:
+    """Return a license option in seconds: `default` if it is missing, 0 if malformed."""
     if name not in options:
-        return otherwise
+        return default
     try:
         return parse_duration(options[name])
     except ValueError:

@@ -89,7 +89,7 @@ class Borrower:
             return list(queues.values())
         begin = self._next_queue if self._next_queue < len(queues) else 0
         self._next_queue = end = begin + _QUEUES_PER_TICK
-        return self._grants.waiting.busy_queues() + list(islice(queues.values(), begin, end))
+        return self._grants.wait_queue.busy_queues() + list(islice(queues.values(), begin, end))
 
     def _process_queue(self, queue: FeatureQueue) -> None:
         """Deny the queue's timed-out requests, serve the others, and borrow if necessary."""
@@ -99,12 +99,12 @@ class Borrower:
                 is_sought = queue.is_seeking_for(waiter)
                 return waiter.timeouts.search_s if is_sought else waiter.timeouts.deadline_s
 
-            self._grants.waiting.deny_overdue(queue, limit_s)
+            self._grants.wait_queue.deny_overdue(queue, limit_s)
         self._grants.serve_queue(queue)
         if queue.ready or queue.borrow:
             self.borrow_if_needed(queue, queue.borrow_reason)
         if queue.searches:
-            self._grants.waiting.end_failed_searches(queue)
+            self._grants.wait_queue.end_failed_searches(queue)
 
     def on_seats_borrowed(self, event: SeatsBorrowed) -> None:
         """Record seats that a server has just borrowed, before they are granted to clients."""
@@ -152,22 +152,24 @@ class Borrower:
         later arrivals first.
         """
         now = self._context.now()
-        allocation, room = (
+        allocation, headroom = (
             seats.allocations.get(self._context.name, 0),
             seats.borrowable_seats(self._context.name),
         )
-        elsewhere = min(seats.deployed - seats.commuters - allocation, room)
+        elsewhere = min(seats.deployed - seats.pool_held - allocation, headroom)
         alone = elsewhere <= 0 and len(self._grants.state.servers) == 1
-        cannot = seats.status is not CodeStatus.VALID or seats.excess_seats or room <= 0 or alone
+        cannot = (
+            seats.status is not CodeStatus.VALID or seats.excess_seats or headroom <= 0 or alone
+        )
         # Seats that are set aside here may be about to become another server's unused seats.
         if cannot or (elsewhere <= 0 and not queue.set_aside):
-            self._grants.waiting.deny_overdue(queue, lambda waiter: waiter.timeouts.deadline_s)
+            self._grants.wait_queue.deny_overdue(queue, lambda waiter: waiter.timeouts.deadline_s)
         if cannot:
             queue.not_yet_borrowed_for.clear()
             return
         if queue.borrow is not None and not queue.not_yet_borrowed_for:
             return
-        need = min(room, self._grants.seat_shortfall(queue))
+        need = min(headroom, self._grants.seat_shortfall(queue))
         if now < (queue.request_backoff_until_s if need else queue.threshold_backoff_until_s):
             return
         in_use = self._grants.ledger.in_use.get(queue.feature, 0)
@@ -181,7 +183,7 @@ class Borrower:
         self._borrow_counter += 1
         id = f"{self._context.name}:{self._grants.incarnation}:{self._borrow_counter}"
         queue.borrow = LocalBorrow(id, for_requests=need > 0)
-        self._grants.waiting.busy[queue.feature] = queue
+        self._grants.wait_queue.busy[queue.feature] = queue
         command = Borrow(
             id,
             queue.feature,
@@ -232,7 +234,7 @@ class Borrower:
             if borrow.for_requests:
                 queue.request_backoff_until_s = now + _SEARCH_PAUSE_S
             self._deny_after_failed_borrow(queue)
-            self._grants.waiting.end_failed_searches(queue)
+            self._grants.wait_queue.end_failed_searches(queue)
         if queue.ready or queue.borrow:
             self.borrow_if_needed(queue, queue.borrow_reason)
 
@@ -242,7 +244,7 @@ class Borrower:
         def limit_s(waiter: Waiter) -> float:
             return inf if waiter in queue.not_yet_borrowed_for else waiter.timeouts.deadline_s
 
-        self._grants.waiting.deny_overdue(queue, limit_s)
+        self._grants.wait_queue.deny_overdue(queue, limit_s)
 
     def _cancel_borrow(self, queue: FeatureQueue, borrow: LocalBorrow) -> None:
         """Cancel an open borrow that no request needs any longer."""

@@ -218,7 +218,7 @@ class CheckoutMover:
             sharers=self._rosters.list_for_handover(given.id) if given else (),
         )
         ids = [given.id] if given else []
-        transfer_checkouts(self._grants, self._proposer, ids, command, ends=False)
+        transfer_checkouts(self._grants, self._proposer, ids, command, ends_checkouts=False)
 
     # -- applying committed moves -------------------------------------------------------------
 
@@ -274,7 +274,7 @@ class CheckoutMover:
             # A later move has a higher index, but does not make up for the missed one.
             self._has_missed_moves = self._has_missed_moves or me.moved_index > known_index
             return not self._has_missed_moves
-        for id, (_, index) in me.gone.items():
+        for id, (_, index) in me.moved_checkouts.items():
             if index > seen_index:
                 self._grants.complete_handover(id)
         return me.moved_index <= self._grants.moved_index
@@ -282,12 +282,12 @@ class CheckoutMover:
     def restore_job_steps(self) -> None:
         """Add to the ledger any job steps that the replicated state places on this server."""
         ledger = self._grants.ledger
-        for kept in self.state.kept.values():
-            for id, lent in kept.lent.items():
+        for holding in self.state.pool_held.values():
+            for id, lent in holding.lent.items():
                 here = lent.server == self._server
                 if here and ledger.get(id) is None and not ledger.is_being_handed_over(id):
                     self._grants.receive_checkout(
-                        kept.feature, id, lent.count, lent.client, product=lent.product
+                        holding.feature, id, lent.count, lent.client, product=lent.product
                     )
 
     # -- startup ------------------------------------------------------------------------------

@@ -15,10 +15,14 @@ from licraft.schema.public_client_ids import GENERATED_ID_PREFIX, hash_client_id
 from licraft.server.seats.token_fields import TokenFields
 
 
-def is_same_request(a: LedgerCheckout, feature: str, count: int, client: ClientIdentity) -> bool:
+def is_same_request(
+    checkout: LedgerCheckout, feature: str, count: int, client: ClientIdentity
+) -> bool:
     """Return whether the checkout went to this client when it asked for these seats."""
-    same = hmac.compare_digest(a.client.id.encode(), client.id.encode())
-    return same and (a.product[:2] if a.product else (a.feature, a.count)) == (feature, count)
+    same = hmac.compare_digest(checkout.client.id.encode(), client.id.encode())
+    return same and (
+        checkout.product[:2] if checkout.product else (checkout.feature, checkout.count)
+    ) == (feature, count)
 
 
 def has_own_client_id(client: ClientIdentity) -> bool:
@@ -26,16 +30,16 @@ def has_own_client_id(client: ClientIdentity) -> bool:
     return not client.id.startswith(GENERATED_ID_PREFIX)
 
 
-def may_resume_queue_position(kept: ClientIdentity, client: ClientIdentity) -> bool:
-    """Return whether a retrying `client` may take back the queue position saved for `kept`.
+def may_resume_queue_position(original_client: ClientIdentity, client: ClientIdentity) -> bool:
+    """Return whether a retrying `client` may take back the queue position of `original_client`.
 
     The caller has already matched the request id. The client ids must match too, or both be absent.
     In the latter case the request id is proof enough, because listings never reveal the ids of
     waiting requests.
     """
     if has_own_client_id(client):
-        return hmac.compare_digest(kept.id.encode(), client.id.encode())
-    return not has_own_client_id(kept)
+        return hmac.compare_digest(original_client.id.encode(), client.id.encode())
+    return not has_own_client_id(original_client)
 
 
 def find_client_checkout(
@@ -73,7 +77,7 @@ def locate_checkout(state: PoolState, fields: TokenFields) -> str:
     """
     servers, at = state.servers, fields.server
     for _ in servers:
-        if at not in servers or fields.id not in servers[at].gone:
+        if at not in servers or fields.id not in servers[at].moved_checkouts:
             break
-        at, _index = servers[at].gone[fields.id]
+        at, _index = servers[at].moved_checkouts[fields.id]
     return at

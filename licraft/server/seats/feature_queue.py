@@ -63,9 +63,9 @@ class FeatureQueue:
     """The ready requests with other parts or ways, for which the pool may yet turn out to have
     seats. Each has the time at which its search is given up.
     """
-    kept: list[Waiter] = field(default_factory=list)
+    placeholders: list[Waiter] = field(default_factory=list)
     """The parts for which seats are kept during a search for another feature, in queue order."""
-    kept_seats: int = 0
+    placeholder_seats: int = 0
     """The total number of seats that those parts need."""
     set_aside: int = 0
     """The seats promised to other servers or to requests, pending the commit of a command."""
@@ -124,14 +124,18 @@ class FeatureQueue:
 
     def count_kept_ahead(self, order: QueueOrder) -> int:
         """Return the number of seats that are kept for requests before the position `order`."""
-        return sum(part.count for part in self.kept if part.order < order) if self.kept else 0
+        return (
+            sum(part.count for part in self.placeholders if part.order < order)
+            if self.placeholders
+            else 0
+        )
 
     def is_undecided_for(self, order: QueueOrder) -> bool:
         """Return whether kept seats may be about to become free for the position `order`.
 
         Only searches for earlier requests count, so that no two searches wait for each other.
         """
-        return any(part.order < order and part.search_order < order for part in self.kept)
+        return any(part.order < order and part.search_order < order for part in self.placeholders)
 
     def is_seeking_for(self, waiter: Waiter) -> bool:
         """Return whether the pool has yet to be searched to the end for a ready request."""

@@ -48,9 +48,9 @@ class PeerGrantTimes:
                 tasks.start(self._fetch_from_peer(name, ledger_sync))
 
     async def _fetch_from_peer(self, server: str, ledger_sync: LedgerSync) -> None:
-        for held in (await ledger_sync.query_checkouts(CheckoutQuery(server))).checkouts:
-            if held.id not in self._grant_times:
-                self.remember(held.id, held.granted_at_s)
+        for checkout in (await ledger_sync.query_checkouts(CheckoutQuery(server))).checkouts:
+            if checkout.id not in self._grant_times:
+                self.remember(checkout.id, checkout.granted_at_s)
 
     def remember(self, id: str, moment: str | float) -> None:
         """Remember the grant time of another server's checkout."""

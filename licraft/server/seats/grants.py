@@ -73,16 +73,16 @@ class GrantManager:
         self._started_s, self._started_wall_s = self._clock.now(), self._clock.wall()
         self._ledger_file = ledger_file
         self._saved = ledger_file.load()
-        self._log_retry = IntervalTimer(_LEDGER_FILE_RETRY_S)
-        self._mint: TokenIssuer | None = None
-        self._mint_secret = ""
+        self._log_retry_timer = IntervalTimer(_LEDGER_FILE_RETRY_S)
+        self._token_issuer: TokenIssuer | None = None
+        self._token_secret = ""
         # The ledger that `take_saved_ledger` found, and whether it is complete. If it is not,
         # `start_incarnation` marks its checkouts as lost.
         self._loaded_ledger = _EMPTY_LEDGER
         self._is_loaded_ledger_complete = False
         self.ledger = CheckoutLedger()
-        self.waiting = WaitQueue(server, replicated, clock, self.serve_queue)
-        self.queues = self.waiting.queues
+        self.wait_queue = WaitQueue(server, replicated, clock, self.serve_queue)
+        self.queues = self.wait_queue.queues
         self.incarnation = 0
         # The ledger reflects all checkout moves up to this log index.
         self.moved_index = 0
@@ -112,16 +112,16 @@ class GrantManager:
     def token_issuer(self) -> TokenIssuer:
         """The issuer and verifier of this pool's checkout tokens."""
         secret = self._replicated.state.secret
-        if self._mint is None or self._mint_secret != secret:
-            self._mint = TokenIssuer(bytes.fromhex(secret))
-            self._mint_secret = secret
-        return self._mint
+        if self._token_issuer is None or self._token_secret != secret:
+            self._token_issuer = TokenIssuer(bytes.fromhex(secret))
+            self._token_secret = secret
+        return self._token_issuer
 
     # -- counting seats -------------------------------------------------------------------
 
     def queue(self, feature: str) -> FeatureQueue:
         """Return the feature's queue, creating it if necessary."""
-        return self.waiting.queue(feature)
+        return self.wait_queue.queue(feature)
 
     def refresh_allocation(self, queue: FeatureQueue) -> None:
         """Update the seat allocation and borrowing threshold cached in a feature's `queue`.
@@ -162,7 +162,7 @@ class GrantManager:
         """Return the number of seats that may be granted or lent right now."""
         self.refresh_allocation(queue)
         in_use = self.ledger.in_use.get(queue.feature, 0)
-        return max(0, queue.allocation - in_use - queue.set_aside - queue.kept_seats)
+        return max(0, queue.allocation - in_use - queue.set_aside - queue.placeholder_seats)
 
     def grantable_seats_at(self, queue: FeatureQueue, order: QueueOrder) -> int:
         """Return the grantable seats plus those that are kept for requests from `order` on."""
@@ -183,7 +183,7 @@ class GrantManager:
         queue, in_use = self.queue(feature), self.ledger.in_use.get(feature, 0)
         bound = seats.lendable_seats(self._server) - queue.set_aside
         spare = max(0, min(self.grantable_seats(queue), bound)) if self.may_grant() else 0
-        waiting, moving = len(queue.waiters), queue.set_aside + queue.kept_seats
+        waiting, moving = len(queue.waiters), queue.set_aside + queue.placeholder_seats
         if queue.ready:
             return LendableSeats(in_use, 0, waiting, moving, spare, queue.first_queue_key)
         return LendableSeats(in_use, spare, waiting, moving)
@@ -194,7 +194,7 @@ class GrantManager:
         Requests that are blocked by something else, such as a limit, are not counted.
         """
         in_use = self.ledger.in_use.get(queue.feature, 0)
-        wanted = queue.wanted + queue.kept_seats if queue.wanted else 0
+        wanted = queue.wanted + queue.placeholder_seats if queue.wanted else 0
         return max(0, in_use + queue.set_aside + wanted - self.allocation(queue.feature))
 
     def borrowing_threshold(self, seats: FeatureSeats) -> float:
@@ -296,28 +296,30 @@ class GrantManager:
             unused = self.grantable_seats_at(queue, first.order)
             if not unused or not self.may_grant() or self._clock.now() < queue.paused_until_s:
                 return
-            if not all(map(self.waiting.reevaluate, _list_waiting_ways(first))):
+            if not all(map(self.wait_queue.reevaluate, _list_waiting_ways(first))):
                 continue
             chosen = self._find_way_to_serve(queue)
             if chosen is None:
                 return
-            if chosen.entry is not first.entry and not self.waiting.reevaluate(chosen):
+            if chosen.entry is not first.entry and not self.wait_queue.reevaluate(chosen):
                 continue
             if chosen.decision.done():
                 return  # Its client is about to send its next request.
-            if self.waiting.pause_for_proof_waiter(queue, chosen):
+            if self.wait_queue.pause_for_proof_waiter(queue, chosen):
                 return
             chosen.set_aside()
-            self.waiting.wake(chosen)
+            self.wait_queue.wake(chosen)
 
     def _find_way_to_serve(self, queue: FeatureQueue) -> Waiter | None:
         """Return the first request's best way that has enough seats, or else one that overtakes."""
         entry = queue.ready[0].entry
-        for way in entry.ways:
-            is_next = way.wait_list is queue.ready and not queue.has_request_ahead(entry, way.order)
-            if is_next and way.count <= self.grantable_seats_at(queue, way.order):
-                return way
-            if self.waiting.is_searching_for(way):
+        for alternative in entry.alternatives:
+            is_next = alternative.wait_list is queue.ready and not queue.has_request_ahead(
+                entry, alternative.order
+            )
+            if is_next and alternative.count <= self.grantable_seats_at(queue, alternative.order):
+                return alternative
+            if self.wait_queue.is_searching_for(alternative):
                 break  # The pool may have seats for this way, which is better than the rest.
         unused = self.grantable_seats(queue)
         return next((each for each in queue.overtaking if each.count <= unused), None)
@@ -356,7 +358,7 @@ class GrantManager:
         checkout = StoredCheckout(id, feature, count, token, since_s or self._clock.wall())
         if product is not None:
             checkout.product = product
-            if product.group and (claim := self.state.rights.held.get(id)) is not None:
+            if product.group and (claim := self.state.quotas.claims.get(id)) is not None:
                 checkout.leveled_units = claim.count
         self._ledger_file.append_grant(checkout)
         self.ledger.grant(checkout, self._clock.now())
@@ -365,7 +367,7 @@ class GrantManager:
 
     def update_leveled_units(self, id: str) -> None:
         """Record and report a leveled checkout's part of its group's charge, if it has changed."""
-        checkout, claim = self.ledger.get(id), self.state.rights.held.get(id)
+        checkout, claim = self.ledger.get(id), self.state.quotas.claims.get(id)
         if checkout is None or claim is None or not claim.group or checkout.count:
             return
         if checkout.leveled_units != claim.count:
@@ -373,9 +375,9 @@ class GrantManager:
             self._queue_change_for_leader(id, checkout)
 
     def end_set_aside(self, queue: FeatureQueue, count: int, incarnation: int) -> None:
-        """Stop withholding seats once their transfer to another owner succeeds or fails.
+        """Stop setting seats aside once their transfer to another owner succeeds or fails.
 
-        Entering service resets the count of withheld seats. A transfer from an earlier period of
+        Entering service resets the count of set-aside seats. A transfer from an earlier period of
         service is therefore ignored.
         """
         if incarnation == self.incarnation:
@@ -471,10 +473,10 @@ class GrantManager:
 
         Return whether more are already due.
         """
-        lasts_s = checkout_expiry_time(0.0, self.state.longest_ttl_s, self.state.drift)
+        duration_s = checkout_expiry_time(0.0, self.state.longest_ttl_s, self.state.drift)
         freed: dict[str, FeatureQueue] = {}
         now = self._clock.now()
-        for checkout in self.ledger.expire(now, lasts_s):
+        for checkout in self.ledger.expire(now, duration_s):
             self.tombstones.mark_lost(checkout.id)
             if is_step_checkout(checkout.id):
                 heard_s = checkout.heard_s
@@ -489,7 +491,7 @@ class GrantManager:
         self.tombstones.flush()  # The tombstones must be written before the ledger drops these.
         for queue in freed.values():
             self.serve_queue(queue)
-        return self.ledger.has_more_to_expire(now, lasts_s)
+        return self.ledger.has_more_to_expire(now, duration_s)
 
     def expire_with_lease(self, features: set[str]) -> None:
         """End the checkouts of features whose lease from the parent pool has ended.
@@ -507,7 +509,7 @@ class GrantManager:
             if each.feature in features
             and (is_settled or each.granted_at_s > self._started_wall_s)
             and not self.ledger.is_being_handed_over(each.id)
-            and not any(each.id in server.gone for server in state.servers.values())
+            and not any(each.id in server.moved_checkouts for server in state.servers.values())
         ]
         for id in ids:
             self.tombstones.mark_lost(id)
@@ -524,7 +526,7 @@ class GrantManager:
         moved.
         """
         me = self.state.servers.get(self._server)
-        return self.ledger.is_being_handed_over(id) or (me is not None and id in me.gone)
+        return self.ledger.is_being_handed_over(id) or (me is not None and id in me.moved_checkouts)
 
     def choose_checkout_id(self, id: str, feature: str, count: int, client: ClientIdentity) -> str:
         """Return the checkout id for a request from a client that sent no `client.id`.
@@ -595,7 +597,7 @@ class GrantManager:
         if known is not None and is_same_request(known, *asked, client):
             self.renew(known)
             return
-        claim = self.state.rights.held.get(id) if is_step_checkout(id) and not details else None
+        claim = self.state.quotas.claims.get(id) if is_step_checkout(id) and not details else None
         if claim is not None:  # A job step that loses its seats must get the same kind again.
             terms = claim.terms[0][0] if claim.terms else ""
             details = TokenDetails(
@@ -657,7 +659,7 @@ class GrantManager:
             queue.reset()
         self.moved_index = moved_index
         self._ledger_file.prepare_for_incarnation(loaded=saved is not None)
-        self._log_retry.due_s = float("-inf")
+        self._log_retry_timer.due_s = float("-inf")
         now = self._clock.now()
         for checkout in saved.checkouts if saved is not None else ():
             self.ledger.grant(checkout, now)
@@ -682,7 +684,7 @@ class GrantManager:
         missing the lost checkouts, yet would be trusted after the next restart.
         """
         now = self._clock.now()
-        is_retry_due = not self._ledger_file.is_active and self._log_retry.start_if_due(now)
+        is_retry_due = not self._ledger_file.is_active and self._log_retry_timer.start_if_due(now)
         if is_retry_due or self._ledger_file.needs_compaction(len(self.ledger)):
             self._ledger_file.start_or_rewrite(
                 self.incarnation, self.ledger.iter_batches(), self.moved_index
@@ -693,4 +695,8 @@ class GrantManager:
 
 def _list_waiting_ways(waiter: Waiter) -> list[Waiter]:
     """Return the ways of a waiter's request that are not being processed, best first."""
-    return [way for way in waiter.entry.ways if way.wait_list is not None]
+    return [
+        alternative
+        for alternative in waiter.entry.alternatives
+        if alternative.wait_list is not None
+    ]

@@ -200,12 +200,12 @@ def _declare_ledger_rpc(
     return Rpc(b"", msgpack_codec(request), response, since, flushes_ledger=True, tag=tag)
 
 
-def _encode_plain_listing(found: CheckoutQueryResult) -> bytes:
+def _encode_plain_listing(result: CheckoutQueryResult) -> bytes:
     """Encode a `CheckoutListing` as older releases do: without the total or empty products."""
     rows = [
-        each if each.product else msgspec.structs.astuple(each)[:-1] for each in found.checkouts
+        each if each.product else msgspec.structs.astuple(each)[:-1] for each in result.checkouts
     ]
-    return encode((rows, found.truncated, found.as_of_s))
+    return encode((rows, result.truncated, result.as_of_s))
 
 
 _WITHOUT_TOTAL = msgpack_codec(CheckoutQueryResult, _encode_plain_listing)

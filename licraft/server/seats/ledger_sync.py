@@ -164,7 +164,8 @@ class LedgerSync:
         if self._last_target != target:
             self._report_number = 0
             batches = _split_into_reports(
-                {a.id: a for a in part} for part in self._grants.ledger.iter_batches(_CHUNK // 2)
+                {checkout.id: checkout for checkout in part}
+                for part in self._grants.ledger.iter_batches(_CHUNK // 2)
             )
         self._last_target = target
         items = next(batches, [])
@@ -188,8 +189,8 @@ class LedgerSync:
         others = [name for name in self._context.raft_status().connected if name in servers]
         supports = self._context.peers.supports
         for part in changes:
-            moved = grants.ledger.departing.keys() | me.gone.keys()
-            ended = [id for id, a in part.items() if a is None and id not in moved]
+            moved = grants.ledger.departing.keys() | me.moved_checkouts.keys()
+            ended = [id for id, checkout in part.items() if checkout is None and id not in moved]
             request = EndedCheckoutsReport(grants.tombstones.exclude_lost(ended))
             batches = [
                 self._send_best_effort(name, request)
@@ -226,8 +227,8 @@ class LedgerSync:
             term,
             self._grants.incarnation,
             self._report_number,
-            [self._to_reported_checkout(a) for _, a in items if a is not None],
-            [id for id, a in items if a is None],
+            [self._to_reported_checkout(checkout) for _, checkout in items if checkout is not None],
+            [id for id, checkout in items if checkout is None],
         )
         self._report_number += 1
         try:
@@ -238,11 +239,17 @@ class LedgerSync:
             log.debug("report to %s: %s", leader, error)
             return False
 
-    def _to_reported_checkout(self, a: LedgerCheckout) -> ReportedCheckout:
-        heard_ago_s = self._context.now() - a.heard_s
+    def _to_reported_checkout(self, checkout: LedgerCheckout) -> ReportedCheckout:
+        heard_ago_s = self._context.now() - checkout.heard_s
         heard_at_s = self._context.clock.wall() - heard_ago_s
         return ReportedCheckout(
-            a.id, a.feature, a.units, a.client, a.granted_at_s, heard_at_s, a.product
+            checkout.id,
+            checkout.feature,
+            checkout.units,
+            checkout.client,
+            checkout.granted_at_s,
+            heard_at_s,
+            checkout.product,
         )
 
     # -- handling peer requests ---------------------------------------------------------------
@@ -250,8 +257,8 @@ class LedgerSync:
     async def _handle_list_request(
         self, server: str, request: ListLedgerRequest | ListReportedRequest
     ) -> CheckoutQueryResult:
-        search = CheckoutQuery(server, request.feature, request.user, limit=request.limit)
-        return await self._query_locally(search)
+        query = CheckoutQuery(server, request.feature, request.user, limit=request.limit)
+        return await self._query_locally(query)
 
     def _handle_revoke_request(self, sender: str, request: RevokePeerRequest) -> RevokePeerResponse:
         return RevokePeerResponse([id for id in request.ids if self._grants.revoke(id)])
@@ -281,32 +288,32 @@ class LedgerSync:
         ledger.apply_report(report)
         return True
 
-    async def _query_locally(self, search: CheckoutQuery) -> CheckoutQueryResult:
+    async def _query_locally(self, query: CheckoutQuery) -> CheckoutQueryResult:
         """Run a query against this server's own ledger, or against its copy of a peer's ledger."""
-        if search.server != self._context.name:
-            return await self._query_peer_ledger_copy(search)
-        heard_s = self._context.now() - search.silent_s
-        is_silent = (lambda a: a.heard_s <= heard_s) if search.silent_s else None
-        chosen, total = await _select_matches(iter(self._grants.ledger), search, is_silent)
+        if query.server != self._context.name:
+            return await self._query_peer_ledger_copy(query)
+        heard_s = self._context.now() - query.silent_s
+        is_silent = (lambda a: a.heard_s <= heard_s) if query.silent_s else None
+        chosen, total = await _select_matches(iter(self._grants.ledger), query, is_silent)
         lines: list[ReportedCheckout] = []
         for start in range(0, len(chosen), _CHUNK):
             lines += map(self._to_reported_checkout, chosen[start : start + _CHUNK])
             await asyncio.sleep(0)
         return CheckoutQueryResult(lines, total > 0, self._context.clock.wall(), total)
 
-    async def _query_peer_ledger_copy(self, search: CheckoutQuery) -> CheckoutQueryResult:
+    async def _query_peer_ledger_copy(self, query: CheckoutQuery) -> CheckoutQueryResult:
         """Query the checkouts that a peer has reported, excluding those that have since moved."""
-        ledger = self._peer_ledgers.get(search.server)
-        if ledger is None or not ledger.next_number or search.silent_s:
+        ledger = self._peer_ledgers.get(query.server)
+        if ledger is None or not ledger.next_number or query.silent_s:
             return CheckoutQueryResult([], False, None)
-        server = self._grants.state.servers.get(search.server)
+        server = self._grants.state.servers.get(query.server)
         if server is not None and server.reclaimed:
             return CheckoutQueryResult(
                 [], False, ledger.as_of_s
             )  # No client relies on them any longer.
-        gone = server.gone if server is not None else {}
+        gone = server.moved_checkouts if server is not None else {}
         there = (checkout for checkout in ledger if checkout.id not in gone)
-        chosen, total = await _select_matches(there, search)
+        chosen, total = await _select_matches(there, query)
         return CheckoutQueryResult(chosen, total > 0, ledger.as_of_s, total)
 
     # -- sending peer requests ----------------------------------------------------------------
@@ -322,35 +329,35 @@ class LedgerSync:
             server, UNUSED_RPC, LendableSeatsRequest(feature), within_s
         )
 
-    async def query_checkouts(self, search: CheckoutQuery) -> CheckoutQueryResult:
+    async def query_checkouts(self, query: CheckoutQuery) -> CheckoutQueryResult:
         """List a server's matching checkouts, asking the leader if that server is unreachable.
 
         If there are more matches than the limit, the oldest checkouts are returned.
         """
         leader = self._context.raft_status().leader
-        for asked in dict.fromkeys((search.server, leader)):
-            if asked == self._context.name:
-                return await self._query_locally(search)
-            if asked is not None:
+        for peer in dict.fromkeys((query.server, leader)):
+            if peer == self._context.name:
+                return await self._query_locally(query)
+            if peer is not None:
                 try:
-                    return await self._query_peer(search, asked)
+                    return await self._query_peer(query, peer)
                 except PeerUnreachable:
                     pass
         return CheckoutQueryResult([], False, None)
 
-    async def _query_peer(self, search: CheckoutQuery, asked: str) -> CheckoutQueryResult:
+    async def _query_peer(self, query: CheckoutQuery, peer: str) -> CheckoutQueryResult:
         """Query a peer's checkouts, or request a plain listing if its release has no queries."""
         peers = self._context.peers
-        if isinstance(search, LargestCheckoutQuery):
-            return await peers.call(asked, LARGEST_RPC, search, _RPC_TIMEOUT_S)
-        searches = search.text or search.id or search.silent_s or search.from_s
-        if (searches or search.limit < LIST_LIMIT) and peers.supports(asked, SEARCH_RPC):
-            return await peers.call(asked, SEARCH_RPC, search, _RPC_TIMEOUT_S)
-        plain = search.feature, search.user, LIST_LIMIT if searches else search.limit
-        if asked == search.server:
-            return await peers.call(asked, LIST_OWN_RPC, ListLedgerRequest(*plain), _RPC_TIMEOUT_S)
-        request = ListReportedRequest(search.server, *plain)
-        return await peers.call(asked, LIST_REPORTED_RPC, request, _RPC_TIMEOUT_S)
+        if isinstance(query, LargestCheckoutQuery):
+            return await peers.call(peer, LARGEST_RPC, query, _RPC_TIMEOUT_S)
+        searches = query.text or query.id or query.silent_s or query.from_s
+        if (searches or query.limit < LIST_LIMIT) and peers.supports(peer, SEARCH_RPC):
+            return await peers.call(peer, SEARCH_RPC, query, _RPC_TIMEOUT_S)
+        plain = query.feature, query.user, LIST_LIMIT if searches else query.limit
+        if peer == query.server:
+            return await peers.call(peer, LIST_OWN_RPC, ListLedgerRequest(*plain), _RPC_TIMEOUT_S)
+        request = ListReportedRequest(query.server, *plain)
+        return await peers.call(peer, LIST_REPORTED_RPC, request, _RPC_TIMEOUT_S)
 
     async def find_checkout(self, servers: Iterable[str], id: str) -> ReportedCheckout | None:
         """Find a checkout by id on any of `servers`."""
@@ -388,7 +395,7 @@ class LedgerSync:
                 silent.append(name)
             elif isinstance(response, BaseException):
                 raise response
-        return any(isinstance(answer, list) and answer for answer in answers), silent
+        return any(isinstance(reply, list) and reply for reply in answers), silent
 
 
 def rank_by_size(checkout: LedgerCheckout | ReportedCheckout) -> tuple[int, float]:
@@ -408,7 +415,7 @@ def _split_into_reports(
 
 async def _select_matches(
     ledger: Iterator[CheckoutT],
-    search: CheckoutQuery,
+    query: CheckoutQuery,
     only: Callable[[CheckoutT], bool] | None = None,
 ) -> tuple[list[CheckoutT], int]:
     """Return the oldest matching checkouts, and a count that shows whether any were omitted.
@@ -418,19 +425,19 @@ async def _select_matches(
     returns the oldest of the largest matches.
     """
     chosen: list[CheckoutT] = []
-    in_order, total, limit = 0, 0, search.limit
-    is_for_all = not (search.user or search.text)
+    in_order, total, limit = 0, 0, query.limit
+    is_for_all = not (query.user or query.text)
     newest_s = float("inf")
     while some := list(islice(ledger, _CHUNK)):
         found = [
             a
             for a in (filter(only, some) if only else some)
-            if search.feature in ("", a.feature, a.product and a.product.feature)
-            and search.id in ("", a.id)
-            and a.granted_at_s >= search.from_s
-            and (is_for_all or search.matches_client(a.client))
+            if query.feature in ("", a.feature, a.product and a.product.feature)
+            and query.id in ("", a.id)
+            and a.granted_at_s >= query.from_s
+            and (is_for_all or query.matches_client(a.client))
         ]
-        if isinstance(search, LargestCheckoutQuery):
+        if isinstance(query, LargestCheckoutQuery):
             chosen, found = nlargest(1, chosen + found, key=rank_by_size), []
         total += len(found)
         chosen += [a for a in found if a.granted_at_s <= newest_s]

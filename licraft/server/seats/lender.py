@@ -71,9 +71,9 @@ class Lender:
         """Lend seats to a server that has asked to borrow some.
 
         At `LendLevel.SPARE`, lend only seats that this server can do without, up to the number that
-        the borrower would like (`borrow.want`). At other levels, lend any unused seats, up to the
-        number that its waiting requests need (`borrow.need`). `leader` says whether this server is
-        the leader.
+        the borrower would like (`borrow.wanted_seats`). At other levels, lend any unused seats, up
+        to the number that its waiting requests need (`borrow.need`). `leader` says whether this
+        server is the leader.
 
         If there is nothing to lend, respond with the final level, `LendLevel.UNUSED`, so that the
         leader does not ask this server again.
@@ -81,7 +81,7 @@ class Lender:
         queue = self._grants.queue(seats.feature)
         unused = self._seats_available_for(queue, seats, borrow)
         if level is LendLevel.SPARE:
-            count = min(borrow.want, unused, self._spare_seats(queue, seats))
+            count = min(borrow.wanted_seats, unused, self._spare_seats(queue, seats))
         else:
             count = min(borrow.need, unused)
         if not unused and borrow.server != self._context.name:
@@ -101,7 +101,7 @@ class Lender:
         before = queue.set_aside
         unused = self._grants.unused_seats(queue)
         if not seats.excess_seats:  # Some were borrowed for requests that are still waiting.
-            unused -= max(queue.received if queue.ready else 0, queue.kept_seats)
+            unused -= max(queue.received if queue.ready else 0, queue.placeholder_seats)
         if (
             due := min(unused, seats.max_seats_to_release(self._context.name) - queue.set_aside)
         ) > 0:
@@ -158,23 +158,23 @@ class Lender:
         self,
         queue: FeatureQueue,
         count: int,
-        to: str,
+        destination: str,
         borrow: str,
         level: LendLevel,
         *,
         leader: bool = False,
         due: bool = False,
     ) -> asyncio.Future[CommandOutcome]:
-        """Stop granting some seats, and propose moving them to the server `to`.
+        """Stop granting some seats, and propose moving them to the server `destination`.
 
-        If `to` is empty, the seats move to the free pool.
+        If `destination` is empty, the seats move to the free pool.
         """
         queue.set_aside += count
         command = Release(
             queue.feature,
             self._context.name,
             count,
-            to,
+            destination,
             borrow,
             level,
             leader,

@@ -26,14 +26,17 @@ def visible_waiters(queue: FeatureQueue | None) -> list[Waiter]:
     if queue is None:
         return []
     listed = [
-        ways[0] if len(ways) == 1 else min(ways, key=_is_blocked) for ways in queue.waiters.values()
+        alternatives[0] if len(alternatives) == 1 else min(alternatives, key=_is_blocked)
+        for alternatives in queue.waiters.values()
     ]
-    kept = {waiter for waiter in queue.overdue if waiter.decision.done()}
-    if not kept:
+    retained = {waiter for waiter in queue.overdue if waiter.decision.done()}
+    if not retained:
         return listed
-    sharers = {waiter.client.user for waiter in kept}
-    asking = {(r.client[1:], r.count) for r in listed if r.client.user in sharers and r not in kept}
-    return [r for r in listed if r not in kept or (r.client[1:], r.count) not in asking]
+    sharers = {waiter.client.user for waiter in retained}
+    asking = {
+        (r.client[1:], r.count) for r in listed if r.client.user in sharers and r not in retained
+    }
+    return [r for r in listed if r not in retained or (r.client[1:], r.count) not in asking]
 
 
 def _is_blocked(waiter: Waiter) -> bool:
@@ -51,19 +54,23 @@ def local_wait_counts(queue: FeatureQueue | None) -> WaitCounts:
     return counts
 
 
-def wait_counts_by_feature(waiting: WaitQueue) -> dict[str, WaitCounts]:
+def wait_counts_by_feature(wait_queue: WaitQueue) -> dict[str, WaitCounts]:
     """Count this server's waiting requests by feature, for reporting with its lease renewal."""
     return {
-        queue.feature: local_wait_counts(queue) for queue in waiting.busy_queues() if queue.waiters
+        queue.feature: local_wait_counts(queue)
+        for queue in wait_queue.busy_queues()
+        if queue.waiters
     }
 
 
-def pool_wait_counts(state: PoolState, server: str, feature: str, waiting: WaitQueue) -> WaitCounts:
+def pool_wait_counts(
+    state: PoolState, server: str, feature: str, wait_queue: WaitQueue
+) -> WaitCounts:
     """Count the requests that are waiting for a feature, pool-wide.
 
     The counts are exact for `server`, and as last reported for its peers.
     """
-    counts = local_wait_counts(waiting.queues.get(feature))
+    counts = local_wait_counts(wait_queue.queues.get(feature))
     for other in state.servers.values():
         if other.waiting and other.name != server:
             for reason, (requests, seats) in other.waiting.get(feature, {}).items():

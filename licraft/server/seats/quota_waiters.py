@@ -34,9 +34,9 @@ LIMIT_SEPARATOR = "<="
 _SAMPLED_RANKS = (1, 2, 3, 4, 5, 6, 7, *(2**power for power in range(3, 21)))
 
 
-def limit_quota_name(key: str, most: int) -> str:
-    """Return the name under which requests wait for a limit of `most` on the counter `key`."""
-    return f"{key}{LIMIT_SEPARATOR}{most}"
+def limit_quota_name(key: str, limit: int) -> str:
+    """Return the name under which requests wait for a `limit` on the counter `key`."""
+    return f"{key}{LIMIT_SEPARATOR}{limit}"
 
 
 def is_code_quota(quota: str, feature: str) -> bool:
@@ -52,14 +52,14 @@ class QuotaWaiterRegistry:
         self._replicated = replicated
         self._waiters: dict[str, dict[int, list[Waiter]]] = {}
         """Sorted lists of waiting requests, by quota name and then by seat count."""
-        self._ways: dict[int, list[Waiter]] = {}
+        self._alternatives: dict[int, list[Waiter]] = {}
         """The registered ways of each request, by its serial."""
         self.changed: dict[str, None] = {}
 
     def add(self, waiter: Waiter) -> None:
         """Register a waiting request with each quota in its wait condition."""
         if waiter.condition.quotas:
-            self._ways.setdefault(waiter.entry.serial, []).append(waiter)
+            self._alternatives.setdefault(waiter.entry.serial, []).append(waiter)
         for quota in waiter.condition.quotas:
             size = waiter.condition.seats_of(quota)
             insert_sorted(self._waiters.setdefault(quota, {}).setdefault(size, []), waiter)
@@ -67,10 +67,10 @@ class QuotaWaiterRegistry:
 
     def remove(self, waiter: Waiter) -> None:
         """Undo `add` for a waiting request."""
-        if waiter in (ways := self._ways.get(waiter.entry.serial, [])):
-            ways.remove(waiter)
-            if not ways:
-                del self._ways[waiter.entry.serial]
+        if waiter in (alternatives := self._alternatives.get(waiter.entry.serial, [])):
+            alternatives.remove(waiter)
+            if not alternatives:
+                del self._alternatives[waiter.entry.serial]
         for quota in waiter.condition.quotas:
             by_size, size = self._waiters[quota], waiter.condition.seats_of(quota)
             remove_sorted(by_size[size], waiter)
@@ -116,9 +116,10 @@ class QuotaWaiterRegistry:
         sizes = [
             (size, count_ahead(line, order)) for size, line in self._waiters.get(quota, {}).items()
         ]
-        for way in self._ways.get(order[2], ()):  # A request is never behind itself.
-            if way.order < order and quota in way.condition.quotas:
-                sizes.append((way.condition.seats_of(quota), -1))
+        # A request is never behind itself.
+        for alternative in self._alternatives.get(order[2], ()):
+            if alternative.order < order and quota in alternative.condition.quotas:
+                sizes.append((alternative.condition.seats_of(quota), -1))
         for server in self._replicated.state.servers.values():
             if server.name != self._server and server.may_grant:
                 # Equal queue keys are ordered by server name, as for borrows.

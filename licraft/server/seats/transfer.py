@@ -44,33 +44,38 @@ def transfer_checkouts(
     ids: Sequence[str],
     command: Command,
     *,
-    ends: bool,
+    ends_checkouts: bool,
 ) -> asyncio.Future[CommandOutcome] | None:
     """Propose the Raft command that moves checkouts off this server.
 
     Return None if any of the checkouts is not in the ledger.
 
-    If the move fails, the checkouts normally stay on this server. With `ends`, they are checked in
-    instead; use this when no client holds them.
+    If the move fails, the checkouts normally stay on this server. With `ends_checkouts`, they are
+    checked in instead; use this when no client holds them.
     """
     aside = [id for id in ids if grants.start_handover(id) is not None]
     if len(aside) < len(ids):
-        _roll_back_transfer(grants, aside, ends)
+        _roll_back_transfer(grants, aside, ends_checkouts)
         return None
     return propose_seat_transfer(
-        proposer, command, partial(_roll_back_unless_transferred, grants, aside, ends)
+        proposer, command, partial(_roll_back_unless_transferred, grants, aside, ends_checkouts)
     )
 
 
 def _roll_back_unless_transferred(
-    grants: GrantManager, aside: Sequence[str], ends: bool, effect: CommandEffect | None
+    grants: GrantManager,
+    set_aside_ids: Sequence[str],
+    ends_checkouts: bool,
+    effect: CommandEffect | None,
 ) -> None:
     if effect is not CommandEffect.DONE:
-        _roll_back_transfer(grants, aside, ends)
+        _roll_back_transfer(grants, set_aside_ids, ends_checkouts)
 
 
-def _roll_back_transfer(grants: GrantManager, aside: Sequence[str], ends: bool) -> None:
-    for id in aside:
+def _roll_back_transfer(
+    grants: GrantManager, set_aside_ids: Sequence[str], ends_checkouts: bool
+) -> None:
+    for id in set_aside_ids:
         grants.abort_handover(id)
-        if ends:
+        if ends_checkouts:
             grants.checkin(id)

@@ -159,11 +159,14 @@ class WaitQueue:
 
         `entry` is the request's queue entry, if one of its other ways has one already.
         """
-        kept = self._held_positions.get((id, rank))
-        if kept is None or not may_resume_queue_position(kept.client, client):
+        held_position = self._held_positions.get((id, rank))
+        if held_position is None or not may_resume_queue_position(held_position.client, client):
             return None
-        if seats.get(kept.condition.feature) != kept.count or entry not in (None, kept.entry):
-            self.dequeue(kept)
+        if seats.get(held_position.condition.feature) != held_position.count or entry not in (
+            None,
+            held_position.entry,
+        ):
+            self.dequeue(held_position)
             return None
         return self._held_positions.pop((id, rank))
 
@@ -192,7 +195,7 @@ class WaitQueue:
 
         Return False if the queue is full.
         """
-        if not waiter.entry.ways:
+        if not waiter.entry.alternatives:
             own, length = (
                 self._per_user[_user_key(waiter)],
                 len(self.queue(condition.feature).waiters),
@@ -240,7 +243,7 @@ class WaitQueue:
             del self._held_positions[_held_key(waiter)]
         self._remove_from_feature_queue(waiter)
         waiter.evaluate = waiter.set_aside = noop  # Break the reference cycle.
-        if not waiter.entry.ways:
+        if not waiter.entry.alternatives:
             self._per_user[_user_key(waiter)] -= 1
         if not self._per_user[_user_key(waiter)]:
             del self._per_user[_user_key(waiter)]
@@ -397,7 +400,7 @@ class WaitQueue:
     def _start_search(self, queue: FeatureQueue, waiter: Waiter, until_s: float) -> None:
         """Keep the seats and quotas of a request's other parts from later requests."""
         queue.searches[waiter] = until_s
-        waiter.kept_parts = tuple(
+        waiter.placeholders = tuple(
             Waiter(
                 waiter.entry,
                 condition=part,
@@ -406,10 +409,10 @@ class WaitQueue:
             )
             for part in waiter.condition.other_parts
         )
-        for part in waiter.kept_parts:
+        for part in waiter.placeholders:
             other = self.queue(part.condition.feature)
-            insert_sorted(other.kept, part)
-            other.kept_seats += part.count
+            insert_sorted(other.placeholders, part)
+            other.placeholder_seats += part.count
             self.quota_waiters.add(part)
 
     def end_failed_searches(self, queue: FeatureQueue) -> None:
@@ -428,18 +431,18 @@ class WaitQueue:
     def _release_kept_seats(self, queue: FeatureQueue, waiter: Waiter) -> None:
         if queue.searches.pop(waiter, None) is None:
             return
-        for part in waiter.kept_parts:
+        for part in waiter.placeholders:
             other = self.queue(part.condition.feature)
-            remove_sorted(other.kept, part)
-            other.kept_seats -= part.count
+            remove_sorted(other.placeholders, part)
+            other.placeholder_seats -= part.count
             # Not at once, because the request may be about to take or keep these seats again.
             asyncio.get_running_loop().call_soon(self._serve, other)
 
     def _release_kept_quotas(self, waiter: Waiter) -> None:
-        for part in waiter.kept_parts:
+        for part in waiter.placeholders:
             self.quota_waiters.remove(part)
             self.mark_quotas_changed(part.condition.quotas)
-        waiter.kept_parts = ()
+        waiter.placeholders = ()
 
     # -- bookkeeping ------------------------------------------------------------------------
 
@@ -448,13 +451,13 @@ class WaitQueue:
         return [
             waiter
             for queue in queues
-            for ways in queue.waiters.values()
-            for waiter in ways
+            for alternatives in queue.waiters.values()
+            for waiter in alternatives
             if waiter.wait_list is not None
         ]
 
     def _is_enqueued(self, waiter: Waiter) -> bool:
-        return waiter in waiter.entry.ways
+        return waiter in waiter.entry.alternatives
 
     def _move_to_wait_list(self, waiter: Waiter, condition: WaitCondition) -> None:
         """Give a request a new wait condition, and move it to the corresponding wait list."""
@@ -473,7 +476,7 @@ class WaitQueue:
         if old.reason in NON_COMPETING_REASONS:
             waiter.held_until_s = self._clock.now()
         waiter.condition, waiter.order = condition, order
-        insort(waiter.entry.ways, waiter, key=_rank)
+        insort(waiter.entry.alternatives, waiter, key=_rank)
         insort(queue.waiters.setdefault(waiter.entry, []), waiter, key=_rank)
         self.quota_waiters.add(waiter)
         for wait_list in self._lists_containing(waiter, queue):
@@ -519,7 +522,7 @@ class WaitQueue:
 
     def _remove_from_feature_queue(self, waiter: Waiter) -> None:
         entry, waiters = waiter.entry, self.queue(waiter.condition.feature).waiters
-        entry.ways.remove(waiter)
+        entry.alternatives.remove(waiter)
         waiters[entry].remove(waiter)
         if not waiters[entry]:
             del waiters[entry]
@@ -576,7 +579,7 @@ def _held_key(waiter: Waiter) -> tuple[str, int]:
 def _count_added_demand(queue: FeatureQueue, waiter: Waiter) -> int:
     """Return how many more seats a way needs than the other ready ways of its request."""
     largest = 0
-    for other in waiter.entry.ways:
+    for other in waiter.entry.alternatives:
         if other is not waiter and other.wait_list is queue.ready:
             largest = max(largest, other.count)
     return max(0, waiter.count - largest)

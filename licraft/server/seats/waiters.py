@@ -99,7 +99,7 @@ class QueueEntry:
     began_s: float
     serial: int
     has_alternatives: bool = False
-    ways: list[Waiter] = field(default_factory=list)
+    alternatives: list[Waiter] = field(default_factory=list)
     """The ways to serve the request that are queued, best first."""
     tried_s: float = 0.0
     """How long the request's alternatives were tried before `began_s`."""
@@ -156,7 +156,7 @@ class Waiter:
     """When the request was last held back (see `NON_COMPETING_REASONS`). Its wait for seats is
     measured from then.
     """
-    kept_parts: tuple[Waiter, ...] = ()
+    placeholders: tuple[Waiter, ...] = ()
     """Placeholders that keep its turn for its other features while the pool is searched."""
     search_order: QueueOrder = (0, 0.0, 0)
     """For such a placeholder: the request's sort key for the feature that is searched for."""

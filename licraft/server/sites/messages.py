@@ -240,12 +240,12 @@ class UploadAnswer(Struct, tag=True):
     has_checkouts: bool
 
 
-def limit_wishes(wishes: Iterable[Wish], room: int) -> Iterator[Wish]:
-    """Yield the wishes for the first `room` seats."""
+def limit_wishes(wishes: Iterable[Wish], headroom: int) -> Iterator[Wish]:
+    """Yield the wishes for as many seats as fit into `headroom`."""
     for wish in wishes:
-        if room > 0 and wish.classes and wish.count:
-            yield Wish(wish.classes, min(wish.count, room))
-            room -= wish.count
+        if headroom > 0 and wish.classes and wish.count:
+            yield Wish(wish.classes, min(wish.count, headroom))
+            headroom -= wish.count
 
 
 def certificate_text(parent_key: str, site: str, key: str) -> bytes:

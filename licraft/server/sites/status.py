@@ -89,10 +89,10 @@ def list_lease_lengths(uplink: Uplink) -> list[int]:
     return [each.length_s for each in uplink.leases.values() if each.kept] or [uplink.length_s]
 
 
-def find_parent_state(leased: LeasedSeats) -> ParentState:
+def find_parent_state(leased_seats: LeasedSeats) -> ParentState:
     """Return the state of this site's connection to its parent."""
-    uplink, age_s = leased.uplink, leased.clock.age_s()
-    if leased.membership.has_left:
+    uplink, age_s = leased_seats.uplink, leased_seats.clock.age_s()
+    if leased_seats.membership.has_left:
         return ParentState.LEFT
     if uplink.error and uplink.error_code in _REFUSALS:
         return _REFUSALS[uplink.error_code]
@@ -103,7 +103,7 @@ def find_parent_state(leased: LeasedSeats) -> ParentState:
     lengths = list_lease_lengths(uplink)
     renew_s = renewal_interval_s(min(filter(None, [*lengths, uplink.length_s]), default=0))
     if not uplink.error and not _is_overdue(age_s, renew_s):
-        return ParentState.LEAVING if leased.membership.is_leaving else ParentState.CONNECTED
+        return ParentState.LEAVING if leased_seats.membership.is_leaving else ParentState.CONNECTED
     return ParentState.LEASE_ENDED if age_s >= max(lengths) else ParentState.NO_CONTACT
 
 

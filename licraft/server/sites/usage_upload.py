@@ -21,7 +21,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.log.site_commands import FinishLeaving
 from licraft.core.rules.uplink import has_returned_all_seats
 from licraft.errors import PeerUnreachable
-from licraft.reports.log_events import CurrentCheckouts
+from licraft.reports.log.log_events import CurrentCheckouts
 from licraft.schema.events import EventKind
 from licraft.schema.problems import Problem
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -77,13 +77,13 @@ class UsageUploader:
     def __init__(
         self,
         context: ServerContext,
-        client: ParentClient,
+        parent_client: ParentClient,
         events: EventStream,
         usage_log: UsageLog,
         sender: str,
     ) -> None:
         self._context = context
-        self._client = client
+        self._parent_client = parent_client
         self._events = events
         self._usage_log = usage_log
         self._sender = sender
@@ -101,7 +101,7 @@ class UsageUploader:
         self._started_s = context.now()
         context.peers.register(BATCH_RPC, lambda _, progress: self._read_own_batch(progress))
 
-    def tick(self, *, leads: bool) -> None:
+    def tick(self, *, is_leader: bool) -> None:
         """Start an upload if one is due."""
         context, uplink = self._context, self._context.state.uplink
         if uplink is None or context.tasks.is_running(self):
@@ -111,7 +111,7 @@ class UsageUploader:
         is_connected = uplink.accepted and not (
             uplink.error or context.state.site_membership.has_left
         )
-        if not leads or not is_connected or context.state.restore_parts:
+        if not is_leader or not is_connected or context.state.restore_parts:
             self._answer, self._not_before_s, self._listed_s = None, 0.0, -math.inf
             return
         now = context.now()
@@ -123,10 +123,10 @@ class UsageUploader:
         ):
             context.tasks.start(self._try_upload(uplink.serial), self)
 
-    def _note_event(self, told: StoredEvent) -> None:
-        if told.event.kind in COPIED_KINDS:
+    def _note_event(self, stored: StoredEvent) -> None:
+        if stored.event.kind in COPIED_KINDS:
             self._event_s = self._context.now()
-            if told.event.kind != EventKind.DENIED:
+            if stored.event.kind != EventKind.DENIED:
                 self._use_s = self._event_s
 
     async def _try_upload(self, serial: int) -> None:
@@ -134,11 +134,11 @@ class UsageUploader:
             pause_s = await self._upload(serial)
         except ParentChanged:
             self._answer, pause_s = None, _BATCH_PAUSE_S
-        except (ParentError, PeerUnreachable, msgspec.MsgspecError) as fault:
+        except (ParentError, PeerUnreachable, msgspec.MsgspecError) as error:
             pause_s = min(_FIRST_RETRY_S * 2 ** min(self._failures // 2, 10), _LAST_RETRY_S)
             self._answer, self._failures = None, self._failures + 1
             if self._failures == _BURST:
-                log.warning("cannot upload the usage log to the parent, will retry: %s", fault)
+                log.warning("cannot upload the usage log to the parent, will retry: %s", error)
         self._not_before_s = self._context.now() + pause_s
 
     async def _upload(self, serial: int) -> float:
@@ -146,11 +146,11 @@ class UsageUploader:
         now, is_due = self._context.now(), self._answer is None
         if self._answer is None:
             query = UploadRequest(serial, next(self._query_numbers))
-            self._answer = await self._client.call("usage", query, UploadAnswer, _TIMEOUT_S)
-        answer = self._answer
-        batch = await self._read_batch(answer.progress)
+            self._answer = await self._parent_client.call("usage", query, UploadAnswer, _TIMEOUT_S)
+        response = self._answer
+        batch = await self._read_batch(response.progress)
         if since_s := self._context.state.site_membership.usage_since_s:
-            batch = await asyncio.to_thread(drop_earlier_events, batch, answer.progress, since_s)
+            batch = await asyncio.to_thread(drop_earlier_events, batch, response.progress, since_s)
         is_due |= now >= self._uploaded_s + IDLE_UPLOAD_S
         if batch.is_last and batch.lines == _EMPTY_BATCH and not is_due:
             self._read_s = now
@@ -160,13 +160,13 @@ class UsageUploader:
         # A list says nothing about the checkouts of its last seconds, so one more must follow.
         is_stale = self._listed_s < self._event_s + _SUMMED_S or self._listed_s == -math.inf
         is_listing = batch.is_last and (
-            not answer.has_checkouts
+            not response.has_checkouts
             or servers != self._listed_servers
             or (is_stale and now >= self._listed_s + IDLE_UPLOAD_S)
         )
         checkouts = await self._encode_checkouts() if is_listing else None
-        request = UploadRequest(token=answer.token, batch=batch, checkouts=checkouts)
-        self._answer = await self._client.call("usage", request, UploadAnswer, _TIMEOUT_S)
+        request = UploadRequest(token=response.token, batch=batch, checkouts=checkouts)
+        self._answer = await self._parent_client.call("usage", request, UploadAnswer, _TIMEOUT_S)
         self._failures = 0
         if not batch.is_last:
             self._uploaded_s = -math.inf
@@ -232,10 +232,12 @@ class UsageUploader:
 class UsageReceiver:
     """Accepts the uploads of sites, one at a time and in order of arrival."""
 
-    def __init__(self, context: ServerContext, responses: ResponseBuilder, logs: SiteLogs) -> None:
+    def __init__(
+        self, context: ServerContext, responses: ResponseBuilder, site_logs: SiteLogs
+    ) -> None:
         self._context = context
         self._responses = responses
-        self._logs = logs
+        self._site_logs = site_logs
         self._turn = asyncio.Lock()
         self._queued: set[str] = set()
         self._last_queries: dict[str, tuple[int, int]] = {}
@@ -243,7 +245,7 @@ class UsageReceiver:
 
     async def receive(self, site: str, request: UploadRequest) -> UploadAnswer | Problem:
         """Store a batch, if the request has one, and return how far the site's upload has come."""
-        if not self._logs.is_ready:
+        if not self._site_logs.is_ready:
             detail = f"{self._context.name} is still fetching the sites' usage from its peers"
             return self._responses.failover_error(DenialCode.RECOVERING, detail)
         if request.batch is None:
@@ -254,7 +256,7 @@ class UsageReceiver:
                 return replay_error()
             self._last_queries[site] = request.serial, request.number
         else:
-            if request.token != self._logs.get_status(site).token:
+            if request.token != self._site_logs.get_status(site).token:
                 return replay_error()
             if site in self._queued or len(self._queued) >= _MAX_QUEUED:
                 detail = f"{self._context.name} is busy with other uploads"
@@ -266,24 +268,26 @@ class UsageReceiver:
                 self._queued.discard(site)
             if problem is not None:
                 return problem
-        status = self._logs.get_status(site)
+        status = self._site_logs.get_status(site)
         return UploadAnswer(status.token, status.progress, status.checkouts_version > 0)
 
     async def _store(self, site: str, request: UploadRequest, batch: LogBatch) -> Problem | None:
         async with self._turn:
-            context, status = self._context, self._logs.get_status(site)
+            context, status = self._context, self._site_logs.get_status(site)
             version = max(status.version + 1, int(context.clock.wall() * 1000))
             listed = status.checkouts_version if request.checkouts is None else version
             update, begun_s = CopyUpdate(batch, version, request.checkouts, listed), context.now()
             try:
                 return (
-                    None if await self._logs.store(site, request.token, update) else replay_error()
+                    None
+                    if await self._site_logs.store(site, request.token, update)
+                    else replay_error()
                 )
-            except ValueError as fault:
-                detail = f"not a valid usage request: {fault}"
+            except ValueError as error:
+                detail = f"not a valid usage request: {error}"
                 return Problem(400, DenialCode.INVALID_REQUEST, detail, field="body")
-            except OSError as fault:
-                detail = f"{context.name} cannot write the usage log: {fault.strerror}"
+            except OSError as error:
+                detail = f"{context.name} cannot write the usage log: {error.strerror}"
                 return self._responses.failover_error(DenialCode.OVERLOADED, detail)
             finally:
                 # Requests for seats and leases come first.

@@ -132,8 +132,8 @@ class UsageBackfill:
                 self._restoring = saved.part + 1, append
             else:
                 await asyncio.to_thread(self._install_restored_log)
-        except OSError as fault:
-            detail = f"{self._context.name} cannot write the usage log: {fault.strerror}"
+        except OSError as error:
+            detail = f"{self._context.name} cannot write the usage log: {error.strerror}"
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         return None
 
@@ -148,14 +148,14 @@ class UsageBackfill:
         shutil.rmtree(self._directory / EARLIER, ignore_errors=True)
         (self._directory / _RESTORED).rename(self._directory / EARLIER)
 
-    async def _fetch_history_or_retry_later(self, others: list[str]) -> None:
+    async def _fetch_history_or_retry_later(self, peers: list[str]) -> None:
         try:
-            await self._fetch_from_oldest_peer(others)
-        except (PeerUnreachable, OSError) as fault:
-            log.info("cannot fetch the earlier usage log, will retry: %s", fault)
+            await self._fetch_from_oldest_peer(peers)
+        except (PeerUnreachable, OSError) as error:
+            log.info("cannot fetch the earlier usage log, will retry: %s", error)
             self._due_s = self._context.now() + _RETRY_S
 
-    async def _fetch_from_oldest_peer(self, others: list[str]) -> None:
+    async def _fetch_from_oldest_peer(self, peers: list[str]) -> None:
         place = self._directory / EARLIER
         if await asyncio.to_thread(place.exists):
             return
@@ -165,9 +165,9 @@ class UsageBackfill:
         )
         begins = {
             name: (await self._request_chunk(name, _ChunkRequest())).decode() or own
-            for name in others
+            for name in peers
         }
-        oldest = min(others, key=begins.__getitem__)
+        oldest = min(peers, key=begins.__getitem__)
         append, number = await asyncio.to_thread(self._create_staging_directory, _FETCHED), 0
         while begins[oldest] < own and (
             lines := await self._request_chunk(oldest, _ChunkRequest(own, number))

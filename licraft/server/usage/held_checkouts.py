@@ -11,19 +11,19 @@ from datetime import datetime
 from msgspec import UnsetType
 
 from licraft.core.site_records.sites import SITE_ID_PREFIX
-from licraft.reports.log_events import CurrentCheckouts, LoggedClient, LoggedProduct, UsageEvent
+from licraft.reports.log.log_events import CurrentCheckouts, LoggedClient, LoggedProduct, UsageEvent
 from licraft.schema.checkouts import AuthorizationList, FeatureCount
 from licraft.schema.offline import OfflineView
 
 
 def collect_held_checkouts(
-    listed: AuthorizationList, offline: Iterable[OfflineView]
+    listing: AuthorizationList, offline: Iterable[OfflineView]
 ) -> CurrentCheckouts | None:
     """Convert the pool's current checkouts and offline seats into input for a usage report.
 
     Return None if the list of checkouts was truncated.
     """
-    if listed.truncated:
+    if listing.truncated:
         return None
     checkouts = {
         a.id: UsageEvent(
@@ -37,7 +37,7 @@ def collect_held_checkouts(
             client=LoggedClient(a.client.user, a.client.host, a.client.app),
             product=_convert_product(a.product),
         )
-        for a in listed.authorizations
+        for a in listing.authorizations
         if not a.id.startswith(SITE_ID_PREFIX)  # It gathers seats for a site.
     }
     for seats in offline:
@@ -55,7 +55,7 @@ def collect_held_checkouts(
             )
     as_of = {
         server: None if time is None else datetime.fromisoformat(time)
-        for server, time in listed.as_of.items()
+        for server, time in listing.as_of.items()
     }
     return CurrentCheckouts(as_of, checkouts)
 

@@ -132,10 +132,10 @@ class UsageFiles:
             self._directory / f"usage-{number:06}-{line_timestamp(line)[:_DAY_CHARS]}.jsonl"
         )
         self._complete_bytes = 0
-        kept = self._file_bytes
+        retained = self._file_bytes
         for path in reversed(files):
-            kept += max(path.stat().st_size, self._min_file_bytes)
-            if kept > self._max_bytes:
+            retained += max(path.stat().st_size, self._min_file_bytes)
+            if retained > self._max_bytes:
                 _delete_with_summary(path)
             elif path.suffix != ".gz":
                 _compress_file(path)
@@ -174,8 +174,8 @@ def read_blocks(path: Path, offset: int = 0) -> Iterator[bytes]:
         with _open_log_file(path) as file:
             file.seek(offset)
             yield from split_into_whole_line_chunks(iter(lambda: file.read(BLOCK_BYTES), b""))
-    except (EOFError, zlib.error, gzip.BadGzipFile) as fault:
-        raise OSError(errno.EIO, f"it is corrupt ({fault})", str(path)) from fault
+    except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+        raise OSError(errno.EIO, f"it is corrupt ({error})", str(path)) from error
 
 
 def split_into_whole_line_chunks(parts: Iterable[bytes]) -> Iterator[bytes]:
@@ -225,8 +225,8 @@ class SelectedFile:
                 yield b"".join([line for line in lines if begin <= line_timestamp(line) < end])
         except FileNotFoundError:
             return  # The oldest file was deleted in the meantime to stay within the size limit.
-        except OSError as fault:
-            text = f"{self.path.name} cannot be read: {fault.strerror}"
+        except OSError as error:
+            text = f"{self.path.name} cannot be read: {error.strerror}"
             event = PoolEvent("", f"{_first_day(self.path)}T00:00:00Z", EventKind.MISSED, "", text)
             yield msgspec.json.encode(event) + b"\n"
 

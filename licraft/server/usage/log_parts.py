@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from licraft.reports.log_events import UsageEvent, UsageLogReader
-from licraft.reports.log_summary import LogPart
-from licraft.reports.summarizer import summarize_events
+from licraft.reports.log.log_events import UsageEvent, UsageLogReader
+from licraft.reports.log.log_summary import LogPart
+from licraft.reports.log.summarizer import summarize_events
 from licraft.server.usage.log_files import line_timestamp, read_blocks, select_files
 from licraft.server.usage.summary_files import (
     FileSummary,

@@ -21,7 +21,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
-from licraft.reports.log_events import UsageEvent
+from licraft.reports.log.log_events import UsageEvent
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.server.usage.log_files import read_blocks, select_files
 from licraft.util.clock import format_timestamp
@@ -150,8 +150,8 @@ def decompress(data: bytes, max_bytes: int) -> bytes:
     stream = zlib.decompressobj()
     try:
         content = stream.decompress(data, max_bytes)
-    except zlib.error as fault:
-        raise ValueError(f"the data cannot be decompressed: {fault}") from None
+    except zlib.error as error:
+        raise ValueError(f"the data cannot be decompressed: {error}") from None
     if not stream.eof:
         raise ValueError(f"the data is incomplete, or larger than {max_bytes} bytes")
     return content
@@ -226,8 +226,8 @@ def _decode_line(line: bytes) -> PoolEvent:
     try:
         _decode_for_report(line)
         event = _decode_event(line)
-    except (msgspec.MsgspecError, RecursionError) as fault:
-        raise ValueError(f"an event is malformed: {str(fault)[:200]}") from None
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise ValueError(f"an event is malformed: {str(error)[:200]}") from None
     if not (_ID.fullmatch(event.id) and TIME_PATTERN.fullmatch(event.time)):
         raise ValueError("an event has an invalid ID or time")
     event_time_s(event)  # The two decoders accept slightly different times.

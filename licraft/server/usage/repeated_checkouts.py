@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
 
-from licraft.reports.log_events import LOOP_WINDOW_MS
+from licraft.reports.log.log_events import LOOP_WINDOW_MS
 from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import LINGERING, EventKind, PoolEvent
 
@@ -56,7 +56,7 @@ class _BriefCheckout:
     level: int = 0
     """The number of seats that the window's checkouts held immediately after this grant."""
     certain_level: int = 0
-    """The same without the false overlaps of instant checkouts (`reports.instant_checkouts`)."""
+    """The same without the false overlaps of instant checkouts (see `instant_checkouts`)."""
 
 
 @dataclass(slots=True)
@@ -159,8 +159,8 @@ def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
     """Yield the usage log events that stand for the brief checkouts of a ten-second window."""
     holds, cuts = sorted(window.checkouts, key=_checkout_sort_key), sorted(window.other_event_times)
     by_program = defaultdict[_ApplicationKey, list[_BriefCheckout]](list)
-    for hold in holds:
-        by_program[_application_key(hold.grant)].append(hold)
+    for checkout in holds:
+        by_program[_application_key(checkout.grant)].append(checkout)
     # Checkouts that are held at these instants are logged unchanged.
     moments = [
         *cuts,
@@ -168,8 +168,10 @@ def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
     ]
     if any(program.product for program in by_program):
         by_product = defaultdict[str, list[_BriefCheckout]](list)
-        for hold in holds:
-            by_product[hold.grant.product.feature if hold.grant.product else ""].append(hold)
+        for checkout in holds:
+            by_product[checkout.grant.product.feature if checkout.grant.product else ""].append(
+                checkout
+            )
         for own in by_product.values():
             moments += map(_find_peak_time, _split_at_cuts(own, cuts))
     parts = _split_at_cuts(holds, cuts)
@@ -177,29 +179,31 @@ def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
     moments = sorted([*moments, *map(_find_peak_time, parts), *(peak.start for peak in peaks)])
     for peak, part in zip(peaks, parts, strict=True):
         alike = defaultdict[tuple[_ApplicationKey, str, int, int], list[_BriefCheckout]](list)
-        for hold in part:
-            grant = hold.grant
-            if bisect_left(moments, hold.start) < bisect_left(moments, hold.end):
-                yield from (grant, hold.checkin)
+        for checkout in part:
+            grant = checkout.grant
+            if bisect_left(moments, checkout.start) < bisect_left(moments, checkout.end):
+                yield from (grant, checkout.checkin)
             else:
-                alike[_application_key(grant), grant.server, grant.count, hold.level].append(hold)
+                alike[_application_key(grant), grant.server, grant.count, checkout.level].append(
+                    checkout
+                )
         yield from (_make_summed_event(group, peak) for group in alike.values())
 
 
-def _split_at_cuts(holds: list[_BriefCheckout], cuts: list[int]) -> list[list[_BriefCheckout]]:
+def _split_at_cuts(checkouts: list[_BriefCheckout], cuts: list[int]) -> list[list[_BriefCheckout]]:
     """Set the `level` of checkouts, and group those that start between the same two `cuts`."""
     parts = defaultdict[int, list[_BriefCheckout]](list)
-    for hold in _assign_concurrent_seat_counts(holds):
-        parts[bisect_right(cuts, hold.start)].append(hold)
+    for checkout in _assign_concurrent_seat_counts(checkouts):
+        parts[bisect_right(cuts, checkout.start)].append(checkout)
     return list(parts.values())
 
 
-def _make_summed_event(holds: list[_BriefCheckout], peak: _BriefCheckout) -> PoolEvent:
+def _make_summed_event(checkouts: list[_BriefCheckout], peak: _BriefCheckout) -> PoolEvent:
     """Build one `summed` event for checkouts that differ only in their times.
 
     The event gets the grant time of `peak`, a nearby checkout at which usage peaked.
     """
-    last = holds[-1]
+    last = checkouts[-1]
     program = _application_key(last.grant)
     return PoolEvent(
         last.checkin.id,
@@ -209,43 +213,43 @@ def _make_summed_event(holds: list[_BriefCheckout], peak: _BriefCheckout) -> Poo
         feature=program.feature,
         count=last.grant.count,
         client=ClientInfo(user=program.user, host=program.host, app=program.app),
-        seconds=sum(hold.end - hold.start for hold in holds) / 1000,
+        seconds=sum(checkout.end - checkout.start for checkout in checkouts) / 1000,
         place=peak.level - last.level,
-        times=len(holds),
+        times=len(checkouts),
         product=program.product,
     )
 
 
-def _assign_concurrent_seat_counts(holds: list[_BriefCheckout]) -> list[_BriefCheckout]:
+def _assign_concurrent_seat_counts(checkouts: list[_BriefCheckout]) -> list[_BriefCheckout]:
     """Set each checkout's `level` to the number of seats held just after its grant.
 
     Only the given checkouts are counted. They must be sorted by start time.
     """
-    ends = sorted((hold.end, hold.grant.count) for hold in holds)
+    ends = sorted((checkout.end, checkout.grant.count) for checkout in checkouts)
     level = ended = earlier = lasting = 0
     start = None
-    for hold in holds:
-        while ends[ended][0] <= hold.start:
+    for checkout in checkouts:
+        while ends[ended][0] <= checkout.start:
             level -= ends[ended][1]
             ended += 1
-        if hold.start != start:
-            start, earlier, lasting = hold.start, level, 0
-        lasting += 0 if hold.is_instant else hold.grant.count
-        hold.certain_level = earlier + max(lasting, hold.grant.count)
-        hold.level = level = level + hold.grant.count
-    return holds
+        if checkout.start != start:
+            start, earlier, lasting = checkout.start, level, 0
+        lasting += 0 if checkout.is_instant else checkout.grant.count
+        checkout.certain_level = earlier + max(lasting, checkout.grant.count)
+        checkout.level = level = level + checkout.grant.count
+    return checkouts
 
 
-def _find_peak(holds: list[_BriefCheckout]) -> _BriefCheckout:
-    return max(holds, key=lambda hold: hold.level)
+def _find_peak(checkouts: list[_BriefCheckout]) -> _BriefCheckout:
+    return max(checkouts, key=lambda checkout: checkout.level)
 
 
-def _find_peak_time(holds: list[_BriefCheckout]) -> int:
-    return max(holds, key=lambda hold: hold.certain_level).start
+def _find_peak_time(checkouts: list[_BriefCheckout]) -> int:
+    return max(checkouts, key=lambda checkout: checkout.certain_level).start
 
 
-def _checkout_sort_key(hold: _BriefCheckout) -> tuple[int, int, str]:
-    return hold.start, hold.grant.count, hold.grant.id
+def _checkout_sort_key(checkout: _BriefCheckout) -> tuple[int, int, str]:
+    return checkout.start, checkout.grant.count, checkout.grant.id
 
 
 def _application_key(event: PoolEvent) -> _ApplicationKey:

@@ -23,18 +23,18 @@ from zoneinfo import ZoneInfo
 import msgspec
 from msgspec.structs import astuple, replace
 
-from licraft.reports.csv_report import render_product_csv, render_usage_csv
 from licraft.reports.denials import build_denial_report
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.log_replay import replay_log
-from licraft.reports.periods import ReportPeriod, floor_to_hour, period_end, start_of_day
-from licraft.reports.site_usage import (
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.log.log_replay import replay_log
+from licraft.reports.model.periods import ReportPeriod, floor_to_hour, period_end, start_of_day
+from licraft.reports.model.site_usage import (
     describe_leased_seats,
     describe_missing_usage,
     list_first_events,
 )
+from licraft.reports.rendering.csv_report import render_product_csv, render_usage_csv
+from licraft.reports.rendering.usage_summary import UsageSummaryBuilder
 from licraft.reports.usage_report_builder import UsageReportBuilder
-from licraft.reports.usage_summary import UsageSummaryBuilder
 from licraft.schema.usage_report import OWN_USAGE, SiteUsage, SiteUsageLog, UseSheet
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.log_files import read_time_range
@@ -55,40 +55,42 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
 
     `on_progress` is called with the fraction that is done, from 0 to 1.
     """
-    days, folder = job.days, Path(job.folder)
+    days, directory = job.days, Path(job.folder)
     zone = ZoneInfo(days.zone) if days.zone else None
     now = datetime.fromtimestamp(job.now_s, zone).astimezone(zone)
     begin, end = start_of_day(days.first, zone), period_end(days.last, now, zone)
     zone_name = days.zone or now.tzname() or ""
-    found = UseSheet(
+    result = UseSheet(
         job.server, format_timestamp(job.now_s), zone_name, str(days.first), str(days.last), []
     )
-    found.notes += job.trouble
-    sites = list(describe_site_logs(folder, job.now_s, job.sites))
+    result.notes += job.trouble
+    sites = list(describe_site_logs(directory, job.now_s, job.sites))
     firsts = list_first_events(sites)
-    firsts += (e.time for e in islice(UsageLogReader().read([read_time_range(folder, "", "")]), 1))
+    firsts += (
+        e.time for e in islice(UsageLogReader().read([read_time_range(directory, "", "")]), 1)
+    )
     if not firsts:
-        found.notes.append(f"{job.server} has no usage log yet")
-        return found
+        result.notes.append(f"{job.server} has no usage log yet")
+        return result
     begun = floor_to_hour(min(firsts), zone)
     if begun > begin:
-        found.notes.append(
+        result.notes.append(
             f"the usage log of {job.server} begins on {begun.day} {begun:%B %Y at %H:%M}: there "
             "is no earlier data"
         )
     if begun >= end:
-        return found
+        return result
 
     period = ReportPeriod(max(begin, begun), end, zone)
     denied = period
     if day := days.denials_of:
         denied = ReportPeriod(max(start_of_day(day, zone), begun), period_end(day, now, zone), zone)
-    _fill_report(found, job, period, sites, begin, denied, on_progress)
-    return found
+    _fill_report(result, job, period, sites, begin, denied, on_progress)
+    return result
 
 
 def _fill_report(
-    found: UseSheet,
+    result: UseSheet,
     job: ReportJob,
     period: ReportPeriod,
     sites: list[SiteUsageLog],
@@ -100,33 +102,41 @@ def _fill_report(
     days = job.days
     has_own, by_site = days.site in ("", OWN_USAGE), bool(sites) and not days.site
     sites = [site for site in sites if days.site in ("", site.site)]
-    held = collect_held_checkouts(job.listed, job.offline) if job.listed and has_own else None
-    usage = UsageReportBuilder(period, group_by=attrgetter("site") if by_site else None, held=held)
+    current_checkouts = (
+        collect_held_checkouts(job.listed, job.offline) if job.listed and has_own else None
+    )
+    usage = UsageReportBuilder(
+        period,
+        group_by=attrgetter("site") if by_site else None,
+        current_checkouts=current_checkouts,
+    )
     for counted, products in job.products.items():
         usage.tables.products[counted].update(products)
     log = _replay_logs(job, usage, period, sites, begin, on_progress)
     if job.parent or days.site:
-        found.is_partial = True
+        result.is_partial = True
         report = usage.build_report("", None, log.damaged, has_license=False)
     else:
         report = usage.build_report(
             "", job.seats, log.damaged, job.licensed, named_users=job.named_users
         )
-    found.notes += [describe_leased_seats(job.parent)] if job.parent else []
-    found.notes += describe_missing_usage(sites, period)
+    result.notes += [describe_leased_seats(job.parent)] if job.parent else []
+    result.notes += describe_missing_usage(sites, period)
     if by_site:
-        found.sites = [SiteUsage(*astuple(row)) for row in report.shares]
-        found.sites_csv = render_usage_csv(replace(report, by="site"))
+        result.sites = [SiteUsage(*astuple(row)) for row in report.shares]
+        result.sites_csv = render_usage_csv(replace(report, by="site"))
     sheet = UsageSummaryBuilder(period)
-    found.notes += usage.gaps
-    found.steps, found.features = (
+    result.notes += usage.gaps
+    result.steps, result.features = (
         sheet.steps,
         sheet.summarize_features(report, usage.licensed.history_for),
     )
-    found.csv = render_usage_csv(report)
-    if any(use.products for use in report.features):
-        found.products_csv = render_product_csv(report)
-    found.denials = build_denial_report(usage.tables, denied) if denied.begin < denied.end else None
+    result.csv = render_usage_csv(report)
+    if any(feature_usage.products for feature_usage in report.features):
+        result.products_csv = render_product_csv(report)
+    result.denials = (
+        build_denial_report(usage.tables, denied) if denied.begin < denied.end else None
+    )
 
 
 def _replay_logs(
@@ -138,13 +148,13 @@ def _replay_logs(
     on_progress: Callable[[float], None],
 ) -> UsageLogReader:
     """Pass the logs of the pool and its sites to `usage`, and return their reader."""
-    folder, has_own = Path(job.folder), job.days.site in ("", OWN_USAGE)
+    directory, has_own = Path(job.folder), job.days.site in ("", OWN_USAGE)
     log, begin_s, done = UsageLogReader(), period.begin.timestamp(), 0.0
     since = format_timestamp(begin.timestamp())
     for reached_s in chain(
-        replay_log(read_log_parts(folder, since) if has_own else (), log, usage),
+        replay_log(read_log_parts(directory, since) if has_own else (), log, usage),
         replay_sites(
-            sites, lambda name: read_log_parts(folder / SITES / name, since), period, log, usage
+            sites, lambda name: read_log_parts(directory / SITES / name, since), period, log, usage
         ),
     ):
         done = max(done, (reached_s - begin_s) / max(job.now_s - begin_s, 1.0))
@@ -168,12 +178,12 @@ def _limit_own_resources() -> None:
         Path("/proc/self/autogroup").write_text(str(_NICE))
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
-    for kind, most in (
+    for kind, maximum in (
         (resource.RLIMIT_AS, MEMORY_LIMIT_BYTES),
         (resource.RLIMIT_CPU, CPU_LIMIT_S),
     ):
         with suppress(OSError, ValueError):  # ValueError means that the limit is already lower.
-            resource.setrlimit(kind, (most, most))
+            resource.setrlimit(kind, (maximum, maximum))
 
 
 def main() -> None:

@@ -24,7 +24,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from licraft.reports.log_events import CurrentCheckouts, LoggedClient
+from licraft.reports.log.log_events import CurrentCheckouts, LoggedClient
 from licraft.schema.events import PoolEvent
 from licraft.schema.sites import SITE_NAME_PATTERN
 from licraft.schema.usage_report import SiteUsageLog
@@ -125,13 +125,13 @@ class SiteLogCopy:
             raise OSError(errno.ENOSPC, f"less than {SITE_RESERVE_BYTES >> 20} MB are free")
         # An event from the future would be exempt from the retention period.
         latest, earliest = format_timestamp(now_s + _MAX_CLOCK_ERROR_S), first_day.isoformat()
-        kept = [event for event in events if earliest <= event.time < latest]
+        retained = [event for event in events if earliest <= event.time < latest]
         if dropped := sum(event.time >= latest for event in events):
             text = f"{dropped} events were dated in the future"
             gap = make_gap_event(format_timestamp(now_s), text, dropped)
-            events, kept = [*events, gap], [*kept, gap]
-        if kept:
-            self._files.append([msgspec.json.encode(self._anonymize(event)) for event in kept])
+            events, retained = [*events, gap], [*retained, gap]
+        if retained:
+            self._files.append([msgspec.json.encode(self._anonymize(event)) for event in retained])
         if checkouts is not None:
             _replace_file(self.directory / _CHECKOUTS, checkouts)
         before = self.status.progress
@@ -230,20 +230,23 @@ def read_checkout_list(directory: Path) -> bytes:
         return b""
 
 
-def encode_checkouts(held: CurrentCheckouts, *, names: bool) -> bytes:
+def encode_checkouts(current_checkouts: CurrentCheckouts, *, names: bool) -> bytes:
     """Encode a site's open checkouts, with or without the names of their holders."""
     if not names:
-        nameless = {id: replace(line, client=LoggedClient()) for id, line in held.checkouts.items()}
-        held = CurrentCheckouts(held.as_of, nameless)
-    return zlib.compress(msgspec.json.encode(held))
+        nameless = {
+            id: replace(event, client=LoggedClient())
+            for id, event in current_checkouts.checkouts.items()
+        }
+        current_checkouts = CurrentCheckouts(current_checkouts.as_of, nameless)
+    return zlib.compress(msgspec.json.encode(current_checkouts))
 
 
 def decode_checkouts(data: bytes) -> CurrentCheckouts:
     """Decode a site's open checkouts. Raises ValueError if they are malformed or too many."""
     try:
         held = msgspec.json.decode(decompress(data, MAX_CHECKOUT_LIST_BYTES), type=CurrentCheckouts)
-    except (msgspec.MsgspecError, RecursionError) as fault:
-        raise ValueError(f"the list of checkouts is malformed: {str(fault)[:200]}") from None
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise ValueError(f"the list of checkouts is malformed: {str(error)[:200]}") from None
     times = [*filter(None, held.as_of.values()), *(line.time for line in held.checkouts.values())]
     if not all(map(_is_plausible, times)):
         raise ValueError("the list of checkouts has an invalid time")

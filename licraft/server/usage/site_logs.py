@@ -105,8 +105,8 @@ class SiteLogs:
                     self._copies[site] = await asyncio.to_thread(self._open_copy, site)
                 now_s, day = self._context.clock.wall(), self._find_first_day()
                 is_stored = await asyncio.to_thread(self._copies[site].store, update, now_s, day)
-            except OSError as fault:
-                self._log_error(fault)
+            except OSError as error:
+                self._log_error(error)
                 raise
             self._error = ""
             return is_stored
@@ -119,8 +119,8 @@ class SiteLogs:
             supports = self._context.peers.supports
             done = [await self._fetch_from_peer(p) for p in peers if supports(p, VERSIONS_RPC)]
             self.is_ready |= any(done) or len(self._context.state.voters) == 1
-        except OSError as fault:
-            self._log_error(fault)
+        except OSError as error:
+            self._log_error(error)
             self._timer.due_s = self._context.now() + _RETRY_S
 
     async def _fetch_from_peer(self, peer: str) -> bool:
@@ -142,14 +142,14 @@ class SiteLogs:
                 own = self.get_status(theirs.site)
         return versions is not None
 
-    async def _store_from_peer(self, site: str, own: CopyStatus, update: CopyUpdate) -> bool:
+    async def _store_from_peer(self, site: str, own_status: CopyStatus, update: CopyUpdate) -> bool:
         """Store a peer's batch, and return whether to fetch another one."""
-        version = max(own.version, update.version)
+        version = max(own_status.version, update.version)
         try:
             update = msgspec.structs.replace(update, version=version)
-            return await self.store(site, own.token, update) and not update.batch.is_last
-        except ValueError as fault:
-            log.warning("a peer's copy of the usage log of %s is not valid: %s", site, fault)
+            return await self.store(site, own_status.token, update) and not update.batch.is_last
+        except ValueError as error:
+            log.warning("a peer's copy of the usage log of %s is not valid: %s", site, error)
             return False
 
     def _list_versions(self, _: str, __: None) -> list[_CopyVersion]:
@@ -164,8 +164,8 @@ class SiteLogs:
             return None
         try:
             return await asyncio.to_thread(_build_update, copy, self.sender, request)
-        except OSError as fault:
-            self._log_error(fault)
+        except OSError as error:
+            self._log_error(error)
             return None
 
     async def _delete_expired(self, copies: dict[str, SiteLogCopy]) -> None:
@@ -175,8 +175,8 @@ class SiteLogs:
                 try:
                     async with self._lock:
                         await asyncio.to_thread(copy.remove_before, day)
-                except OSError as fault:
-                    self._log_error(fault)
+                except OSError as error:
+                    self._log_error(error)
 
     def _find_first_day(self) -> date:
         """Return the first day that `usage_keep` retains."""
@@ -197,8 +197,8 @@ class SiteLogs:
             daily=config.usage_keep_s is not None,
         )
 
-    def _log_error(self, fault: OSError) -> None:
-        if (error := fault.strerror or str(fault)) != self._error:
+    def _log_error(self, failure: OSError) -> None:
+        if (error := failure.strerror or str(failure)) != self._error:
             log.error("%s: cannot store the sites' usage: %s", self._directory / SITES, error)
         self._error = error
 

@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Protocol
 
-from licraft.reports.log_events import CurrentCheckouts, UsageLogReader
-from licraft.reports.log_replay import ReportBuilder, replay_log
-from licraft.reports.log_summary import LogPart
-from licraft.reports.periods import ReportPeriod
-from licraft.reports.site_usage import can_affect
+from licraft.reports.log.log_events import CurrentCheckouts, UsageLogReader
+from licraft.reports.log.log_replay import ReportBuilder, replay_log
+from licraft.reports.log.log_summary import LogPart
+from licraft.reports.model.periods import ReportPeriod
+from licraft.reports.model.site_usage import can_affect
 from licraft.schema.usage_report import SiteUsageLog
 from licraft.server.usage.site_log_files import decode_checkouts
 
@@ -18,8 +18,10 @@ from licraft.server.usage.site_log_files import decode_checkouts
 class CompanyReportBuilder(ReportBuilder, Protocol):
     """A report that can include the logs of sites."""
 
-    def add_site(self, log: SiteUsageLog, held: CurrentCheckouts | None) -> ReportBuilder:
-        """Return the builder for a site's log, whose open checkouts are `held`, if known."""
+    def add_site(
+        self, log: SiteUsageLog, current_checkouts: CurrentCheckouts | None
+    ) -> ReportBuilder:
+        """Return the builder for a site's log, given its `current_checkouts` if they are known."""
 
 
 def replay_sites(

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.log_replay import replay_log
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.log.log_replay import replay_log
 from licraft.reports.metering import UsageMeter, make_gap
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.model.periods import ReportPeriod
 from licraft.schema.usage_report import SiteUsageLog
 from licraft.schema.usage_statement import MonthlyUsage, add_months
 from licraft.server.usage.held_checkouts import collect_held_checkouts
@@ -22,22 +22,24 @@ from licraft.server.usage.site_replay import decode_held
 
 def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None]) -> MonthlyUsage:
     """Compute the figures and gaps of a statement. `on_progress` gets a fraction from 0 to 1."""
-    folder, now = Path(job.folder), datetime.fromtimestamp(job.now_s, UTC)
+    directory, now = Path(job.folder), datetime.fromtimestamp(job.now_s, UTC)
     begin, month_end = (_start_of_day(f"{add_months(job.month, n)}-01") for n in (0, 1))
     end = min(month_end, now)
-    heard = {
+    last_heartbeats = {
         each.id: datetime.fromisoformat(each.last_heartbeat)
         for each in (job.listed.authorizations if job.listed else ())
         if each.server not in job.unreachable  # The leader's copy has no recent heartbeats.
     }
-    held = collect_held_checkouts(job.listed, job.offline) if job.listed else None
-    meter = UsageMeter(ReportPeriod(begin, end, UTC), held, heard)
+    current_checkouts = collect_held_checkouts(job.listed, job.offline) if job.listed else None
+    meter = UsageMeter(ReportPeriod(begin, end, UTC), current_checkouts, last_heartbeats)
 
-    reached = _replay_with_gaps(folder, meter, begin, now, "no_log", on_progress)
+    reached = _replay_with_gaps(directory, meter, begin, now, "no_log", on_progress)
     if job.is_log_failing:
         meter.declare_gap("log_unwritable", reached, now)
-    for site in describe_site_logs(folder, job.now_s, job.sites):
-        _add_site(folder / SITES / site.site, site, meter, ReportPeriod(begin, month_end, UTC), now)
+    for site in describe_site_logs(directory, job.now_s, job.sites):
+        _add_site(
+            directory / SITES / site.site, site, meter, ReportPeriod(begin, month_end, UTC), now
+        )
     for gap in job.site_gaps:
         since_s, until_s = max(gap.begin_s, begin.timestamp()), min(gap.end_s, job.now_s)
         if since_s <= until_s:
@@ -68,7 +70,7 @@ def _add_pool_gaps(
 
 
 def _add_site(
-    folder: Path, site: SiteUsageLog, meter: UsageMeter, month: ReportPeriod, now: datetime
+    directory: Path, site: SiteUsageLog, meter: UsageMeter, month: ReportPeriod, now: datetime
 ) -> None:
     """Add a site's usage to `meter`, and declare the time that the site has not uploaded."""
     until = datetime.fromisoformat(site.until) if site.until else month.begin
@@ -80,12 +82,12 @@ def _add_site(
         now = until
     if until > month.begin:
         own = meter.create_site_meter(site, decode_held(site), now)
-        _replay_with_gaps(folder, own, month.begin, now, "site_no_log", lambda _: None)
+        _replay_with_gaps(directory, own, month.begin, now, "site_no_log", lambda _: None)
         own.finish(now)
 
 
 def _replay_with_gaps(
-    folder: Path,
+    directory: Path,
     meter: UsageMeter,
     begin: datetime,
     now: datetime,
@@ -93,17 +95,17 @@ def _replay_with_gaps(
     on_progress: Callable[[float], None],
 ) -> datetime:
     """Pass a whole log to `meter`, declare the gaps in its files, and return where it ends."""
-    events = UsageLogReader().read([read_time_range(folder, "", "")])
-    begun = next((line.time for line in events if line.id), now)
+    events = UsageLogReader().read([read_time_range(directory, "", "")])
+    begun = next((event.time for event in events if event.id), now)
     if begun > begin:
         meter.declare_gap(no_log_kind, begin, begun)
-    for before, after in find_missing_files(folder):
+    for before, after in find_missing_files(directory):
         until = _start_of_day(after) + timedelta(days=1)
         meter.declare_gap("log_file_missing", _start_of_day(before), until)
 
     # A checkout that was lost with its server has only a grant, which may be months old.
     reader, steps = UsageLogReader(), [(begun, 0)]
-    for reached_s in replay_log(read_log_parts(folder), reader, meter):
+    for reached_s in replay_log(read_log_parts(directory), reader, meter):
         steps.append((datetime.fromtimestamp(reached_s, UTC), reader.damaged))
         on_progress((reached_s - begun.timestamp()) / max((now - begun).total_seconds(), 1.0))
     steps += [(now, reader.damaged)] * 2

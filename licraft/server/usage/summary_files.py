@@ -23,7 +23,7 @@ from typing import NamedTuple
 import msgspec
 from crc32c import crc32c
 
-from licraft.reports.log_summary import SUMMARY_VERSION, LogSummary
+from licraft.reports.log.log_summary import SUMMARY_VERSION, LogSummary
 from licraft.schema.usage_report import UsageLogFile
 from licraft.server.usage.log_files import (
     BLOCK_BYTES,
@@ -149,8 +149,8 @@ def remove_orphaned_summaries(directory: Path) -> None:
     """Delete the summaries whose log files an administrator or an earlier release has deleted."""
     found = [
         path
-        for folder in (directory, directory / EARLIER)
-        for path in folder.glob(f"usage-*{SUMMARY_SUFFIX}*")
+        for subdirectory in (directory, directory / EARLIER)
+        for path in subdirectory.glob(f"usage-*{SUMMARY_SUFFIX}*")
         if _NAME.fullmatch(path.name)
     ]
     wanted = set(map(summary_path, list_usage_files(directory))) if found else set()

@@ -81,7 +81,7 @@ class UsageLog:
         startup.
         """
         self._replay_recent_events()
-        self._loops = RepeatedCheckoutSummarizer()
+        self._summarizer = RepeatedCheckoutSummarizer()
         self._unwritten: list[PoolEvent] = []
         """The events from a failed write, which will be retried."""
         self._number = events.count
@@ -115,19 +115,19 @@ class UsageLog:
             )
             return
         news = self._events.count - self._number
-        if not (news or self._unwritten or self._loops.has_pending):
+        if not (news or self._unwritten or self._summarizer.has_pending):
             return
         if loop.time() >= self._due_s or (news > FLUSH_THRESHOLD and not self._alert):
             self._due_s = loop.time() + PAUSE_S
             self._writing = log_task_failure(loop.create_task(self._write_new_events()))
 
-    def _schedule_write_for_waiting_event(self, told: StoredEvent) -> None:
+    def _schedule_write_for_waiting_event(self, stored: StoredEvent) -> None:
         """Schedule an early write to disk when a request starts to wait.
 
         If this server restarts, it needs the `waiting` event to verify how long the client has
         waited.
         """
-        if told.event.kind is EventKind.WAITING and not self._alert:
+        if stored.event.kind is EventKind.WAITING and not self._alert:
             self._due_s = min(self._due_s, asyncio.get_running_loop().time() + SOON_S)
 
     async def close(self) -> None:
@@ -209,10 +209,10 @@ class UsageLog:
             self._unwritten = self._unwritten or self._collect_new_events(flush=flush)
             if self._unwritten:
                 await asyncio.to_thread(self._append_events, self._unwritten)
-        except OSError as fault:
+        except OSError as error:
             self._due_s = asyncio.get_running_loop().time() + _RETRY_S
-            self.is_disk_full = fault.errno == errno.ENOSPC
-            self._raise_alert("usage_log_unwritable", "written", fault)
+            self.is_disk_full = error.errno == errno.ENOSPC
+            self._raise_alert("usage_log_unwritable", "written", error)
         else:
             self._unwritten, self.is_disk_full = [], False
             if self._alert:
@@ -232,10 +232,12 @@ class UsageLog:
             events.emit(EventKind.MISSED, text, count=missed)
             self._number = events.oldest_sequence_number - 1
         news = [
-            told.event for told in events.events_after(self._number) if self._should_log(told.event)
+            stored.event
+            for stored in events.events_after(self._number)
+            if self._should_log(stored.event)
         ]
         self._number = events.count
-        return self._loops.process_events(news, asyncio.get_running_loop().time(), flush=flush)
+        return self._summarizer.process_events(news, asyncio.get_running_loop().time(), flush=flush)
 
     def _should_log(self, event: PoolEvent) -> bool:
         if event.kind is EventKind.REFUSED or event.id in self._replayed_ids:
@@ -253,16 +255,16 @@ class UsageLog:
         try:
             day = today - timedelta(seconds=keep_s)
             await asyncio.to_thread(self._files.remove_before, day.isoformat())
-        except OSError as fault:
-            log.error("%s: old events cannot be removed: %s", self._directory, fault.strerror)
+        except OSError as error:
+            log.error("%s: old events cannot be removed: %s", self._directory, error.strerror)
         finally:
             self._writing = None
 
     def _replay_recent_events(self) -> None:
         try:
             lines = self._files.read_last_lines(REPLAYED_EVENTS)
-        except OSError as fault:
-            self._raise_alert("usage_log_unreadable", "read", fault)
+        except OSError as error:
+            self._raise_alert("usage_log_unreadable", "read", error)
             return
         for event, line in _decode_lines(lines):
             if event.kind is EventKind.SUMMED:
@@ -277,9 +279,9 @@ class UsageLog:
             self._events.append(event, line)
             self._replayed_ids.add(event.id)
 
-    def _raise_alert(self, code: str, verb: str, fault: OSError) -> None:
+    def _raise_alert(self, code: str, verb: str, error: OSError) -> None:
         """Raise an alert about the usage log, and log it unless it is a repeat."""
-        detail = fault.strerror or str(fault)
+        detail = error.strerror or str(error)
         text = f"the usage log cannot be {verb}: {detail}"
         raised = make_alert(code, text, detail=detail)
         if raised != self._alert:

@@ -62,8 +62,8 @@ class PendingSnapshotWrite(Future[bytes]):
         if not self.done():
             try:
                 self.set_result(self.work())
-            except DataError as fault:
-                self.set_exception(fault)
+            except DataError as error:
+                self.set_exception(error)
 
     def result(self, timeout: float | None = None) -> bytes:
         """Complete the write and return the content written. Raise DataError if it failed."""

@@ -81,14 +81,14 @@ class EngineProcess(SimulatedProcess):
         self._backlog: list[Callable[[], None]] = []
         self._scheduled = False
         self._sync: Callable[[], None] | None = None
-        self.syncs = FsyncLatencyTracker(lambda: world.schedule.now)
+        self.fsync_latency = FsyncLatencyTracker(lambda: world.schedule.now)
         self._writing: PendingSnapshotWrite | None = None
         self._applied_index = 0
         self._term = self._led = 0
         self._watched_at = 0.0
         self._transport = SimulatedTransport(self._queue_message)
         self._joins, self._file = host.joins, host.file
-        self._addresses = AddressBook(host.name, fake_peer_addresses(host.file))
+        self._address_book = AddressBook(host.name, fake_peer_addresses(host.file))
         self._nodes: dict[str, Any] = {}
         self._listens = False
         self._leader: object = None
@@ -201,14 +201,14 @@ class EngineProcess(SimulatedProcess):
             action()
         except PowerCut as cut:
             self.world.ended(self, str(cut))
-        except DataError as fault:
+        except DataError as error:
             if not self.host.fails:
-                raise SafetyViolation(f"{self.name} stopped: {fault!r}") from fault
-            self.world.ended(self, str(fault))
-        except Exception as fault:  # Any exception would have stopped a real server.
+                raise SafetyViolation(f"{self.name} stopped: {error!r}") from error
+            self.world.ended(self, str(error))
+        except Exception as error:  # Any exception would have stopped a real server.
             raise self.world.checker.fault or SafetyViolation(
-                f"{self.name} stopped: {fault!r}"
-            ) from fault
+                f"{self.name} stopped: {error!r}"
+            ) from error
 
     def call_later(self, delay_s: float, action: Callable[[], None]) -> None:
         """Schedule `action` after `delay_s` seconds on this process's clock."""
@@ -321,7 +321,7 @@ class EngineProcess(SimulatedProcess):
     def _start_disk_sync(self, work: Callable[[], None]) -> None:
         """Start a simulated disk sync, which takes effect after the disk's latency."""
         self._sync = work
-        self.syncs.begin()
+        self.fsync_latency.begin()
         self.call_later(self._sample_disk_latency_s(), self._complete_disk_sync)
 
     def _complete_disk_sync(self) -> None:
@@ -331,14 +331,14 @@ class EngineProcess(SimulatedProcess):
             return
         work = self._sync
         assert work is not None
-        fault: OSError | None = None
+        failure: OSError | None = None
         try:
             work()
         except OSError as error:
-            fault = error
+            failure = error
         self._sync = None
-        self.syncs.end()
-        self._turns.end_sync(fault)
+        self.fsync_latency.end()
+        self._turns.end_sync(failure)
         self._run_iteration()
 
     def _mark_messages_ready(self) -> None:
@@ -349,9 +349,9 @@ class EngineProcess(SimulatedProcess):
         """
         self._report_changes()
         for link in self.links.values():
-            if link.kept:
-                link.sealed += link.kept
-                link.kept.clear()
+            if link.held_frames:
+                link.sealed += link.held_frames
+                link.held_frames.clear()
 
     def _send_ready_messages(self) -> None:
         """Send the messages that are marked as ready, and report them to the checker."""
@@ -406,7 +406,7 @@ class EngineProcess(SimulatedProcess):
     @property
     def bootstrap_servers(self) -> tuple[str, ...]:
         """The servers with which this process would bootstrap a pool; empty if the pool exists."""
-        return () if self._joins or self._addresses.index else tuple(sorted(self._file))
+        return () if self._joins or self._address_book.index else tuple(sorted(self._file))
 
     def accepts_peer(self, other: SimulatedProcess) -> bool:
         """Return whether another process is in this pool, according to the latest member list."""
@@ -420,14 +420,14 @@ class EngineProcess(SimulatedProcess):
     def _on_members_changed(self, members: MemberList) -> None:
         """Update the peer connections to match the member list in the log."""
         self.store.members = tuple(members.addresses)
-        if self._addresses.update_from_log(members):
+        if self._address_book.update_from_log(members):
             self._update_peer_connections()
 
     def _update_peer_connections(self) -> None:
         """Connect to newly added servers and disconnect from removed ones."""
         if not self._listens:
             return
-        others, node_of = self._addresses.peer_names, type(self.node.selfNode)
+        others, node_of = self._address_book.peer_names, type(self.node.selfNode)
         for name in sorted(self._nodes.keys() - others):
             link = self.links.get(name)
             if link is not None:
@@ -450,7 +450,7 @@ class EngineProcess(SimulatedProcess):
 
     def _schedule_send_members(self, link: SimulatedLink) -> None:
         """Schedule sending the member list to a peer, provided that the pool has been formed."""
-        if self._addresses.index:
+        if self._address_book.index:
             told = partial(self._send_members, link)
             self.world.schedule.after(0.0, self.run_action, told)
 
@@ -460,7 +460,7 @@ class EngineProcess(SimulatedProcess):
         Unlike Raft messages, it does not need to wait for a disk sync.
         """
         if not link.closed:
-            book = self._addresses
+            book = self._address_book
             news = {"type": "members", "index": book.index, "entries": book.entries}
             self.world.network.send_frames(link, [(b"", news)])
 
@@ -507,7 +507,7 @@ class EngineProcess(SimulatedProcess):
                 break
             if body:
                 on_message(link.peer_node, decode_message(body))
-            elif message["type"] == "members" and self._addresses.update_from_peer(
+            elif message["type"] == "members" and self._address_book.update_from_peer(
                 message["index"], message["entries"]
             ):
                 self._update_peer_connections()
@@ -526,7 +526,7 @@ class EngineProcess(SimulatedProcess):
         if link is None or link.peer_node.id != peer:
             return False
         body = encode_message(message)
-        link.kept.append((body, message))
+        link.held_frames.append((body, message))
         link.unread_bytes += len(body)
         if self._count_bytes_unread_by_peer(peer) > MAX_UNSENT_BYTES:
             self.on_link_closed(link)

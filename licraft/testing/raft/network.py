@@ -71,7 +71,8 @@ class SimulatedLink:
     __slots__ = (
         "arrives_at",
         "closed",
-        "kept",
+        "direction",
+        "held_frames",
         "lost_at",
         "other",
         "peer",
@@ -84,7 +85,6 @@ class SimulatedLink:
         "stalled_until",
         "unread_bytes",
         "wanted",
-        "way",
     )
 
     def __init__(
@@ -98,12 +98,12 @@ class SimulatedLink:
         self.process = process
         self.peer = peer
         self.peer_node: Any = None  # The Raft node that the peer named in its hello.
-        self.way = (process.name, peer)
+        self.direction = (process.name, peer)
         self.wanted = wanted
         self.other: SimulatedLink | None = None
         self.ready = False
         self.closed = False
-        self.kept: list[Frame] = []
+        self.held_frames: list[Frame] = []
         self.sealed: list[Frame] = []
         self.unread_bytes = 0
         self.arrives_at = 0.0
@@ -114,7 +114,7 @@ class SimulatedLink:
     def close_and_discard(self) -> None:
         """Close this end and discard its unsent messages."""
         self.closed = True
-        self.kept.clear()
+        self.held_frames.clear()
         self.sealed.clear()
 
 
@@ -123,7 +123,7 @@ class SimulatedNetwork:
 
     def __init__(
         self,
-        schedule: VirtualScheduler,
+        scheduler: VirtualScheduler,
         rng: random.Random,
         latency_s: float,
         *,
@@ -135,7 +135,7 @@ class SimulatedNetwork:
         reproduces a PySyncObj hazard that production code prevents (see S7 in
         docs/internals/engine.rst).
         """
-        self.schedule = schedule
+        self.scheduler = scheduler
         self.processes: dict[str, SimulatedProcess] = {}
         self.blocked: set[tuple[str, str]] = set()
         self.slow_s: dict[tuple[str, str], float] = {}
@@ -158,10 +158,10 @@ class SimulatedNetwork:
             self.dial_later(process, server, wanted)  # Connection refused.
             return
         link = SimulatedLink(process, server, wanted)
-        self.schedule.after(CONNECT_S, process.run_action, partial(self._abort_dial, link))
+        self.scheduler.after(CONNECT_S, process.run_action, partial(self._abort_dial, link))
         if acceptor is not None and self._is_reachable(process.name, server):
-            delay_s = self.latency_s(link.way)
-            self.schedule.after(
+            delay_s = self.latency_s(link.direction)
+            self.scheduler.after(
                 delay_s, acceptor.run_action, partial(self._accept_connection, link, acceptor)
             )
 
@@ -169,7 +169,7 @@ class SimulatedNetwork:
         self, process: SimulatedProcess, server: str, wanted: Callable[[], bool]
     ) -> None:
         """Retry a connection after a random delay."""
-        self.schedule.after(
+        self.scheduler.after(
             self._rng.uniform(*RETRY_S),
             process.run_action,
             partial(self.dial, process, server, wanted),
@@ -177,16 +177,16 @@ class SimulatedNetwork:
 
     def send_frames(self, link: SimulatedLink, frames: list[Frame]) -> None:
         """Send frames over a connection. They arrive after everything sent on it earlier."""
-        schedule, rng = self.schedule, self._rng
+        scheduler, rng = self.scheduler, self._rng
         self.frames += len(frames)
         while len(frames) > 1 and rng.random() < SPLIT_PROBABILITY:
             # The bytes of one write may arrive in several reads.
             middle = rng.randrange(1, len(frames))
             first, frames = frames[:middle], frames[middle:]
-            link.arrives_at = max(link.arrives_at, schedule.now + self.latency_s(link.way))
-            schedule.at(link.arrives_at, self._deliver_frames, link, first)
-        link.arrives_at = max(link.arrives_at, schedule.now + self.latency_s(link.way))
-        schedule.at(link.arrives_at, self._deliver_frames, link, frames)
+            link.arrives_at = max(link.arrives_at, scheduler.now + self.latency_s(link.direction))
+            scheduler.at(link.arrives_at, self._deliver_frames, link, first)
+        link.arrives_at = max(link.arrives_at, scheduler.now + self.latency_s(link.direction))
+        scheduler.at(link.arrives_at, self._deliver_frames, link, frames)
 
     def close_link(self, link: SimulatedLink) -> None:
         """Close one end of a simulated connection.
@@ -197,8 +197,8 @@ class SimulatedNetwork:
             return
         link.close_and_discard()
         if self._rng.random() < 0.5:
-            link.lost_at = self.schedule.now
-        self.schedule.after(self.latency_s(link.way), self._notify_peer_of_close, link)
+            link.lost_at = self.scheduler.now
+        self.scheduler.after(self.latency_s(link.direction), self._notify_peer_of_close, link)
 
     def query_leader_term(
         self, requester: SimulatedProcess, server: str, done: Callable[[int | None], None]
@@ -218,9 +218,9 @@ class SimulatedNetwork:
                 told = partial(
                     done, target.node.leading_term() if target.accepts_peer(requester) else None
                 )
-                self.schedule.after(back_s, requester.run_action, told)
+                self.scheduler.after(back_s, requester.run_action, told)
 
-        self.schedule.after(there_s, target.run_action, answer)
+        self.scheduler.after(there_s, target.run_action, answer)
 
     def remove_process(
         self, process: SimulatedProcess, links: list[SimulatedLink], *, silently: bool
@@ -234,7 +234,7 @@ class SimulatedNetwork:
             if silently:
                 link.close_and_discard()
                 if self._rng.random() < 0.5:
-                    link.lost_at = self.schedule.now
+                    link.lost_at = self.scheduler.now
             else:
                 self.close_link(link)
 
@@ -242,9 +242,9 @@ class SimulatedNetwork:
 
     def reset(self, a: str, b: str) -> None:
         """Reset the connection between two servers. Each end notices after a random delay."""
-        rng, now = self._rng, self.schedule.now
-        for way in ((a, b), (b, a)):
-            link = self._links.get(way)
+        rng, now = self._rng, self.scheduler.now
+        for direction in ((a, b), (b, a)):
+            link = self._links.get(direction)
             if link is None or link.closed:
                 continue
             notices_s = rng.choice((0.0, 0.001, 0.05, 0.5, 2.5))
@@ -254,27 +254,27 @@ class SimulatedNetwork:
                 # Frames in transit may arrive after a new connection has been established.
                 link.stalled_until = max(link.stalled_until, now + rng.uniform(0.0, 3.0))
             notice = partial(link.process.on_link_closed, link)
-            self.schedule.after(notices_s, link.process.run_action, notice)
+            self.scheduler.after(notices_s, link.process.run_action, notice)
 
-    def block(self, way: tuple[str, str]) -> None:
+    def block(self, direction: tuple[str, str]) -> None:
         """Block all traffic in one direction, given as (sender, receiver)."""
-        self.blocked.add(way)
+        self.blocked.add(direction)
 
-    def unblock(self, way: tuple[str, str]) -> None:
+    def unblock(self, direction: tuple[str, str]) -> None:
         """Let traffic flow again from one server to another.
 
         The frames that were held back arrive after a simulated retransmission delay.
         """
-        if way in self.blocked:
-            self.blocked.discard(way)
+        if direction in self.blocked:
+            self.blocked.discard(direction)
             delay_s = self._rng.uniform(0.0, RETRANSMISSION_S)
-            self.schedule.after(delay_s, self._retransmit, way)
+            self.scheduler.after(delay_s, self._retransmit, direction)
 
     def heal(self) -> None:
         """Remove all partitions and added latency."""
         self.slow_s.clear()
-        for way in sorted(self.blocked):
-            self.unblock(way)
+        for direction in sorted(self.blocked):
+            self.unblock(direction)
 
     def traffic_digest(self) -> str:
         """Return a digest of all delivered frames and their times. Identical runs have equal
@@ -288,11 +288,11 @@ class SimulatedNetwork:
         """Return whether traffic between two servers is unblocked in both directions."""
         return (a, b) not in self.blocked and (b, a) not in self.blocked
 
-    def latency_s(self, way: tuple[str, str]) -> float:
+    def latency_s(self, direction: tuple[str, str]) -> float:
         """Return a random one-way latency, which is usually small and occasionally large."""
         r = self._rng.random()
         if self.slow_s:
-            slow_s = self.slow_s.get(way)
+            slow_s = self.slow_s.get(direction)
             if slow_s is not None:
                 return slow_s * r
         r *= r
@@ -301,12 +301,12 @@ class SimulatedNetwork:
 
     def _accept_connection(self, dialing: SimulatedLink, acceptor: SimulatedProcess) -> None:
         """Accept an incoming connection and send a hello frame, or reject the connection."""
-        if dialing.closed or not self._is_reachable(*dialing.way):
+        if dialing.closed or not self._is_reachable(*dialing.direction):
             return
         if not acceptor.accepts_peer(dialing.process):
             delay_s = self.latency_s((acceptor.name, dialing.process.name))
             told = partial(self._abort_dial, dialing)
-            self.schedule.after(delay_s, dialing.process.run_action, told)
+            self.scheduler.after(delay_s, dialing.process.run_action, told)
             return
         accepted = SimulatedLink(acceptor, dialing.process.name, None)
         accepted.other, dialing.other = dialing, accepted
@@ -316,7 +316,7 @@ class SimulatedNetwork:
     def _complete_handshake(self, link: SimulatedLink) -> None:
         """Pass a connection to its process once the peer's hello has arrived."""
         link.ready = True
-        self._links[link.way] = link
+        self._links[link.direction] = link
         link.process.on_link_ready(link)
 
     def _abort_dial(self, dialing: SimulatedLink) -> None:
@@ -331,23 +331,23 @@ class SimulatedNetwork:
 
         Frames are held back while a network partition blocks traffic to that end.
         """
-        now, end = self.schedule.now, link.other
+        now, end = self.scheduler.now, link.other
         if end is None or now > link.lost_at:
             return
         if now < link.stalled_until:
-            self.schedule.at(link.stalled_until, self._deliver_frames, link, frames)
+            self.scheduler.at(link.stalled_until, self._deliver_frames, link, frames)
             return
-        if link.way in self.blocked or link.way in self._waiting:
-            self._waiting.setdefault(link.way, []).append((link, frames))
+        if link.direction in self.blocked or link.direction in self._waiting:
+            self._waiting.setdefault(link.direction, []).append((link, frames))
             return
         end.process.run_action(partial(self._pass_to_receiver, link, end, frames))
         if end.closed and not link.closed and link.peer in self.processes:
-            self.schedule.after(self.latency_s(end.way), self._notify_peer_of_close, end)
+            self.scheduler.after(self.latency_s(end.direction), self._notify_peer_of_close, end)
 
-    def _retransmit(self, way: tuple[str, str]) -> None:
+    def _retransmit(self, direction: tuple[str, str]) -> None:
         """Deliver the frames that a network partition held back, now that it has ended."""
-        if way not in self.blocked:
-            for link, frames in self._waiting.pop(way, ()):
+        if direction not in self.blocked:
+            for link, frames in self._waiting.pop(direction, ()):
                 self._deliver_frames(link, frames)
 
     def _pass_to_receiver(
@@ -361,7 +361,7 @@ class SimulatedNetwork:
         link.unread_bytes -= sum([len(frame[0]) for frame in frames])
         if end.closed and not (self.stale and end.ready):
             return
-        self._seen.update(_TIME.pack(self.schedule.now))
+        self._seen.update(_TIME.pack(self.scheduler.now))
         for frame in frames:
             self._seen.update(frame[0])
         end.received_at = end.process.clock()
@@ -376,7 +376,7 @@ class SimulatedNetwork:
     def _notify_peer_of_close(self, link: SimulatedLink) -> None:
         """Notify the other end of a connection that this end has closed."""
         end = link.other
-        if end is None or end.closed or link.way in self.blocked:
+        if end is None or end.closed or link.direction in self.blocked:
             return
         if end.ready:
             end.process.run_action(partial(end.process.on_link_closed, end))

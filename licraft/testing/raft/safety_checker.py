@@ -26,15 +26,15 @@ class SafetyViolation(AssertionError):
 class CommittedEntry(NamedTuple):
     """The entry committed at one log index, and a digest of all commands up to that index.
 
-    `known_in` is an upper bound on the Raft term in which the entry was committed: the term in
-    which a server first applied it. An entry may be committed in a later term than the one in which
-    it was created.
+    `max_commit_term` is an upper bound on the Raft term in which the entry was committed: the term
+    in which a server first applied it. An entry may be committed in a later term than the one in
+    which it was created.
     """
 
     content: bytes
     term: int
     digest: bytes
-    known_in: int
+    max_commit_term: int
 
 
 class LeadershipClaim(NamedTuple):
@@ -71,12 +71,12 @@ class RaftSafetyChecker:
         self._rounds: dict[str, int] = {}
         self._allowed_candidates: set[str] = set()
 
-    def record_violation(self, what: str) -> SafetyViolation:
+    def record_violation(self, description: str) -> SafetyViolation:
         """Create and return a SafetyViolation for the caller to raise.
 
         The first violation is also stored, because PySyncObj may swallow the exception.
         """
-        fault = SafetyViolation(what)
+        fault = SafetyViolation(description)
         self.fault = self.fault or fault
         return fault
 
@@ -174,7 +174,7 @@ class RaftSafetyChecker:
             (
                 known
                 for known in reversed(self.member_lists)
-                if self.history[known.index].known_in < term
+                if self.history[known.index].max_commit_term < term
             ),
             self.member_lists[0],
         )
@@ -220,7 +220,7 @@ class RaftSafetyChecker:
         # Consider only entries committed in earlier terms: a paused leader may be observed after
         # its successors have committed more.
         committed = len(self.history)
-        while self.history[committed - 1].known_in >= term:
+        while self.history[committed - 1].max_commit_term >= term:
             committed -= 1
         if last < committed - 1:
             raise self.record_violation(
@@ -294,13 +294,13 @@ class RaftSafetyChecker:
             )
         self.succeeded[command] = self.index_of[command]
 
-    def check_proposal_failure(self, server: str, command: bytes, fault: BaseException) -> None:
+    def check_proposal_failure(self, server: str, command: bytes, error: BaseException) -> None:
         """Check that a command reported as NotExecuted is not committed, now or later."""
-        if not isinstance(fault, NotExecuted):
+        if not isinstance(error, NotExecuted):
             self.unknown += 1
             return
         if command in self.index_of:
-            raise self.record_violation(f"{server} reports {command!r} as never executed: {fault}")
+            raise self.record_violation(f"{server} reports {command!r} as never executed: {error}")
         self.never_executed.add(command)
 
     def check_final_state(self, states: Mapping[str, tuple[int, bytes]]) -> None:

@@ -57,13 +57,13 @@ class RetryTolerantChecker(RaftSafetyChecker):
         self.index_of[command] = index
         self.never_executed.discard(command)
 
-    def check_proposal_failure(self, server: str, command: bytes, fault: BaseException) -> None:
+    def check_proposal_failure(self, server: str, command: bytes, error: BaseException) -> None:
         """Count a failed proposal if its outcome is unknown, but check nothing.
 
         The base class checks that a command reported as not executed is never committed. That check
         does not apply here, because the command may be retried and then succeed.
         """
-        self.unknown += not isinstance(fault, NotExecuted)
+        self.unknown += not isinstance(error, NotExecuted)
 
 
 class CheckedStateMachine:
@@ -74,10 +74,10 @@ class CheckedStateMachine:
         server: str,
         checker: RaftSafetyChecker,
         before: Callable[[int], None],
-        state: ReplicatedState,
+        replicated: ReplicatedState,
         after: Callable[[int], None],
     ) -> None:
-        """Wrap `state`. `before` and `after` are called with each log index as it is applied."""
+        """`before` and `after` are called with each log index as it is applied."""
         self.index = 1
         self.digest = b""
         self.members_index = 0
@@ -85,7 +85,7 @@ class CheckedStateMachine:
         self._server = server
         self._checker = checker
         self._before = before
-        self._state = state
+        self._replicated = replicated
         self._after = after
 
     def apply(self, index: int, command: bytes) -> object:
@@ -99,26 +99,26 @@ class CheckedStateMachine:
         self.digest = extend_history_digest(self.digest, index, command)
         if self.digest != self._checker.history[index].digest:
             raise self._checker.record_violation(f"{self._server} has another state at {index}")
-        result = self._state.apply(index, command)
+        result = self._replicated.apply(index, command)
         self._report_members()
         self._after(index)
         return result
 
     def _report_members(self) -> None:
         """Report the member list to the safety checker if it has changed."""
-        if self._state.members_index != self.members_index:
-            members = self._state.members()
+        if self._replicated.members_index != self.members_index:
+            members = self._replicated.members()
             if members is not None:
                 self.members_index = members.index
                 self._checker.check_member_list(self._server, members)
 
     def members(self) -> MemberList | None:
         """Return the members, or None before the pool is formed."""
-        return self._state.members()
+        return self._replicated.members()
 
     def voters_after(self, command: bytes) -> frozenset[str] | None:
         """Return the voters after applying `command`, or None if it is not a membership change."""
-        return self._state.voters_after(command)
+        return self._replicated.voters_after(command)
 
     def catch_up(self, index: int) -> None:
         """Tell the safety checker that the no-op log entries up to `index` were applied."""
@@ -129,7 +129,7 @@ class CheckedStateMachine:
 
     def snapshot(self) -> bytes:
         """Serialize the digest and the replicated state."""
-        return bytes([len(self.digest)]) + self.digest + self._state.snapshot()
+        return bytes([len(self.digest)]) + self.digest + self._replicated.snapshot()
 
     def restore(self, index: int, snapshot: bytes) -> None:
         """Restore a snapshot, which must not be older than the current state."""
@@ -140,7 +140,7 @@ class CheckedStateMachine:
         end = 1 + snapshot[0]
         self.index, self.digest = index, snapshot[1:end]
         self._checker.check_snapshot_restore(self._server, index, self.digest)
-        self._state.restore(index, snapshot[end:])
+        self._replicated.restore(index, snapshot[end:])
         self._report_members()
         self._after(index)
         self.on_restored()
@@ -170,12 +170,12 @@ class SimulatedRaftLog:
         self._crashed_engines: list[SimulatedRaftEngine] = []
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop), "engines are simulated in virtual time"
-        schedule = VirtualScheduler(loop)
+        scheduler = VirtualScheduler(loop)
         self.world = SimulationContext(
             conditions=SimulationSettings(),
-            schedule=schedule,
+            schedule=scheduler,
             clock=EngineClock(loop),
-            network=SimulatedNetwork(schedule, random_source, LATENCY_S),
+            network=SimulatedNetwork(scheduler, random_source, LATENCY_S),
             checker=self.checker,
             rng=random_source,
             ended=self._on_process_exit,
@@ -291,11 +291,11 @@ class SimulatedRaftLog:
         """Keep a reference to a crashed engine, so that asyncio does not warn about its tasks."""
         self._crashed_engines.append(engine)
 
-    def _on_process_exit(self, process: SimulatedProcess, why: str) -> None:
+    def _on_process_exit(self, process: SimulatedProcess, reason: str) -> None:
         if self.on_ended is None:
-            raise self.checker.record_violation(f"{process.name} stopped: {why}")
+            raise self.checker.record_violation(f"{process.name} stopped: {reason}")
         process.end(power=False)
-        self.on_ended(process.name, why)
+        self.on_ended(process.name, reason)
 
 
 class CheckedProposal(ProposalCallback):
@@ -421,8 +421,8 @@ class SimulatedRaftEngine(StoppableEngine):
             raise PeerUnreachable(f"{server} has gone")
         try:
             answer = await peer.handler(self.server, body)
-        except Exception as fault:  # As on a real network, any remote error looks like this one.
-            raise PeerUnreachable(f"{server} could not answer: {fault!r}") from fault
+        except Exception as error:  # As on a real network, any remote error looks like this one.
+            raise PeerUnreachable(f"{server} could not answer: {error!r}") from error
         await asyncio.sleep(log.world.network.latency_s((server, self.server)))
         if not log.linked(self.server, server):
             await asyncio.get_running_loop().create_future()
@@ -440,7 +440,7 @@ class SimulatedRaftEngine(StoppableEngine):
             leads=node.is_established_leader and not self._is_terminated,
             connected=frozenset(self.process.links),
             caught_up=node.caught_up_learners,
-            syncs=self.process.syncs,
+            syncs=self.process.fsync_latency,
             member_ids={name: link.peer_node.id for name, link in self.process.links.items()},
         )
 

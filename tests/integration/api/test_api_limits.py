@@ -214,7 +214,7 @@ async def test_an_idle_connection_frees_its_parser_and_stays_usable():
         for _ in range(2):
             await wire.send(request("GET", "/healthz"))
             assert (await wire.answer()).status == 200
-            await until(lambda: server._open_connections()[0]._reader is None)
+            await until(lambda: server._open_connections()[0]._parser is None)
 
 
 async def test_pipelined_responses_stay_in_order_when_one_request_waits():

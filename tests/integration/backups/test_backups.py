@@ -219,7 +219,7 @@ def test_a_state_larger_than_any_other_request_or_response_is_saved_and_restored
         until_s, who = state.time_s + 86_400, ClientIdentity("c" * 32, "ann", "lap7", 1, "cad")
         pad = "x" * 25_000  # Few large entries cost less time than 100,000 real ones.
         for number in range(700):
-            state.kept[f"k{number}"] = PoolHeldSeats(
+            state.pool_held[f"k{number}"] = PoolHeldSeats(
                 HoldPurpose.OFFLINE, "cad", 1, who, until_s, until_s, pad
             )
         client.restore(msgspec.structs.replace(saved, state=encode_backup(state)))

@@ -449,7 +449,7 @@ def test_an_older_list_does_not_replace_a_newer_one(pool, clock):
             clock.advance(20)
             eventually(lambda: seat.remaining == 60)
             assert client._loop_thread is not None
-            assert client._loop_thread.client._routes.server_list_version == version
+            assert client._loop_thread.client._server_selector.server_list_version == version
         alpha.stop()
         clock.advance(20)
         eventually(lambda: seat.server == "gamma")
@@ -475,7 +475,7 @@ def test_client_falls_back_to_configured_urls_when_all_servers_were_replaced(poo
             with client.checkout("cad") as seat:
                 assert seat.server == "alpha"
             assert client._loop_thread is not None
-            assert client._loop_thread.client._routes.listed_urls == tuple(pool.urls)
+            assert client._loop_thread.client._server_selector.listed_urls == tuple(pool.urls)
         assert gamma.url in pool.urls
     finally:
         old.close()
@@ -514,7 +514,7 @@ def test_invalid_server_list_is_ignored(pool, clock, servers):
             eventually(lambda: seat.remaining >= 40)
         eventually(lambda: seat.state is SeatState.HELD)
         assert client._loop_thread is not None
-        assert client._loop_thread.client._routes.listed_urls == tuple(pool.urls)
+        assert client._loop_thread.client._server_selector.listed_urls == tuple(pool.urls)
         assert all(beat["servers_version"] == 1 for beat in alpha.calls(BEAT))
 
 

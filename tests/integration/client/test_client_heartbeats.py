@@ -135,7 +135,7 @@ def test_a_seat_that_expired_meanwhile_is_not_confirmed(pool, clock):
         alpha.stop()
         clock.advance(20)
         eventually(lambda: seat.id != old)
-        eventually(lambda: not client._loop_thread.client._keeper._heartbeat_tasks)
+        eventually(lambda: not client._loop_thread.client._checkout_manager._heartbeat_tasks)
         assert len(beta.calls(BEAT)) == 1
 
 

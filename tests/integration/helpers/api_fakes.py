@@ -171,7 +171,7 @@ class FakeLicenseServer:
         # With these mocks, `GET /metrics` reports no servers and no features.
         self.engine = self.lease = self.state = self.grants = MagicMock()
         self.engine.status().syncs = self.state.uplink = None
-        self.access_rules = self.products = MagicMock()
+        self.policy_evaluator = self.products = MagicMock()
         denials = MagicMock(list_recent=self.latest_denials)
         self.activity = SimpleNamespace(
             denials=denials,
@@ -200,7 +200,7 @@ class FakeLicenseServer:
         )
         self.admin = admin = SimpleNamespace(
             views=self,
-            changes=self,
+            change_handlers=self,
             subscriptions=self,
             queue=SimpleNamespace(
                 list_waiting=self.queue, move_to_front=self.move_to_front_of_queue

@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 from support.processes import ServerPool
 
-from licraft.cli.common.input_files import read_license
-from licraft.cli.common.license_requests import read_pool_key
+from licraft.cli.common.parameters.input_files import read_license
+from licraft.cli.common.parameters.license_requests import read_pool_key
 from licraft.cli.main import cli
 from licraft.cli.site.site_file import read_site_file
 from licraft.client import Client

@@ -10,8 +10,8 @@ from integration.helpers.client_responses import CHECKIN, GRANT
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from support.short_commands import run
 
-from licraft.cli.common import fast_http
-from licraft.cli.common.connection_settings import PoolOptions
+from licraft.cli.common.connection import fast_http
+from licraft.cli.common.connection.connection_settings import PoolOptions
 from licraft.cli.report import usage_logs
 from licraft.client import Client, PoolUnavailable
 

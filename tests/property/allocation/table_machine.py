@@ -104,9 +104,9 @@ class TableMachine(RuleBasedStateMachine):
         """Return the server to which the state redirects a client with a token from this server."""
         members = self.pool.state.servers
         for _ in FOUR:
-            if server not in members or id not in members[server].gone:
+            if server not in members or id not in members[server].moved_checkouts:
                 break
-            server = members[server].gone[id][0]
+            server = members[server].moved_checkouts[id][0]
         return server if not server or server in members else None
 
     def now_and_then(self) -> bool:
@@ -196,7 +196,7 @@ class TableMachine(RuleBasedStateMachine):
         if not self.there(server) or id in self.holders.home:
             return
         member, feature = self.pool.state.servers[server], self.feature
-        if not member.may_grant or id in member.gone or feature.excess_seats:
+        if not member.may_grant or id in member.moved_checkouts or feature.excess_seats:
             return
         if count <= self.unused(server) - feature.seats_due_for_release(server):
             self.holders.grant(id, server, count)
@@ -294,7 +294,7 @@ class TableMachine(RuleBasedStateMachine):
         self.holders.forget(index)
         for server in self.pool.state.servers.values():
             if server.is_active or server.reclaimed:
-                assert all(moved > index for _, moved in server.gone.values())
+                assert all(moved > index for _, moved in server.moved_checkouts.values())
 
     # -- servers --------------------------------------------------------------------------------
 
@@ -527,7 +527,7 @@ class TableMachine(RuleBasedStateMachine):
     @invariant()
     def seats_are_neither_made_nor_lost(self):
         feature = self.feature
-        parts = [feature.free, feature.commuters, *feature.allocations.values()]
+        parts = [feature.free, feature.pool_held, *feature.allocations.values()]
         assert min(parts) >= 0
         assert sum(parts) == feature.deployed
         assert 0 <= feature.desired_seats_in_service <= feature.entitled

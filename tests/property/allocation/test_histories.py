@@ -49,7 +49,7 @@ def test_the_seats_are_where_the_model_has_them(log):
             pool = state.table.features[feature]
             assert seats_of(state, feature) == model.placed(feature)
             assert pool.desired_seats_in_service == model.goal[feature]
-            assert {b.server: (b.id, b.want, b.need) for b in pool.pending.values()} == {
+            assert {b.server: (b.id, b.wanted_seats, b.need) for b in pool.pending.values()} == {
                 name: (w.id, w.want, w.need) for name, w in model.wishes[feature].items()
             }
 

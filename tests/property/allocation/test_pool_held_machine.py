@@ -94,7 +94,7 @@ class PoolHeldMachine(TableMachine):
         server = self.holders.home[id]
         count = self.holders.records[server][id]
         until_s = self.pool.state.time_s + days * DAY_S
-        known, deployed = id in self.pool.state.kept, self.feature.deployed
+        known, deployed = id in self.pool.state.pool_held, self.feature.deployed
         command = KeepSeats(server, id, CAD, count, NOBODY, until_s, "lap7")
         outcome = self.commit(command, server)
         assert (outcome.effect is CommandEffect.DONE) == (not known and not is_step_checkout(id))
@@ -285,8 +285,8 @@ class PoolHeldMachine(TableMachine):
 
     @invariant()
     def kept_seats_are_nobody_elses(self):
-        assert self.pool.feature().commuters == sum(each.idle for each in self.kept.values())
-        state = {id: kept for id, kept in self.pool.state.kept.items() if not kept.written_off}
+        assert self.pool.feature().pool_held == sum(each.idle for each in self.kept.values())
+        state = {id: kept for id, kept in self.pool.state.pool_held.items() if not kept.written_off}
         assert {id: kept.idle_count for id, kept in state.items()} == {
             id: account.idle for id, account in self.kept.items()
         }
@@ -294,7 +294,7 @@ class PoolHeldMachine(TableMachine):
     @invariant()
     def the_state_knows_every_step(self):
         """A server that has lost its ledger recovers its steps from the replicated state."""
-        for id, kept in self.pool.state.kept.items():
+        for id, kept in self.pool.state.pool_held.items():
             for step, lent in kept.lent.items():
                 assert self.holders.home[step] == lent.server
                 assert self.kept[id].lent[step] == lent.count
@@ -306,7 +306,7 @@ TestPoolHeld.settings = examples(3, steps=60)
 
 def _copies(self: FeatureSeats, server: str, count: int):
     """The server may grant the seats again."""
-    self.commuters += count
+    self.pool_held += count
     self.deployed += count
 
 

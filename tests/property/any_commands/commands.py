@@ -116,7 +116,7 @@ class Scene:
         """The checkout of a job's step with its feature, or any other."""
         steps = [
             (id, kept.feature, lent)
-            for kept in self.state.kept.values()
+            for kept in self.state.pool_held.values()
             for id, lent in kept.lent.items()
         ]
         return self.pick(
@@ -131,7 +131,7 @@ class Scene:
     @property
     def away(self) -> str:
         """Return the id of some pool-held seats."""
-        return self.pick(self.state.kept, self.id)
+        return self.pick(self.state.pool_held, self.id)
 
     @property
     def until_s(self) -> int:
@@ -180,16 +180,16 @@ class Scene:
         )
         written_off = replace(kept, feature="unlicensed", count=0)
         features = {
-            "cad": FeatureSeats("cad", retired=1, deployed=self.few, commuters=self.few),
+            "cad": FeatureSeats("cad", retired=1, deployed=self.few, pool_held=self.few),
             "sim": FeatureSeats(
-                "sim", deployed=2, commuters=2, target={"alpha": 1}, own_target=True
+                "sim", deployed=2, pool_held=2, target={"alpha": 1}, own_target=True
             ),
         }
         return PoolState(
             "acme",
             table=AllocationTable(features),
             clock_s=BEGIN_S + self.one_of(0, DAY_S),
-            kept={self.id: kept, booked_seats_id("4711", "sim"): booked, "lost": written_off},
+            pool_held={self.id: kept, booked_seats_id("4711", "sim"): booked, "lost": written_off},
             bookings={"4711": Booking({"sim": 2}, CLIENT, 0, 10, self.until_s, 1)},
         )
 
@@ -251,10 +251,10 @@ def _lend(s: Scene) -> site.LendBooked:
     ]
     id, feature = s.pick(held, (s.id, s.feature))
     entry, product = booked_seats_id(job_of_checkout(id), feature), None
-    if (kept := s.state.kept.get(entry)) is not None and kept.product is not None:
+    if (kept := s.state.pool_held.get(entry)) is not None and kept.product is not None:
         feature, product = kept.feature, kept.product._replace(seats=1)
     claim = site.TakeRight(
-        *(s.server.name, id, feature, 1, s.state.rights.policy, (), (), (), s.version, (), entry),
+        *(s.server.name, id, feature, 1, s.state.quotas.policy, (), (), (), s.version, (), entry),
         terms=s.one_of(None, (("basic", 2, 2), ("pro", 1, 1))),
         sequence=s.state.license.sequence,
     )
@@ -464,7 +464,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.id,
         s.feature,
         s.few,
-        s.state.rights.policy,
+        s.state.quotas.policy,
         s.keys,
         s.one_of((), (("a", 2),)),
         s.one_of((), (("a", 1), ("rest", 0))),
@@ -477,19 +477,19 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     ),
     site.NoteRights: lambda s: site.NoteRights(
         s.server.name,
-        s.state.rights.begun,
+        s.state.quotas.recount_index,
         ((id := s.id, s.feature, s.few * s.often, s.keys),),
         s.often,
         products={id: demand.claim} if (demand := s.product_demand) else {},
     ),
     site.EndRights: lambda s: site.EndRights(s.server.name, (s.id, s.id)),
-    RenameClaim: lambda s: RenameClaim(s.server.name, s.pick(s.state.rights.held, "a"), s.id),
+    RenameClaim: lambda s: RenameClaim(s.server.name, s.pick(s.state.quotas.claims, "a"), s.id),
     RekeyClaim: lambda s: RekeyClaim(
         s.server.name,
         s.id,
         s.feature,
         s.few,
-        s.state.rights.policy,
+        s.state.quotas.policy,
         s.keys,
         s.keys,
         s.one_of((), (("a", 2),)),

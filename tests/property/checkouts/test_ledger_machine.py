@@ -151,7 +151,7 @@ class LedgerMachine(RuleBasedStateMachine):
         request = Request(id, feature, count, client)
 
         async def enqueue() -> Waiter:
-            waiting, until_s = self.grants.waiting, self.now_s + 10.0
+            waiting, until_s = self.grants.wait_queue, self.now_s + 10.0
             waiter = waiting.create_waiter(id, client, BorrowReason.REQUEST)
             standing = WaitCondition(feature, count, DEFAULT_PRIORITY)
             waiter.evaluate, waiter.set_aside = lambda: standing, partial(self.take, request)
@@ -176,14 +176,14 @@ class LedgerMachine(RuleBasedStateMachine):
         waiting = [pair for pair in self.waiters if not pair[0].said]
         request, waiter = data.draw(st.sampled_from(waiting))
         waiter.decision.cancel()
-        self.grants.waiting.dequeue(waiter)
+        self.grants.wait_queue.dequeue(waiter)
         request.said = "gave up"
         self.oracle.queue.remove(request)
         self.serve(request.feature)  # As `SeatAcquirer` does.
 
     @rule(code=st.sampled_from([DenialCode.DRAINING, DenialCode.NO_QUORUM]))
     def turn_away(self, code: DenialCode) -> None:
-        self.grants.waiting.deny_all(code)
+        self.grants.wait_queue.deny_all(code)
         for request in self.oracle.queue:
             request.said = str(code)
         self.oracle.queue.clear()

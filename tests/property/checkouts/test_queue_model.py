@@ -213,7 +213,7 @@ class Run:
     async def install_policy(self):
         server = self.pool.server(self.pool.leader)
         text = policy_text(server.state.policy.number + 1, self.model.rules)
-        answer = await server.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+        answer = await server.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
         assert not isinstance(answer, Problem), answer
         assert not read_policy(text).errors
 
@@ -257,7 +257,7 @@ class Run:
         assert all(len(seat.programs) <= model.per_seat for seat in model.seats), story
         servers = [self.pool.server(name) for name in self.pool.names]
         in_use = sum(server.grants.ledger.in_use.get("cad", 0) for server in servers)
-        in_use += servers[0].state.table.features["cad"].commuters
+        in_use += servers[0].state.table.features["cad"].pool_held
         assert in_use == model.used() == after.used(), f"seats in use differ\n{story}"
 
     async def compare_views(self):

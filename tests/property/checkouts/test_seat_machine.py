@@ -100,7 +100,7 @@ class SeatMachine(RuleBasedStateMachine):
             wire, routes, self.now, client_id="c", read_timeout_s=5.0, chance=chance
         )
         self.granter = CheckoutRequester(wire, routes, self.keeper, self.now, read_timeout_s=5.0)
-        renewer = self.keeper._renewer
+        renewer = self.keeper._heartbeat_sender
         heard = renewer._apply_response
 
         def hear(
@@ -518,21 +518,21 @@ def _moves_without_new_token(self: HeldCheckout, url: str, id: str, token: str, 
 
 def _replaces_without_new_token(self: HeldCheckout, new: HeldCheckout) -> bool:
     """Reacquired seats keep the token of the lost seats."""
-    self._tenure = new.current_validity()
+    self._validity = new.current_validity()
     return True
 
 
-async def _does_not_disown(self: CheckoutRequester, url: str, named: object):
+async def _does_not_disown(self: CheckoutRequester, url: str, sent_request: object):
     """A grant whose response was lost is never checked in."""
 
 
-async def _does_not_give_back(self: CheckoutManager, tokens: list[str], home: str) -> bool:
+async def _does_not_give_back(self: CheckoutManager, tokens: list[str], owner_url: str) -> bool:
     """A checkin is reported as done, but never sent."""
     return True
 
 
 def _does_not_report(
-    self: CheckoutManager, hold: HeldCheckout, refusal: LicraftError | None = None
+    self: CheckoutManager, checkout: HeldCheckout, refusal: LicraftError | None = None
 ):
     """The application is not notified of a lost seat."""
 

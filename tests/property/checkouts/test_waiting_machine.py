@@ -47,7 +47,7 @@ class OrderMachine(RuleBasedStateMachine):
     async def begin(self):
         await self.pool.__aenter__()
         await self.pool.install({"cad": SEATS})
-        await self.pool.server("alpha").admin.changes.install_policy(PolicyRequest(POLICY))
+        await self.pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(POLICY))
         await self.pool.advance(1.0)
         for number in range(SEATS):
             _, seat = await self.pool.checkout(NAMES[number % 3], CheckoutRequest("cad"))

@@ -186,7 +186,7 @@ class LevelingMachine(RuleBasedStateMachine):
         charges, leveled = sum(group_charges(self.uses).values()), self.units.leveled
         assert leveled >= charges, f"the groups hold only {leveled} of {charges} units"
         assert leveled <= charges, f"the groups hold {leveled} units, but cost {charges}"
-        assert self.state.rights.held.keys() == self.programs.keys()
+        assert self.state.quotas.claims.keys() == self.programs.keys()
 
 
 TestLeveling = LevelingMachine.TestCase

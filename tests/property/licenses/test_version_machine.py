@@ -274,7 +274,7 @@ class VersionMachine(RuleBasedStateMachine):
         both = {v: licensed.get(v, 0) + expiring.get(v, 0) for v in {**licensed, **expiring}}
         self.licenses.append(both)
         await self.wait_for_leader()
-        await self.pool.server(self.pool.leader).admin.changes.install_license(text)
+        await self.pool.server(self.pool.leader).admin.change_handlers.install_license(text)
         await self.pool.until(
             lambda: all(
                 self.pool.server(name).state.license.sequence == sequence
@@ -320,7 +320,7 @@ class VersionMachine(RuleBasedStateMachine):
             self.policy += 1
             await self.wait_for_leader()
             request = PolicyRequest(POLICY.format(self.policy))
-            await self.pool.server(self.pool.leader).admin.changes.install_policy(request)
+            await self.pool.server(self.pool.leader).admin.change_handlers.install_policy(request)
 
         self.run(install())
 
@@ -337,8 +337,8 @@ class VersionMachine(RuleBasedStateMachine):
                 self.pool.start(name)
             await self.pool.until(self.pool.serving, "all serve", within_s=200.0)
             await self.pool.advance(2.5 * TTL_S)
-            rights = self.pool.server(self.pool.leader).state.rights
-            assert (rights.held, rights.counts, rights.versions) == ({}, {}, {})
+            rights = self.pool.server(self.pool.leader).state.quotas
+            assert (rights.claims, rights.counts, rights.versions) == ({}, {}, {})
             for version, seats in self.licenses[0].items():
                 asked = 3000 if version == ALL else version
                 answers = [await self.ask(self.pool.leader, asked) for _ in range(seats + 1)]

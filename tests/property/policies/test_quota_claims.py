@@ -48,7 +48,7 @@ STEPS = st.lists(
 
 
 def pool() -> PoolState:
-    state = PoolState(version=2, rights=QuotaState(1))
+    state = PoolState(version=2, quotas=QuotaState(1))
     state.servers = {name: ServerState(name, "", "", 1, ServerStatus.UP) for name in SERVERS}
     state.table.features["cad"] = FeatureSeats("cad", SEATS, deployed=SEATS, free=SEATS)
     for serial, name in enumerate(SERVERS, start=1):
@@ -70,15 +70,15 @@ def test_no_limit_is_exceeded_and_no_reservation_is_violated(steps):
             if outcome.effect == "done":
                 held[str(index)] = (user, count)
         elif what == "end" and id:
-            (owner,) = state.rights.held[id].servers
+            (owner,) = state.quotas.claims[id].servers
             apply(state, index, LogEntry(owner, 1, index, (EndRights(owner, (id,)),)))
             del held[id]
         elif what == "move" and id:
-            (owner,) = state.rights.held[id].servers
+            (owner,) = state.quotas.claims[id].servers
             if owner != server:
                 move_claim(state, state.table.features["cad"], id, held[id][1], owner, server)
         elif what == "lose":
-            at = {id: right.servers for id, right in state.rights.held.items()}
+            at = {id: right.servers for id, right in state.quotas.claims.items()}
             held = {id: each for id, each in held.items() if at[id] != (server,)}
             release_server_quota_claims(state, server, [])
         check(state, held)
@@ -86,7 +86,7 @@ def test_no_limit_is_exceeded_and_no_reservation_is_violated(steps):
 
 def check(state: PoolState, held: dict[str, tuple[str, int]]):
     has = {user: sum(n for who, n in held.values() if who == user) for user in USERS}
-    assert state.rights.held.keys() == held.keys()
+    assert state.quotas.claims.keys() == held.keys()
     assert max(has.values()) <= 4
     assert has["carl"] + has["dora"] <= 5
     assert sum(has.values()) <= SEATS

@@ -75,7 +75,7 @@ class Pool:
         number = self.state.policy.number + 1
         self.policy = read_policy(f"number: {number}\nrules:\n{''.join(rules)}")
         assert not self.policy.errors
-        self.state.rights = self.state.rights.copy_for_new_policy(number, 0)
+        self.state.quotas = self.state.quotas.copy_for_new_policy(number, 0)
         held = tuple((id, "cad", n, self.demand(who).keys) for id, who, n in self.held)
         assert self.commit(NoteRights("alpha", 0, held, complete=True))
 
@@ -93,7 +93,7 @@ class Pool:
             found = self.policy.list_version_reservations("cad", TODAY)
             newer = tuple((key, seats) for _, key, seats in found)
         parts = demand.keys, demand.limits, demand.reserved, self.version, newer
-        command = TakeRight("alpha", id, "cad", count, self.state.rights.policy, *parts)
+        command = TakeRight("alpha", id, "cad", count, self.state.quotas.policy, *parts)
         granted = self.commit(command) and count <= self.seats - self.used()
         if granted:
             self.held.append((id, user, count))

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from licraft.reports.checkouts import CheckoutHistory
-from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_events import CurrentCheckouts, LoggedClient, UsageEvent
+from licraft.reports.model.periods import ReportPeriod
 
 ZERO = datetime(2026, 11, 2, tzinfo=UTC)
 SERVERS = ("alpha", "beta", "gamma")

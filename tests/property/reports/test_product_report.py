@@ -14,10 +14,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from licraft.reports.checkouts import CheckoutHistory
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.log_replay import replay_log
-from licraft.reports.periods import ReportPeriod
-from licraft.reports.summarizer import DENIAL_DELAY_S
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.log.log_replay import replay_log
+from licraft.reports.log.summarizer import DENIAL_DELAY_S
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent

@@ -8,10 +8,10 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import ReportPeriod
-from licraft.reports.summarizer import DENIAL_DELAY_S
-from licraft.reports.usage_model import PERCENTILES
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.log.summarizer import DENIAL_DELAY_S
+from licraft.reports.model.periods import ReportPeriod
+from licraft.reports.model.usage_model import PERCENTILES
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import EventKind, PoolEvent

@@ -18,15 +18,15 @@ from hypothesis import strategies as st
 from licraft.reports import usage_report_builder
 from licraft.reports.checkouts import CheckoutHistory
 from licraft.reports.denials import build_denial_report
-from licraft.reports.log_events import (
+from licraft.reports.log.log_events import (
     CurrentCheckouts,
     LoggedClient,
     LoggedProduct,
     UsageEvent,
     UsageLogReader,
 )
-from licraft.reports.log_replay import replay_log
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_replay import replay_log
+from licraft.reports.model.periods import ReportPeriod
 from licraft.schema.events import SeatChange
 from licraft.server.usage.log_files import read_time_range
 from licraft.server.usage.log_parts import read_log_parts
@@ -146,7 +146,7 @@ def compute_reports(replay, period, feature, by, held):
     group_by, unify = GROUPINGS.get(by, (None, None))
     counted, product = ("", feature) if feature == "mesh" else (feature, "")
     usage = usage_report_builder.UsageReportBuilder(period, counted, group_by, held, unify, product)
-    history = CheckoutHistory(period, feature, held=held)
+    history = CheckoutHistory(period, feature, current_checkouts=held)
     return (
         usage.build_report(by, {"cad": 5}, replay(usage), {"cad": 5}),
         build_denial_report(usage.tables, period),

@@ -29,11 +29,11 @@ def test_a_random_walk_over_all_commands():
 
 def count_lost_seats(state):
     """Assume that the table still has every feature with pool-held seats."""
-    for id, kept in state.kept.items():
+    for id, kept in state.pool_held.items():
         assert kept.feature in state.table.features, "the feature has left the table"
-        version = state.table.features[kept.feature].uncounted
+        version = state.table.features[kept.feature].recount_version
         if version is not None and kept.count:
-            state.rights.add_claim(id, QuotaClaim(("",), kept.feature, kept.count, version=version))
+            state.quotas.add_claim(id, QuotaClaim(("",), kept.feature, kept.count, version=version))
 
 
 MUTANTS = [

@@ -52,8 +52,8 @@ def test_a_new_pool_can_be_restored_from_any_state(log):
     assert not any(s.free or s.allocations for s in new.table.features.values())
     assert commit(new, InstallLicense(lost.license)) == [CommandEffect.DONE]
     for name, seats in new.table.features.items():
-        away = sum(kept.count for kept in lost.kept.values() if kept.feature == name)
-        assert seats.commuters == away
+        away = sum(kept.count for kept in lost.pool_held.values() if kept.feature == name)
+        assert seats.pool_held == away
         assert seats.deployed <= max(away, seats.entitled + seats.overdraft)
     for name, seats in lost.table.features.items():
         if seats.own_target and name in new.table.features:
@@ -85,7 +85,7 @@ def through_an_archive(saved, path, random):
 def content(state):
     """Return the restored content, without the log indexes of the new pool."""
     bookings = {job: (b.features, b.until_s, b.is_held) for job, b in state.bookings.items()}
-    return state.table, state.kept, bookings, state.rights.held, state.contacts, state.ttl_s
+    return state.table, state.pool_held, bookings, state.quotas.claims, state.contacts, state.ttl_s
 
 
 @pytest.mark.gate

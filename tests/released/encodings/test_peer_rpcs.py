@@ -102,7 +102,7 @@ def test_a_released_server_receives_unchanged_rpcs() -> None:
             assert asked["part"] == [["gamma", "alpha", "beta", "cad", "ann", 10_000]]
             pool.resume("beta")
             await pool.until(pool.serving)
-            assert await pool.server("gamma").admin.changes.revoke_checkout(seat.id) is None
+            assert await pool.server("gamma").admin.change_handlers.revoke_checkout(seat.id) is None
             assert ["gamma", "beta", ["b-1"]] in asked["strike"]
 
     run_virtual(program())
@@ -155,9 +155,9 @@ def test_the_second_release_receives_unchanged_rpcs() -> None:
             granted = [json.loads(event) for event in events if b'"granted"' in event]
             assert [(event["checkout"], event["count"]) for event in granted] == [("a-1", 2)]
             beta = pool.server("alpha").state.servers["beta"]
-            today, beta.knows = beta.knows, 2
+            today, beta.max_state_version = beta.max_state_version, 2
             await pool.server("alpha").admin.queue.list_waiting("", "")
-            beta.knows = today
+            beta.max_state_version = today
             assert b"queue?" in asked
             await pool.server("alpha").check("cad", 7, "", "ann", "ws1")
             assert pack(["unused", "cad"]) in asked
@@ -254,7 +254,7 @@ def test_the_third_release_receives_the_rpcs_that_it_knows():
             assert payloads(received, b"checkin:") == [pack([seat.token])]
             await alpha.admin.process_control.read_log("beta")
             assert payloads(received, b"service:") == [b"log"]
-            await alpha.admin.changes.install_policy(PolicyRequest("number: 1\n"))
+            await alpha.admin.change_handlers.install_policy(PolicyRequest("number: 1\n"))
             assert payloads(received, b"policy:") == [b"number: 1\n"]
 
             # Alerts are sent again to a server that has restarted.

@@ -55,8 +55,10 @@ def test_holder_of_the_only_seat_moves_to_a_renewal_code(python, pool):
         calendar.now.return_value = now + timedelta(days=400)
         wait_for(lambda: seat.lost or seat.expires == renewed_until, PATIENCE_S, "a new proof")
         assert seat.valid, seat.lost_detail
-        valid_until = seat._hold.valid_until
-        wait_for(lambda: seat.lost or seat._hold.valid_until > valid_until, PATIENCE_S, "renewed")
+        valid_until = seat._checkout.valid_until
+        wait_for(
+            lambda: seat.lost or seat._checkout.valid_until > valid_until, PATIENCE_S, "renewed"
+        )
         assert seat.valid, seat.lost_detail
         assert pool.checkout("alpha").status == 409
         assert seat.checkin()

@@ -73,13 +73,19 @@ async def test_every_change_is_audited_on_every_server_with_requester_and_detail
             await pool.install({"cad": 30}, at=at)
             _, seat = await pool.checkout("gamma", CheckoutRequest("cad", id="R1"))
             assert isinstance(seat, Authorization)
-            assert await server.admin.changes.revoke_checkout("R1") is None
-            assert not isinstance(await server.admin.changes.drain("gamma", on=True), Problem)
-            assert not isinstance(await server.admin.changes.drain("gamma", on=False), Problem)
+            assert await server.admin.change_handlers.revoke_checkout("R1") is None
+            assert not isinstance(
+                await server.admin.change_handlers.drain("gamma", on=True), Problem
+            )
+            assert not isinstance(
+                await server.admin.change_handlers.drain("gamma", on=False), Problem
+            )
             joining = ServerRequest("delta", "http://d:1", "d:2")
-            assert not isinstance(await server.admin.changes.add_server(joining), Problem)
-            assert not isinstance(await server.admin.changes.remove_server("delta"), Problem)
-            assert isinstance(await server.admin.changes.remove_server("nobody"), Problem)
+            assert not isinstance(await server.admin.change_handlers.add_server(joining), Problem)
+            assert not isinstance(
+                await server.admin.change_handlers.remove_server("delta"), Problem
+            )
+            assert isinstance(await server.admin.change_handlers.remove_server("nobody"), Problem)
         records = await wait_for_audit_records(pool, 7)
         assert {(record.who, record.where) for record in records} == {(ANN.who, ANN.where)}
         whats = [record.what.partition("=")[0] for record in records]
@@ -110,9 +116,9 @@ async def test_a_server_that_was_down_writes_the_records_it_missed():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
         with acting_as(ANN):
-            await pool.server("alpha").admin.changes.drain("gamma", on=True)
+            await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
             pool.crash("beta")
-            await pool.server("alpha").admin.changes.drain("gamma", on=False)
+            await pool.server("alpha").admin.change_handlers.drain("gamma", on=False)
         pool.start("beta")
         await pool.until(pool.serving, "beta is back", within_s=30.0)
         await wait_for_audit_records(pool, 2)
@@ -137,7 +143,7 @@ async def test_checkout_is_not_revoked_if_the_audit_record_cannot_be_committed()
         for name in ("beta", "gamma"):
             pool.crash(name)
         with acting_as(ANN):
-            refused = await pool.server("alpha").admin.changes.revoke_checkout("R1")
+            refused = await pool.server("alpha").admin.change_handlers.revoke_checkout("R1")
         assert refused is not None
         assert refused.status == 503
         assert pool.server("alpha").grants.ledger.get("R1") is not None
@@ -153,7 +159,7 @@ async def test_a_change_waits_for_the_end_of_an_election():
         pool.log.cut("gamma", "beta")
         await pool.until(lambda: not pool.server("gamma").may_grant(), "its lease is over")
         asked = asyncio.get_running_loop().create_task(
-            pool.server("gamma").admin.changes.drain("beta", on=True)
+            pool.server("gamma").admin.change_handlers.drain("beta", on=True)
         )
         await pool.advance(1.0)
         assert not asked.done()
@@ -168,17 +174,19 @@ async def test_change_is_rejected_by_a_server_without_quorum():
         pool.log.isolate("gamma")
         await pool.until(lambda: not pool.server("gamma").may_grant(), "its lease is over")
         begun_s = pool.now()
-        answer = await pool.server("gamma").admin.changes.drain("beta", on=True)
+        answer = await pool.server("gamma").admin.change_handlers.drain("beta", on=True)
         assert isinstance(answer, Problem)
         assert (answer.status, answer.code) == (503, "no_quorum")
         assert pool.now() - begun_s < 3.0
 
 
 ORDERS: dict[str, Callable[[LicenseServer], Awaitable[object]]] = {
-    "drain": lambda server: server.admin.changes.drain("beta", on=True),
-    "remove": lambda server: server.admin.changes.revoke_checkout("R1"),
-    "add": lambda server: server.admin.changes.add_or_retire_seats("cad", AllocationsRequest(-1)),
-    "bound": lambda server: server.admin.changes.set_borrowing_limits(
+    "drain": lambda server: server.admin.change_handlers.drain("beta", on=True),
+    "remove": lambda server: server.admin.change_handlers.revoke_checkout("R1"),
+    "add": lambda server: server.admin.change_handlers.add_or_retire_seats(
+        "cad", AllocationsRequest(-1)
+    ),
+    "bound": lambda server: server.admin.change_handlers.set_borrowing_limits(
         "cad", BorrowingRequest(floor=1)
     ),
 }

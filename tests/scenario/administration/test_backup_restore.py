@@ -37,7 +37,7 @@ async def apply_changes(pool, *calls):
     """Make several administrative changes at the leader, in order."""
     leader = pool.server(pool.leader)
     for call, *given in calls:
-        answer = await getattr(leader.admin.changes, call)(*given)
+        answer = await getattr(leader.admin.change_handlers, call)(*given)
         assert not isinstance(answer, Problem), answer
 
 
@@ -174,7 +174,7 @@ def enlarged(saved, count):
     state = decode_backup(saved.state)
     until_s, client = state.time_s + 86_400, ("c" * 256, "ü" * 256, "ñ" * 256, 1, "é" * 256)
     for number in range(count):
-        state.kept[f"k{number}"] = PoolHeldSeats(
+        state.pool_held[f"k{number}"] = PoolHeldSeats(
             HoldPurpose.OFFLINE, "cad", 1, client, until_s, until_s
         )
     return msgspec.structs.replace(saved, state=encode_backup(state))
@@ -187,13 +187,13 @@ async def test_interrupted_multipart_restore_blocks_licenses_until_it_is_complet
         await pool.until(pool.serving)
         REQUESTER.set(AdminRequester("ann", "10.0.0.9"))
         server, reached = pool.server("beta"), asyncio.Event()
-        server.replicated.on_applied.append(lambda _: server.state.kept and reached.set())
+        server.replicated.on_applied.append(lambda _: server.state.pool_held and reached.set())
         restoring = asyncio.create_task(server.admin.backups.restore(large))
         await reached.wait()
         restoring.cancel()
         await pool.advance(1)
-        assert 0 < len(server.state.kept) < 2500
-        refused = await pool.server("alpha").admin.changes.install_license(
+        assert 0 < len(server.state.pool_held) < 2500
+        refused = await pool.server("alpha").admin.change_handlers.install_license(
             pool.license_text({"cad": 2520})
         )
         assert "run `licraft pool restore` again" in refused.detail
@@ -208,7 +208,9 @@ async def test_interrupted_multipart_restore_blocks_licenses_until_it_is_complet
             )
             == 2
         )
-        assert len(decode_backup((await server.admin.backups.create_backup()).state).kept) == 2502
+        assert (
+            len(decode_backup((await server.admin.backups.create_backup()).state).pool_held) == 2502
+        )
         assert (await server.admin.settings_restorer.preview(large)).changes == []
 
 
@@ -216,7 +218,7 @@ async def test_multipart_restore_survives_a_short_loss_of_quorum(lost):
     async with InProcessPool() as pool:
         await pool.until(pool.serving)
         server, reached = pool.server("gamma"), asyncio.Event()
-        server.replicated.on_applied.append(lambda _: server.state.kept and reached.set())
+        server.replicated.on_applied.append(lambda _: server.state.pool_held and reached.set())
         restoring = asyncio.create_task(server.admin.backups.restore(enlarged(lost, 500)))
         await reached.wait()
         for name in ("alpha", "beta"):
@@ -226,7 +228,7 @@ async def test_multipart_restore_survives_a_short_loss_of_quorum(lost):
         for name in ("alpha", "beta"):
             pool.resume(name)
         assert await restoring is None
-        assert len(server.state.kept) == 502
+        assert len(server.state.pool_held) == 502
 
 
 async def test_more_retired_seats_than_one_code_has_are_restored():
@@ -247,7 +249,7 @@ async def lag_s(pool):
     """
     REQUESTER.set(AdminRequester("ann", "10.0.0.9"))
     server = pool.server("alpha")
-    await server.admin.changes.add_or_retire_seats("cad", AllocationsRequest(-1))
+    await server.admin.change_handlers.add_or_retire_seats("cad", AllocationsRequest(-1))
     times = (
         server.admin.views.list_audit_records(0).records[-1].time,
         (await server.admin.backups.create_backup()).time,

@@ -31,7 +31,7 @@ async def test_denials_and_checks_name_the_contact_of_the_feature_or_else_of_the
         await must_checkout(pool, "alpha")
         assert "ask:" not in (await expect_denial(pool, "beta")).detail
         named = PoolSettings(contact=" Erika,\n\x1b4711 ", contacts={"cad": "the CAD team"})
-        seen = await pool.server("alpha").admin.changes.update_pool_settings(named)
+        seen = await pool.server("alpha").admin.change_handlers.update_pool_settings(named)
         assert (seen.contact, seen.contacts) == ("Erika, 4711", {"cad": "the CAD team"})
         await pool.advance(1.0)
         beta = pool.server("beta")
@@ -44,9 +44,11 @@ async def test_denials_and_checks_name_the_contact_of_the_feature_or_else_of_the
         assert (await check(beta, "sim")).contact == "Erika, 4711"
 
         assert (
-            await beta.admin.changes.update_pool_settings(PoolSettings(contacts={"cda": "x"}))
+            await beta.admin.change_handlers.update_pool_settings(
+                PoolSettings(contacts={"cda": "x"})
+            )
         ).status == 404
-        await beta.admin.changes.update_pool_settings(PoolSettings(contacts={"cad": ""}))
+        await beta.admin.change_handlers.update_pool_settings(PoolSettings(contacts={"cad": ""}))
         assert (await check(beta, "cad")).contact == "Erika, 4711"
 
 
@@ -54,7 +56,7 @@ async def test_restored_pool_keeps_the_contacts_and_the_visibility_settings():
     async with InProcessPool(1) as lost:
         await lost.install({"cad": 1})
         settings = PoolSettings(contact="Erika", contacts={"cad": "Bo"}, public=True)
-        await lost.server("alpha").admin.changes.update_pool_settings(settings)
+        await lost.server("alpha").admin.change_handlers.update_pool_settings(settings)
         saved = await lost.server("alpha").admin.backups.create_backup()
         assert decode_state(saved.state.encode()).contact_for("cad") == "Bo"
     async with InProcessPool(1) as new:

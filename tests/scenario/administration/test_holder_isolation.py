@@ -35,7 +35,7 @@ def beat(pool: InProcessPool, seats: list[Authorization], idle: list[float]):
 
 async def install_idle_rule(pool: InProcessPool):
     assert (
-        await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(IDLE))
+        await pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(IDLE))
     ).number == 1
     await pool.advance(0.5)
 
@@ -52,7 +52,7 @@ async def test_idle_times_stay_matched_to_their_tokens_when_one_license_has_expi
     async with InProcessPool(1, wall_believed_after_s=0.0) as pool:
         server = pool.server("alpha")
         text = license_until(pool, {"old": server.state.pool_day, "cad": None, "sim": None})
-        assert isinstance(await server.admin.changes.install_license(text), Installed)
+        assert isinstance(await server.admin.change_handlers.install_license(text), Installed)
         await install_idle_rule(pool)
         seats = [await request_seat(pool, "c", feature) for feature in ("cad", "old", "sim")]
         clock = pool.clocks["alpha"]

@@ -27,8 +27,8 @@ class FakeProcess:
 
 def with_processes(pool):
     for name in pool.running:
-        pool.server(name).admin.process_control.process = FakeProcess(name)
-    return {name: pool.server(name).admin.process_control.process for name in pool.running}
+        pool.server(name).admin.process_control.log_and_signals = FakeProcess(name)
+    return {name: pool.server(name).admin.process_control.log_and_signals for name in pool.running}
 
 
 @pytest.mark.parametrize(("asked", "order"), [("alpha", "restart"), ("gamma", "stop")])

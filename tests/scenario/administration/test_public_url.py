@@ -63,7 +63,7 @@ async def test_servers_that_disagree_raise_one_alert():
 async def test_a_new_server_may_share_a_url_only_if_it_is_the_public_one():
     async with InProcessPool(3) as pool:
         changes, taken = (
-            pool.server("alpha").admin.changes,
+            pool.server("alpha").admin.change_handlers,
             pool.server("beta").state.servers["beta"].api,
         )
         request = ServerRequest("delta", taken, "delta:7800")

@@ -30,7 +30,7 @@ async def revoke(pool: InProcessPool, at: str, server: str) -> str:
     id.
     """
     (checkout,) = pool.server(server).grants.ledger
-    assert await pool.server(at).admin.changes.revoke_checkout(checkout.id) is None
+    assert await pool.server(at).admin.change_handlers.revoke_checkout(checkout.id) is None
     return checkout.id
 
 
@@ -89,7 +89,7 @@ async def test_a_checkout_that_has_moved_is_revoked_where_it_is_now():
         tokens = await fill(pool)
         moved = await send_one_heartbeat(pool, "beta", tokens["gamma"])
         (id,) = [a.id for a in pool.server("beta").grants.ledger if a.token == moved.token]
-        assert await pool.server("alpha").admin.changes.revoke_checkout(id) is None
+        assert await pool.server("alpha").admin.change_handlers.revoke_checkout(id) is None
         lost = await send_one_heartbeat(pool, "beta", moved.token or "")
         assert (lost.status, lost.code) == ("lost", "removed")
         await pool.advance(0.1)

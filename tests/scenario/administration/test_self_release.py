@@ -24,7 +24,7 @@ def pool_fixture():
 
 async def prepare(pool, rules=RULE, seats=1, **license):
     await pool.install({"cad": seats}, **license)
-    await pool.server("alpha").admin.changes.install_policy(
+    await pool.server("alpha").admin.change_handlers.install_policy(
         PolicyRequest(f"number: 1\nrules:\n{rules}")
     )
 

@@ -20,11 +20,13 @@ async def backup_of_another_pool():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 10, "sim": 4})
         alpha = pool.server("alpha")
-        await alpha.admin.changes.update_pool_settings(SETTINGS)
-        await alpha.admin.changes.add_or_retire_seats("cad", AllocationsRequest(-2))
-        await alpha.admin.changes.set_distribution("cad", DistributionRequest("alpha:5^beta:3"))
-        await alpha.admin.changes.set_borrowing_limits("cad", BorrowingRequest(floor=1))
-        await alpha.admin.changes.set_distribution("sim", DistributionRequest("gamma:4"))
+        await alpha.admin.change_handlers.update_pool_settings(SETTINGS)
+        await alpha.admin.change_handlers.add_or_retire_seats("cad", AllocationsRequest(-2))
+        await alpha.admin.change_handlers.set_distribution(
+            "cad", DistributionRequest("alpha:5^beta:3")
+        )
+        await alpha.admin.change_handlers.set_borrowing_limits("cad", BorrowingRequest(floor=1))
+        await alpha.admin.change_handlers.set_distribution("sim", DistributionRequest("gamma:4"))
         return await alpha.admin.backups.create_backup()
 
 
@@ -34,7 +36,7 @@ async def test_an_import_changes_the_settings_that_its_preview_names():
         await pool.install({"cad": 10})
         beta = pool.server("beta")
         await must_checkout(pool, "gamma")
-        await beta.admin.changes.set_borrowing_limits(
+        await beta.admin.change_handlers.set_borrowing_limits(
             "cad", BorrowingRequest(server="beta", enabled=False)
         )
         before = await beta.admin.settings_restorer.preview(saved)

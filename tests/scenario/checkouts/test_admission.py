@@ -44,7 +44,7 @@ class Office(Site):
     async def set_policy(self, *rules):
         text = f"number: {next(self.numbers)}\nrules:\n" + "".join(f"- {{{r}}}\n" for r in rules)
         assert is_granted(
-            await self.next_server().admin.changes.install_policy(PolicyRequest(text))
+            await self.next_server().admin.change_handlers.install_policy(PolicyRequest(text))
         )
         await self.pool.advance(1.0)
 

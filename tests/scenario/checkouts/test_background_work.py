@@ -37,12 +37,14 @@ async def test_the_scan_for_missing_claims_does_not_pay_for_ended_checkouts():
     async with InProcessPool(1) as pool:
         await pool.install({"cad": 3000, "sim": 1})
         server, rules = pool.server("alpha"), "[{limit: sim, for: everyone, each: 1}]"
-        await server.admin.changes.install_policy(PolicyRequest(f"number: 1\nrules: {rules}"))
+        await server.admin.change_handlers.install_policy(
+            PolicyRequest(f"number: 1\nrules: {rules}")
+        )
         await pool.advance(2)
         for seat in check_out(server, 500):
             server.checkin(CheckinRequest([seat.token]))
 
-        assert list(server.clients.quotas._iter_missing_claims()) == []
+        assert list(server.clients.quota_claimer._iter_missing_claims()) == []
 
 
 async def test_a_page_of_a_listing_formats_only_its_own_checkouts(monkeypatch):

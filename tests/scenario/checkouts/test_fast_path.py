@@ -46,7 +46,7 @@ async def set_rules(pool, features_by_verb):
     number = pool.server("alpha").state.policy.number + 1
     rules = (f'{{{verb}: "{name}", {RULES[verb]}}}' for verb, name in features_by_verb.items())
     text = f"number: {number}\nrules: [{', '.join(rules)}]\n"
-    answer = await pool.server("alpha").admin.changes.install_policy(
+    answer = await pool.server("alpha").admin.change_handlers.install_policy(
         PolicyRequest(text, anyway=True)
     )
     assert not isinstance(answer, Problem), answer
@@ -128,7 +128,7 @@ async def has_effect(pool, verb, feature):
     seat = await ask(pool, user="eve" if verb == "deny" else "ann", feature=feature)
     if isinstance(seat, Problem):
         return True
-    claims = len(pool.server("alpha").state.rights.held)
+    claims = len(pool.server("alpha").state.quotas.claims)
     await pool.checkin("alpha", seat.token)
     await pool.advance(1)
     effects = {"linger": in_use(pool), "max_time": seat.ends_in, "limit": claims, "reserve": claims}

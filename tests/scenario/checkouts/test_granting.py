@@ -283,11 +283,11 @@ async def test_a_revoked_checkout_is_lost_for_its_holder():
         await pool.install({"cad": 3})
         _, seat = await pool.checkout("gamma", CheckoutRequest("cad", id="R1"))
         assert isinstance(seat, Authorization)
-        assert await pool.server("beta").admin.changes.revoke_checkout("R1") is None
+        assert await pool.server("beta").admin.change_handlers.revoke_checkout("R1") is None
         answer = await pool.heartbeat("gamma", seat.token)
         assert not isinstance(answer, Problem)
         assert (answer[0].status, answer[0].code) == ("lost", "removed")
-        missing = await pool.server("beta").admin.changes.revoke_checkout("R1")
+        missing = await pool.server("beta").admin.change_handlers.revoke_checkout("R1")
         assert missing is not None
         assert missing.status == 404
 

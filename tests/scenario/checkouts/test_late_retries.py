@@ -177,9 +177,9 @@ async def test_a_retry_is_refused_by_a_server_that_is_too_busy_for_events():
     async with licensed_pool() as pool:
         for _ in range(BUSY):
             await use_briefly(pool, id=None)
-        skipped = pool.server("alpha").activity.stream.skipped_brief
+        skipped = pool.server("alpha").activity.events.skipped_brief
         await use_briefly(pool)
-        assert pool.server("alpha").activity.stream.skipped_brief > skipped
+        assert pool.server("alpha").activity.events.skipped_brief > skipped
         assert await send(pool, "beta", retry=True) == REFUSED
 
 

@@ -170,7 +170,7 @@ async def test_a_policy_that_closes_one_feature_refuses_all():
     async with InProcessPool(1) as pool:
         await pool.install({"cad": 1, "sim": 1})
         rules = "number: 1\nrules:\n- deny: sim\n  for: bob\n"
-        await pool.server("alpha").admin.changes.install_policy(PolicyRequest(rules))
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(rules))
         await take(pool, "alpha", "cad")  # So the call would have to wait.
         wish = {"cad": 1, "sim": 1}
         assert (await refused(pool, "alpha", wish, wait=9, client=BOB))[0] == "excluded"
@@ -200,7 +200,7 @@ async def test_request_gets_every_seat_that_a_single_feature_checkout_would_get(
         )
         if way != "shares":
             rules = PolicyRequest(OVERTAKE if way == "overtakes" else LINGER)
-            await pool.server(server).admin.changes.install_policy(rules)
+            await pool.server(server).admin.change_handlers.install_policy(rules)
         held = await take(pool, server, "cad", 2 if way == "overtakes" else 1, client=ANN)
         others = asyncio.ensure_future(
             pool.checkout(server, CheckoutRequest("cad", 3, 60.0, client=BOB))

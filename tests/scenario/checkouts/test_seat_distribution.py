@@ -28,13 +28,15 @@ def done(answer: FeatureView | Problem) -> FeatureView:
 
 async def distribute(pool: InProcessPool, at: str, text: str | None) -> FeatureView:
     return done(
-        await pool.server(at).admin.changes.set_distribution("cad", DistributionRequest(text))
+        await pool.server(at).admin.change_handlers.set_distribution(
+            "cad", DistributionRequest(text)
+        )
     )
 
 
 async def add(pool: InProcessPool, at: str, count: int, to: str | None = None) -> FeatureView:
     return done(
-        await pool.server(at).admin.changes.add_or_retire_seats(
+        await pool.server(at).admin.change_handlers.add_or_retire_seats(
             "cad", AllocationsRequest(count, to)
         )
     )
@@ -42,7 +44,9 @@ async def add(pool: InProcessPool, at: str, count: int, to: str | None = None) -
 
 async def set_borrowing(pool: InProcessPool, at: str, **limits: Any) -> FeatureView:
     return done(
-        await pool.server(at).admin.changes.set_borrowing_limits("cad", BorrowingRequest(**limits))
+        await pool.server(at).admin.change_handlers.set_borrowing_limits(
+            "cad", BorrowingRequest(**limits)
+        )
     )
 
 
@@ -211,8 +215,10 @@ async def test_change_takes_effect_once_even_if_its_entry_is_late_lost_or_duplic
         pool.log.fate = fate_of(kind, fate)
         server = pool.server("beta")
         asked = asyncio.gather(
-            server.admin.changes.add_or_retire_seats("cad", AllocationsRequest(-10)),
-            server.admin.changes.set_distribution("cad", DistributionRequest("beta:12^gamma:6")),
+            server.admin.change_handlers.add_or_retire_seats("cad", AllocationsRequest(-10)),
+            server.admin.change_handlers.set_distribution(
+                "cad", DistributionRequest("beta:12^gamma:6")
+            ),
         )
         await pool.advance(5.5)
         pool.log.fate = fate_of(Release, twice(1.0))
@@ -382,12 +388,12 @@ async def test_an_impossible_change_is_refused_with_the_numbers(
     async with a_pool() as pool:
         await pool.install({"cad": 30})
         before = allocated(pool)
-        answer = await getattr(pool.server("beta").admin.changes, call)("cad", request_)
+        answer = await getattr(pool.server("beta").admin.change_handlers, call)("cad", request_)
         assert (answer.status, answer.code) == (status, code)
         assert words in answer.detail
         if code == "exceeds_entitlement":
             assert (answer.entitled, answer.deployed) == (30, 30)
         await pool.advance(1.0)
         assert allocated(pool) == before
-        nope = await getattr(pool.server("beta").admin.changes, call)("nope", request_)
+        nope = await getattr(pool.server("beta").admin.change_handlers, call)("nope", request_)
         assert nope.code in ("unknown_feature", "invalid_request")

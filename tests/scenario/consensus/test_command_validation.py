@@ -11,13 +11,13 @@ from licraft.testing import InProcessPool
 
 POLICY = "number: 1\nrules:\n- limit: cad\n  for: everyone\n  each: 2\n"
 ORDERS = {
-    InstallLicense: lambda pool, server: server.admin.changes.install_license(
+    InstallLicense: lambda pool, server: server.admin.change_handlers.install_license(
         pool.license_text({"cad": 10})
     ),
-    InstallPolicy: lambda pool, server: server.admin.changes.install_policy(
+    InstallPolicy: lambda pool, server: server.admin.change_handlers.install_policy(
         PolicyRequest(POLICY, anyway=True)
     ),
-    SetClock: lambda pool, server: server.admin.changes.reset_pool_clock(),
+    SetClock: lambda pool, server: server.admin.change_handlers.reset_pool_clock(),
 }
 
 

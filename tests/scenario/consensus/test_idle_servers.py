@@ -96,6 +96,6 @@ async def test_idle_server_is_drained_immediately():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
         await pool.advance(SETTLE_S)
-        await pool.server("alpha").admin.changes.drain("gamma", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         await pool.advance(0.06)
         assert not pool.server("gamma").may_grant()

@@ -28,11 +28,13 @@ async def test_oversized_command_is_rejected_and_the_next_one_succeeds():
         server = pool.server(pool.leader)
         features = ",".join(f"f{number:x}" for number in range(230_000))
         text = f"number: 1\nrules:\n- overdraft: '{features}'\n  for: everyone\n  seats: 1\n"
-        refused = await server.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+        refused = await server.admin.change_handlers.install_policy(
+            PolicyRequest(text, anyway=True)
+        )
         assert isinstance(refused, Problem)
         assert (refused.status, refused.code) == (413, "too_large")
         assert "InstallPolicy is" in refused.detail
-        assert (await server.admin.changes.drain("gamma", on=True)).name == "gamma"
+        assert (await server.admin.change_handlers.drain("gamma", on=True)).name == "gamma"
 
 
 async def test_quota_backfill_is_proposed_in_small_batches_while_commits_stall():
@@ -57,7 +59,7 @@ async def test_quota_backfill_is_proposed_in_small_batches_while_commits_stall()
 
         engine.propose = propose_or_wait
         assert not isinstance(
-            await pool.server("beta").admin.changes.install_policy(
+            await pool.server("beta").admin.change_handlers.install_policy(
                 PolicyRequest(LIMITS, anyway=True)
             ),
             Problem,
@@ -66,6 +68,8 @@ async def test_quota_backfill_is_proposed_in_small_batches_while_commits_stall()
         stalled.set()
         await pool.advance(2.0)
         stalled.clear()
-        await pool.until(lambda: len(alpha.state.rights.held) == CHECKOUTS, "all are counted")
-        await pool.until(lambda: "alpha" in alpha.state.rights.noted, "and it has said so")
+        await pool.until(lambda: len(alpha.state.quotas.claims) == CHECKOUTS, "all are counted")
+        await pool.until(
+            lambda: "alpha" in alpha.state.quotas.recounted_servers, "and it has said so"
+        )
         assert max(sizes) < MAX_COMMAND_BYTES / 20

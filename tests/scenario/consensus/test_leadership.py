@@ -10,7 +10,7 @@ from licraft.testing import InProcessPool
 
 
 async def lead(pool: InProcessPool, at: str, server: str) -> LeaderAnswer | Problem:
-    return await pool.server(at).admin.changes.set_leader(server)
+    return await pool.server(at).admin.change_handlers.set_leader(server)
 
 
 async def test_leadership_returns_to_the_highest_priority_server_once_it_is_stable():

@@ -24,7 +24,7 @@ async def test_requests_waiting_for_a_limit_produce_few_log_entries():
         await pool.install({"cad": 90})
         server = pool.server(pool.leader)
         assert not isinstance(
-            await server.admin.changes.install_policy(PolicyRequest(LIMIT)), Problem
+            await server.admin.change_handlers.install_policy(PolicyRequest(LIMIT)), Problem
         )
         _, first = await request_seat(pool, "first")
         await pool.advance(1.0)
@@ -53,5 +53,5 @@ async def test_offline_seats_that_expire_together_produce_few_log_entries():
         for clock in pool.clocks.values():
             clock.set_wall(clock.wall() + 2 * HOUR_S)
         before = pool.log.index
-        await pool.until(lambda: not alpha.state.kept, "all are free")
+        await pool.until(lambda: not alpha.state.pool_held, "all are free")
         assert pool.log.index - before < 30

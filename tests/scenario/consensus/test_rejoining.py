@@ -17,12 +17,12 @@ def make_pool() -> InProcessPool:
 
 async def add(pool: InProcessPool, name: str):
     request = ServerRequest(name, f"http://{name}.invalid:7700", f"{name}.invalid:7800")
-    return await pool.server("alpha").admin.changes.add_server(request)
+    return await pool.server("alpha").admin.change_handlers.add_server(request)
 
 
 async def remove(pool: InProcessPool, name: str):
     alpha = pool.server("alpha")
-    assert (await alpha.admin.changes.remove_server(name)).state == "removing"
+    assert (await alpha.admin.change_handlers.remove_server(name)).state == "removing"
     await pool.until(lambda: name not in alpha.state.servers, f"{name} is removed")
     pool.forget(name)
 
@@ -47,7 +47,9 @@ async def test_each_generation_serves_leads_and_restarts(from_snapshot):
             assert (view.servers[2].generation, view.servers[2].incarnation) == (generation, 1)
             assert view.removed == {"gamma": generation - 1}
         token = await must_checkout(pool, "gamma", 6, wait=2.0)
-        assert (await pool.server("beta").admin.changes.set_leader("gamma")).leader == "gamma"
+        assert (
+            await pool.server("beta").admin.change_handlers.set_leader("gamma")
+        ).leader == "gamma"
         await pool.heartbeat("gamma", token)
         pool.crash("gamma")
         pool.crash("beta")
@@ -59,7 +61,7 @@ async def test_each_generation_serves_leads_and_restarts(from_snapshot):
 async def test_name_is_refused_until_the_old_seats_are_reclaimed():
     async with make_pool() as pool:
         pool.crash("gamma")
-        await pool.server("alpha").admin.changes.remove_server("gamma")
+        await pool.server("alpha").admin.change_handlers.remove_server("gamma")
         refusal = await add(pool, "gamma")
         assert isinstance(refusal, Problem)
         assert "when the removal is complete" in refusal.detail
@@ -71,7 +73,7 @@ async def test_clients_keep_their_seats_and_old_tokens_get_no_extra_seat():
         live, silent = await must_checkout(pool, "gamma"), await must_checkout(pool, "gamma", 2, 2)
         pool.crash("gamma")
         alpha = pool.server("alpha")
-        await alpha.admin.changes.remove_server("gamma")
+        await alpha.admin.change_handlers.remove_server("gamma")
         while "gamma" in alpha.state.servers:
             result = await heartbeat_and_confirm(pool, "beta", live)
             assert result.status in ("pending", "adopted", "renewed")
@@ -91,14 +93,14 @@ async def test_state_stays_valid_while_a_move_to_the_old_generation_is_remembere
     async with make_pool() as pool:
         await pool.install({"cad": 3})
         token = await must_checkout(pool, "beta")
-        await pool.server("alpha").admin.changes.drain("beta", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("beta", on=True)
         await pool.advance(0.2)
         assert (await heartbeat_and_confirm(pool, "gamma", token)).status == "adopted"
         state = pool.server("alpha").state
-        moves = dict(state.servers["beta"].gone)
+        moves = dict(state.servers["beta"].moved_checkouts)
         await remove(pool, "gamma")
         await add(pool, "gamma")
-        state.servers["beta"].gone = moves  # As if the leader had not pruned them yet.
+        state.servers["beta"].moved_checkouts = moves  # As if the leader had not pruned them yet.
         assert moves
         assert check_invariants(state) == []
 

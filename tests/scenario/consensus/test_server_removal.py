@@ -34,7 +34,7 @@ def free_seats(pool: InProcessPool) -> int:
 
 
 async def remove(pool: InProcessPool, name: str, at: str) -> None:
-    answer = await pool.server(at).admin.changes.remove_server(name)
+    answer = await pool.server(at).admin.change_handlers.remove_server(name)
     assert isinstance(answer, ServerAnswer), answer
     assert (answer.name, answer.state) == (name, "removing")
 
@@ -76,10 +76,10 @@ async def test_held_seats_return_to_the_pool_only_after_their_checkouts_expire()
 async def test_a_server_that_joins_leaves_or_drains_is_shown_once_as_planned_work():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
-        await pool.server("alpha").admin.changes.add_server(
+        await pool.server("alpha").admin.change_handlers.add_server(
             ServerRequest("delta", "http://d:1", "d:2")
         )
-        await pool.server("alpha").admin.changes.drain("gamma", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         await pool.advance(1.0)
         for name in ("alpha", "gamma"):
             found = collect_health_items(pool.server(name).admin.views.pool_status())

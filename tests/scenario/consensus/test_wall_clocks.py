@@ -53,7 +53,7 @@ async def restart(pool: InProcessPool):
 
 async def set_clock(pool: InProcessPool, at: str) -> ClockAnswer:
     """Set the pool clock, as `licraft license set-clock` does."""
-    answer = await pool.server(at).admin.changes.reset_pool_clock()
+    answer = await pool.server(at).admin.change_handlers.reset_pool_clock()
     assert isinstance(answer, ClockAnswer)
     return answer
 
@@ -127,7 +127,9 @@ async def test_code_that_starts_today_is_valid_even_if_the_pool_was_off_since_ye
         for days in (3, 200):
             code = make_code(pool.key, feature="cam", count=1, starts=TODAY + days * DAY)
             assert isinstance(
-                await pool.server("alpha").admin.changes.add_license_code(CodeRequest(code)),
+                await pool.server("alpha").admin.change_handlers.add_license_code(
+                    CodeRequest(code)
+                ),
                 Installed,
             )
         await pool.advance(3.0)

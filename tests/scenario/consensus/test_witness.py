@@ -98,7 +98,7 @@ async def test_witness_does_not_trade_leadership_with_a_server_whose_disk_is_slo
         await settle(pool)
         pool.log.hosts["alpha"].disk_s = 0.25
         await pool.advance(30)
-        assert pool.server("alpha").lease.health.slow_disk
+        assert pool.server("alpha").lease.health_monitor.slow_disk
         term = status(pool).term
         await pool.advance(40)
         assert status(pool).term == term
@@ -107,7 +107,7 @@ async def test_witness_does_not_trade_leadership_with_a_server_whose_disk_is_slo
 async def test_witness_cannot_be_undrained_or_chosen_as_the_leader():
     async with make_pool("gamma") as pool:
         await settle(pool)
-        changes = pool.server("alpha").admin.changes
+        changes = pool.server("alpha").admin.change_handlers
         for refusal in (await changes.drain("gamma", on=False), await changes.set_leader("gamma")):
             assert refusal.status == 409
             assert "gamma is a witness" in refusal.detail
@@ -134,7 +134,7 @@ async def test_server_becomes_a_witness_and_returns_without_losing_a_seat():
 async def test_last_server_with_seats_is_not_removed_and_does_not_become_a_witness():
     async with make_pool("beta", "gamma") as pool:
         await settle(pool)
-        refusal = await pool.server("alpha").admin.changes.remove_server("alpha")
+        refusal = await pool.server("alpha").admin.change_handlers.remove_server("alpha")
         assert "all other servers of the pool are witnesses" in refusal.detail
         await restart(pool, "alpha", witness=True)
         await must_checkout(pool, "alpha", 6, wait=2.0)
@@ -151,7 +151,7 @@ async def test_new_pool_of_only_witnesses_says_so():
 async def test_added_witness_is_never_offered_to_clients():
     async with make_pool(raft=True) as pool:
         request = ServerRequest("delta", "http://delta.invalid:7700", "delta.invalid:7800")
-        await pool.server("alpha").admin.changes.add_server(request)
+        await pool.server("alpha").admin.change_handlers.add_server(request)
         pool.witnesses.add("delta")
         pool.join("delta")
         state = pool.server("alpha").state

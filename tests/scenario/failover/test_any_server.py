@@ -98,7 +98,7 @@ async def test_the_seat_moves_if_its_server_cannot_keep_it(owner):
         if owner == "paused":
             pool.pause("beta")
         elif owner == "draining":
-            await pool.server("alpha").admin.changes.drain("beta", on=True)
+            await pool.server("alpha").admin.change_handlers.drain("beta", on=True)
             await pool.advance(0.5)
         elif owner == "cut off":
             pool.log.isolate("beta")
@@ -129,7 +129,7 @@ async def test_a_rebooted_server_gets_the_confirmation_through_other_servers(dra
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
         await pool.until(lambda: pool.server("gamma").status() == "recovering")
-        await pool.server("alpha").admin.changes.drain("gamma", on=drained)
+        await pool.server("alpha").admin.change_handlers.drain("gamma", on=drained)
         await pool.advance(0.2)
         asked = await send_one_heartbeat(pool, "alpha", token)
         assert asked.status == "confirm"
@@ -149,7 +149,7 @@ async def test_a_forwarded_heartbeat_does_not_revive_a_seat_that_was_checked_in(
 async def test_the_owner_learns_how_long_a_seat_has_been_idle():
     async with make_failover_pool() as pool:
         await pool.install({"cad": 3})
-        await pool.server("alpha").admin.changes.install_policy(PolicyRequest(IDLE_POLICY))
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(IDLE_POLICY))
         await pool.advance(1.0)
         _, granted = await pool.checkout("alpha", REQUEST)
         idle = HeartbeatRequest([granted.token], idle=[granted.idle_after + 1])
@@ -201,7 +201,7 @@ async def test_a_retry_finds_its_grant_at_a_draining_server():
     async with make_failover_pool() as pool:
         await pool.install({"cad": 1})
         _, first = await pool.checkout("beta", REQUEST)
-        await pool.server("alpha").admin.changes.drain("beta", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("beta", on=True)
         await pool.advance(1.0)
         status, again = await pool.checkout("gamma", RETRY)
         assert (status, again.token) == (200, first.token)
@@ -265,7 +265,7 @@ async def test_a_server_that_cannot_grant_leaves_the_waiting_request_alone():
     async with make_failover_pool() as pool:
         await pool.install({"cad": 1})
         await must_checkout(pool, "beta")
-        await pool.server("alpha").admin.changes.drain("gamma", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         first = await start_waiting(pool, "alpha", REQUEST)
         status, _ = await pool.checkout("gamma", RETRY)
         assert (status, first.done()) == (503, False)

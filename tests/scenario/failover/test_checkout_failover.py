@@ -344,10 +344,10 @@ async def test_a_checkout_is_revoked_while_it_moves():
         pool.log.fate = fate_of(HandOver, late(0.4))
         claim = asyncio.ensure_future(send_one_heartbeat(pool, "beta", tokens["gamma"]))
         await pool.until(lambda: pool.server("gamma").grants.ledger.get(moving.id) is None)
-        assert await pool.server("alpha").admin.changes.revoke_checkout(moving.id) is None
+        assert await pool.server("alpha").admin.change_handlers.revoke_checkout(moving.id) is None
         assert in_use(pool, "beta") == 2
         await claim
-        unknown = await pool.server("alpha").admin.changes.revoke_checkout(moving.id)
+        unknown = await pool.server("alpha").admin.change_handlers.revoke_checkout(moving.id)
         assert isinstance(unknown, Problem)
         assert unknown.status == 404
 

@@ -49,7 +49,7 @@ async def queue(front):
 
 
 async def drain(front, name):
-    await front.pool.server("alpha").admin.changes.drain(name, on=True)
+    await front.pool.server("alpha").admin.change_handlers.drain(name, on=True)
     await front.pool.until(lambda: front.pool.server(name).status() == "draining")
 
 
@@ -81,7 +81,7 @@ async def test_checkout_gets_past_a_drained_server_without_becoming_a_retry(tcp,
         sent = front.requests(CHECKOUT)
         assert [each.status for each in sent] == [503, 503, 201]
         assert not any("retry" in each.body for each in sent)
-        assert not client._routes.is_draining(URL)
+        assert not client._server_selector.is_draining(URL)
 
 
 @any_balancing

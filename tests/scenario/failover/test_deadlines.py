@@ -68,7 +68,7 @@ async def test_an_isolated_follower_does_not_delay_commits():
             await pool.advance(1.0)
             text = pool.license_text({"cad": seats})
             began_s = pool.now()
-            answer = await pool.server(pool.leader).admin.changes.install_license(text)
+            answer = await pool.server(pool.leader).admin.change_handlers.install_license(text)
             assert not isinstance(answer, Problem), answer
             assert pool.now() - began_s < 0.2
 

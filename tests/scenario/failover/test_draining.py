@@ -36,7 +36,7 @@ def a_pool(servers: int = 3, *, ttl_s: float = TTL_S) -> InProcessPool:
 
 
 async def drain(pool: InProcessPool, name: str, at: str = "alpha", *, on: bool = True):
-    answer = await pool.server(at).admin.changes.drain(name, on=on)
+    answer = await pool.server(at).admin.change_handlers.drain(name, on=on)
     assert isinstance(answer, ServerAnswer), answer
     assert (answer.name, answer.state) == (name, "draining" if on else "up")
 
@@ -209,7 +209,7 @@ async def test_server_drained_while_down_is_draining_when_it_returns():
             lambda: pool.server("alpha").state.servers["gamma"].reclaimed, within_s=30.0
         )
         assert allocated(pool)["gamma"] == 2
-        answer = await pool.server("beta").admin.changes.drain("gamma", on=True)
+        answer = await pool.server("beta").admin.change_handlers.drain("gamma", on=True)
         assert isinstance(answer, ServerAnswer)
         assert answer.state == "down"
         assert allocated(pool, "beta") == {"alpha": 2, "beta": 2, "free": 2}
@@ -271,7 +271,7 @@ async def test_a_leader_that_is_drained_hands_over_and_does_not_lead_again():
         await pool.until(lambda: pool.leader == "beta", within_s=1.0)
         await pool.advance(2 * HANDBACK_S)
         assert pool.leader == "beta"
-        wish = await pool.server("beta").admin.changes.set_leader("alpha")
+        wish = await pool.server("beta").admin.change_handlers.set_leader("alpha")
         assert isinstance(wish, Problem)
         assert "undrain" in wish.detail
         pool.log.elect("alpha")
@@ -323,14 +323,14 @@ async def test_if_all_servers_are_drained_they_renew_and_grant_nothing():
 
 async def test_a_server_that_cannot_be_drained_is_refused():
     async with a_pool() as pool:
-        unknown = await pool.server("alpha").admin.changes.drain("zeta", on=True)
+        unknown = await pool.server("alpha").admin.change_handlers.drain("zeta", on=True)
         assert isinstance(unknown, Problem)
         assert (unknown.status, unknown.code) == (404, "not_found")
         await drain(pool, "beta")
         await drain(pool, "beta")  # Draining is idempotent.
         assert pool.server("alpha").state.servers["beta"].status is ServerStatus.DRAINING
-        await pool.server("alpha").admin.changes.remove_server("gamma")
-        leaving = await pool.server("alpha").admin.changes.drain("gamma", on=True)
+        await pool.server("alpha").admin.change_handlers.remove_server("gamma")
+        leaving = await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         assert isinstance(leaving, Problem)
         assert (leaving.status, leaving.code) == (409, "invalid_request")
 
@@ -433,7 +433,9 @@ async def test_checkouts_of_a_draining_server_are_claimed_not_adopted():
         await pool.install({"cad": 6})
         token = await must_checkout(pool, "gamma", 2)
         pool.log.fate = fate_of(Drain, late(1.0))
-        answer = asyncio.ensure_future(pool.server("alpha").admin.changes.drain("gamma", on=True))
+        answer = asyncio.ensure_future(
+            pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
+        )
         await pool.advance(0.5)
         assert pool.server("gamma").status() == "serving"
         before = pool.log.index
@@ -452,7 +454,7 @@ def shares(pool):
 
 async def install_with_distribution(pool):
     await pool.install({"cad": 40})
-    await pool.server("alpha").admin.changes.set_distribution(
+    await pool.server("alpha").admin.change_handlers.set_distribution(
         "cad", DistributionRequest("alpha:20^beta:15^gamma:5")
     )
     await pool.until(lambda: shares(pool) == [20, 15, 5])

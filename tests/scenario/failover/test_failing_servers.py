@@ -323,7 +323,7 @@ async def test_older_or_conflicting_license_files_are_rejected_and_reinstalling_
         other = pool.license_text({"cad": 60}, sequence=7)
         server = pool.server("beta")
         for text, code in ((first, None), (first, None), (older, 409), (other, 409)):
-            answer = await server.admin.changes.install_license(text)
+            answer = await server.admin.change_handlers.install_license(text)
             if code is None:
                 assert not isinstance(answer, Problem)
                 assert answer.sequence == 7
@@ -375,7 +375,7 @@ async def test_a_server_without_the_vendors_key_grants_none_and_says_so():
             "vendor_keys" in line for line in pool.server("gamma").admin.views.pool_status().trouble
         )
         await must_checkout(pool, "beta")
-        answer = await pool.server("gamma").admin.changes.install_license(
+        answer = await pool.server("gamma").admin.change_handlers.install_license(
             pool.license_text({"cad": 60})
         )
         assert isinstance(answer, Problem)

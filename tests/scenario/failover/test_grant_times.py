@@ -42,7 +42,7 @@ async def test_grant_time_is_preserved_when_a_checkout_moves(why, restarted):
         if why == "killed":
             pool.crash("alpha")
         else:
-            await pool.server("beta").admin.changes.drain("alpha", on=True)
+            await pool.server("beta").admin.change_handlers.drain("alpha", on=True)
         token = await move(pool, token, "beta")
         assert (await holder(pool, "beta")).granted_at == first
 

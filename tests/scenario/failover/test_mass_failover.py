@@ -43,7 +43,7 @@ async def test_moves_in_a_burst_share_log_entries(state):
     async with make_failover_pool() as pool:
         tokens = await fill_gamma(pool)
         if state == "draining":
-            await pool.server("gamma").admin.changes.drain("gamma", on=True)
+            await pool.server("gamma").admin.change_handlers.drain("gamma", on=True)
             await pool.advance(1.0)
         else:
             pool.crash("gamma")

@@ -38,7 +38,9 @@ PROPAGATION_S = 1.0
 
 async def install(pool: InProcessPool, text: str):
     """Install a policy, and wait until all servers have it."""
-    answer = await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
+        PolicyRequest(text)
+    )
     assert answer.number == 1, answer
     servers = [pool.server(name) for name in pool.running]
     await pool.until(lambda: all(s.state.policy.number == 1 for s in servers))
@@ -80,7 +82,7 @@ async def returned_elsewhere(pool: InProcessPool) -> str:
 async def revoked(pool: InProcessPool) -> str:
     token = await must_checkout(pool, "gamma", 2)
     (held,) = pool.server("gamma").grants.ledger
-    assert await pool.server("alpha").admin.changes.revoke_checkout(held.id) is None
+    assert await pool.server("alpha").admin.change_handlers.revoke_checkout(held.id) is None
     return token
 
 
@@ -181,7 +183,7 @@ async def test_checkout_revoked_while_its_server_was_down_cannot_be_reacquired_e
         token = await must_checkout(pool, "gamma", 2)
         (held,) = pool.server("gamma").grants.ledger
         pool.crash("gamma")
-        unsure = await pool.server("alpha").admin.changes.revoke_checkout(held.id)
+        unsure = await pool.server("alpha").admin.change_handlers.revoke_checkout(held.id)
         assert unsure.code == "outcome_unknown"
         await wait_until_marked_down(pool, "gamma")
         await assert_token_is_dead(pool, token)

@@ -22,7 +22,7 @@ from licraft.testing import InProcessPool, late
 def remembered(pool: InProcessPool, server: str = "") -> int:
     """Return how many moves the pool's state remembers, in total or from one server."""
     servers = pool.server(pool.leader).state.servers.values()
-    return sum(len(s.gone) for s in servers if server in ("", s.name))
+    return sum(len(s.moved_checkouts) for s in servers if server in ("", s.name))
 
 
 async def assert_renewed(pool: InProcessPool, server: str, *tokens: str | None):

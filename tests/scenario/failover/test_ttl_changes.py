@@ -12,7 +12,8 @@ from licraft.testing import InProcessPool
 
 async def set_ttl(pool, ttl_s, at="alpha"):
     assert isinstance(
-        await pool.server(at).admin.changes.update_pool_settings(PoolSettings(ttl_s)), PoolView
+        await pool.server(at).admin.change_handlers.update_pool_settings(PoolSettings(ttl_s)),
+        PoolView,
     )
 
 
@@ -87,14 +88,14 @@ async def test_settings_are_audited_and_saved_and_a_ttl_below_four_leases_is_ref
     async with InProcessPool(1) as pool:
         server = pool.server("alpha")
         assert (
-            await server.admin.changes.update_pool_settings(PoolSettings(11.0, "Acme"))
+            await server.admin.change_handlers.update_pool_settings(PoolSettings(11.0, "Acme"))
         ).status == 409
         assert (
             server.admin.views.pool_status().ttl,
             server.admin.views.pool_status().shown_as,
         ) == (60.0, "")
         REQUESTER.set(AdminRequester("ann", "10.0.0.9"))
-        await server.admin.changes.update_pool_settings(PoolSettings(20.0, "Acme"))
+        await server.admin.change_handlers.update_pool_settings(PoolSettings(20.0, "Acme"))
         record = server.state.audit.recent[-1]
         assert (record.before, record.after) == ("ttl 60, shown as -", "ttl 20, shown as Acme")
         saved = extract_backup(server.state)

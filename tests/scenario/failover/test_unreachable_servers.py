@@ -44,7 +44,7 @@ async def test_drained_servers_take_clients_that_reach_no_other_and_send_them_ba
 
         for name in ("alpha", "beta"):
             assert isinstance(
-                await pool.server("gamma").admin.changes.drain(name, on=True), ServerAnswer
+                await pool.server("gamma").admin.change_handlers.drain(name, on=True), ServerAnswer
             )
         await pool.until(lambda: held_at("gamma") == SEATS, "it has all", within_s=TTL_S)
 

@@ -54,7 +54,7 @@ async def unbooked_checkout_status(pool, server, count=1):
 
 
 def pool_held_count(pool, feature="cad"):
-    return pool.server(pool.running[0]).state.table.features[feature].commuters
+    return pool.server(pool.running[0]).state.table.features[feature].pool_held
 
 
 async def test_all_features_are_booked_or_none(pool):
@@ -266,7 +266,7 @@ async def test_steps_keep_their_seats_when_the_booking_ends_and_nothing_is_left_
         await pool.advance(1.0)
         assert await unbooked_checkout_status(pool, first, 2) == 201
         state = pool.server(first).state
-        assert not state.kept
+        assert not state.pool_held
         assert not state.bookings
 
 
@@ -545,7 +545,7 @@ async def test_booking_changes_require_all_servers_to_be_upgraded(pool, monkeypa
 
 def idle_jobs(pool):
     """Return the jobs in the alert about idle bookings, on which all servers must agree."""
-    views = [pool.server(name).admin.health.current_alerts() for name in pool.running]
+    views = [pool.server(name).admin.health_checks.current_alerts() for name in pool.running]
     (jobs,) = {
         "".join(each.params["jobs"] for each in view if each.code == "bookings_idle")
         for view in views

@@ -76,7 +76,8 @@ class Site:
             server = self.pool.server(name)
             for job, booking in server.state.bookings.items():
                 kept = [
-                    server.state.kept.get(booked_seats_id(job, each)) for each in booking.features
+                    server.state.pool_held.get(booked_seats_id(job, each))
+                    for each in booking.features
                 ]
                 found = {each.feature: each.count for each in kept if each is not None}
                 assert found == (booking.features if booking.is_held else {}), "all or none"
@@ -91,7 +92,7 @@ class Site:
         for feature in SEATS:
             lent = {
                 id: step.count
-                for kept in state.kept.values()
+                for kept in state.pool_held.values()
                 for id, step in kept.lent.items()
                 if (kept.feature, step.server) == (feature, name)
             }
@@ -141,7 +142,7 @@ async def run_history(seed: int):
             await pool.server(pool.leader).clients.bookings.end_as_owner(job, BookingEnd(ANN))
         await pool.advance(3 * pool.server(pool.leader).state.ttl_s)
         state = pool.server(pool.leader).state
-        assert not state.kept
+        assert not state.pool_held
         assert not state.bookings
         for feature, count in SEATS.items():
             status, _ = await pool.checkout(pool.leader, CheckoutRequest(feature, count, wait=9.0))

@@ -169,7 +169,7 @@ async def test_many_users_join_at_once_and_count_once_together():
     async with open_shared(9, ONE_EACH, "limit: cad, for: everyone, together: 1") as office:
         names = office.pool.names
         await asyncio.gather(*(office.take(f"user{n}", at=names[n % 3]) for n in range(60)))
-        assert list(office.state.rights.counts.values()) == [1] * 61
+        assert list(office.state.quotas.counts.values()) == [1] * 61
 
 
 @either_order
@@ -191,7 +191,7 @@ async def test_a_seat_gets_a_proof_for_a_client_that_joins(at):
         await office.take("cy", host="ws2")
         ann, bob = await office.take("ann"), await office.take("bob", at=at, proof=True)
         assert (bob.id, bool(bob.proof)) == (ann.id, True)
-        assert office.state.rights.proofs == {"cad": 1}
+        assert office.state.quotas.proofs == {"cad": 1}
 
 
 async def test_a_recount_finds_the_proof_of_a_client_that_joined():
@@ -200,7 +200,7 @@ async def test_a_recount_finds_the_proof_of_a_client_that_joined():
         await office.install(
             office.code(1, options=BY_HOST), office.code(1, options=BY_HOST, pool_key=None)
         )
-        assert office.state.rights.proofs == {"cad": 1}
+        assert office.state.quotas.proofs == {"cad": 1}
 
 
 @either_server
@@ -229,7 +229,7 @@ async def test_a_silent_client_is_dropped_and_may_return(first):
     async with open_shared(1, ONE_EACH) as office:
         ann, bob = await share(office, first)
         await office.hold(TTL_S + 6, bob)
-        assert office.state.rights.counts == {"cad/each bob": 1}
+        assert office.state.quotas.counts == {"cad/each bob": 1}
         await office.hold(3, structs.replace(ann), ann)
         await office.check_in(ann, bob)
         assert not office.checkouts
@@ -253,7 +253,7 @@ async def test_an_exchange_frees_the_limit_of_the_client_that_leaves(first):
         ann, _ = await share(office, first, count=2)
         await office.take("ann", instead_of=ann.token)
         await office.pool.advance(0.5)
-        assert office.state.rights.counts == {"cad/each ann": 1, "cad/each bob": 2}
+        assert office.state.quotas.counts == {"cad/each ann": 1, "cad/each bob": 2}
 
 
 @either_order
@@ -332,9 +332,9 @@ async def test_a_limit_by_address_follows_the_client_at_that_address(first, even
         order = zip((first, "bob" if first == "ann" else "ann"), ("beta", "gamma"), strict=True)
         seats = {user: await asyncio.ensure_future(take(user, at)) for user, at in order}
         await office.disrupt(event)
-        assert list(office.state.rights.counts.values()) == [1]
+        assert list(office.state.quotas.counts.values()) == [1]
         await office.check_in(seats[leaves])
-        assert list(office.state.rights.counts.values()) == counts
+        assert list(office.state.quotas.counts.values()) == counts
 
 
 @either_order

@@ -122,9 +122,9 @@ async def test_a_lingering_seat_has_the_claim_of_its_checkout(proof):
     async with open_office() as office:
         await office.install(*(office.code(1, options=LINGERS, version=each) for each in "12"))
         seat = await office.take("ann", version="2", proof=proof)
-        claim = office.pool.server("beta").state.rights.held[seat.id]
+        claim = office.pool.server("beta").state.quotas.claims[seat.id]
         await office.check_in(seat)
-        assert list(office.state.rights.held.values()) == [claim]
+        assert list(office.state.quotas.claims.values()) == [claim]
         assert (await office.ask("bob", version="2")).code == "no_seats"
 
 

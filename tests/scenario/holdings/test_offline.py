@@ -46,7 +46,7 @@ async def checkout(pool, server, count=1):
 def seats(pool):
     (server,) = pool.running[:1]
     feature = pool.server(server).state.table.features["cad"]
-    return feature.commuters, feature.deployed
+    return feature.pool_held, feature.deployed
 
 
 async def test_offline_seat_stays_checked_out_until_it_expires_even_if_all_servers_restart(pool):
@@ -109,7 +109,7 @@ async def test_booked_seats_cannot_be_checked_out_offline(pool):
         booked = BookingRequest("4711", {"cad": 1}, 3600.0, client=ann)
         status, _ = await pool.server(pool.leader).book(booked)
         assert status == 201
-        (id,) = pool.server(pool.leader).state.kept
+        (id,) = pool.server(pool.leader).state.pool_held
         status, problem = await checkout_offline(pool, pool.leader, id=id)
         assert (status, problem.code) == (400, "invalid_request")
 
@@ -148,8 +148,10 @@ async def test_a_lost_machine_is_written_off_and_still_shown(pool):
         await checkout_offline(pool, pool.leader)
         server = pool.server(pool.leader)
         REQUESTER.set(AdminRequester("admin", "10.0.0.1"))
-        assert await server.admin.changes.write_off_offline_seats("lap7") is None
-        assert isinstance(await server.admin.changes.write_off_offline_seats("nobody"), Problem)
+        assert await server.admin.change_handlers.write_off_offline_seats("lap7") is None
+        assert isinstance(
+            await server.admin.change_handlers.write_off_offline_seats("nobody"), Problem
+        )
         assert await checkout(pool, pool.leader)
         (view,) = server.clients.offline.list_seats().seats
         assert view.written_off == 1
@@ -187,7 +189,9 @@ async def test_offline_checkout_can_be_renewed_in_closed_hours_but_not_if_perman
         await pool.install({"cad": 9})
         _, seat = await checkout_offline(pool, "alpha")
         text = f"number: 1\nrules:\n- deny: cad\n  for: everyone\n{hours}"
-        await pool.server("alpha").admin.changes.install_policy(PolicyRequest(text, anyway=True))
+        await pool.server("alpha").admin.change_handlers.install_policy(
+            PolicyRequest(text, anyway=True)
+        )
         await pool.advance(1.0)
         assert (await checkout_offline(pool, "alpha", id="new"))[1].code == "excluded"
         renewal = OfflineRenewal(parse_ticket(seat.ticket)[0].key, MACHINE, 3 * DAY_S)
@@ -198,7 +202,7 @@ async def test_offline_checkout_can_be_renewed_in_closed_hours_but_not_if_perman
 async def test_policy_limits_offline_checkouts_by_user_duration_and_count(pool):
     async with pool:
         await pool.install({"cad": 9})
-        await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(RULES))
+        await pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(RULES))
         await pool.advance(1.0)
         _, refused = await checkout_offline(pool, pool.leader, user="bob")
         assert refused.code == "excluded"

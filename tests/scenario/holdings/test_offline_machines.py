@@ -31,7 +31,7 @@ def ticket(seat):
 
 
 def offline_count(pool):
-    return pool.server(pool.leader).state.table.features["cad"].commuters
+    return pool.server(pool.leader).state.table.features["cad"].pool_held
 
 
 async def test_repeated_request_gets_the_seat_only_for_the_same_machine(pool):
@@ -126,7 +126,7 @@ async def test_seat_issued_by_an_older_release_is_bound_to_the_first_machine_tha
     async with pool:
         await pool.install({"cad": 5})
         key = ticket((await checkout_offline(pool, LAP7))[1]).key
-        assert pool.server(pool.leader).state.kept["lap"].about == ""
+        assert pool.server(pool.leader).state.pool_held["lap"].held_for == ""
         assert (await checkout_offline(pool, LAP7))[0] == 200
         monkeypatch.undo()
         for name in pool.names:

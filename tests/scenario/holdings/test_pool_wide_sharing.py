@@ -173,7 +173,7 @@ async def test_a_forwarded_heartbeat_reports_idle_time(pool):
     async with pool:
         await pool.install({"cad": 1}, options=BY_HOST)
         policy = "number: 1\nrules:\n- {idle: cad, for: everyone, time: 10m}"
-        await pool.server("alpha").admin.changes.install_policy(PolicyRequest(policy))
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(policy))
         await pool.advance(0.5)
         _, second = await request_seat(pool, "alpha", "1"), await request_seat(pool, "beta", "2")
         _, answer = await pool.server("beta").heartbeat(
@@ -201,7 +201,7 @@ async def test_denial_names_the_sharing_attribute_that_the_client_did_not_send(p
 
 
 async def install(pool, rule):
-    await pool.server("alpha").admin.changes.install_policy(
+    await pool.server("alpha").admin.change_handlers.install_policy(
         PolicyRequest(f"number: 1\nrules:\n- {{{rule}}}")
     )
     await pool.advance(1.0)
@@ -316,10 +316,10 @@ async def test_seat_that_moves_back_stays_held_for_a_client_that_joined_elsewher
         first = await request_seat(pool, "beta", "1")
 
         async def move(old, new):
-            await pool.server(old).admin.changes.drain(old, on=True)
+            await pool.server(old).admin.change_handlers.drain(old, on=True)
             await pool.advance(0.5)
             await renew(pool, new, first)
-            await pool.server(old).admin.changes.drain(old, on=False)
+            await pool.server(old).admin.change_handlers.drain(old, on=False)
             await pool.advance(0.5)
 
         await move("beta", "gamma")

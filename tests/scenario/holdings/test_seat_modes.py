@@ -131,7 +131,7 @@ async def test_shared_seat_moves_with_both_clients_when_its_server_is_drained(po
             await request_seat(pool, old, id="one"),
             await request_seat(pool, old, id="two"),
         )
-        await pool.server(old).admin.changes.drain(old, on=True)
+        await pool.server(old).admin.change_handlers.drain(old, on=True)
         await pool.advance(0.5)
         tokens = []
         for token in (second.token, first.token):
@@ -151,7 +151,7 @@ async def test_shared_seat_moves_with_both_clients_when_its_server_is_drained(po
 
 
 async def install(pool, text):
-    await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+    await pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(text))
     servers = [pool.server(name) for name in pool.running]
     await pool.until(lambda: all(s.state.policy.number == 1 for s in servers), "all have it")
 
@@ -181,7 +181,7 @@ async def test_a_lingering_seat_does_not_outlive_a_drained_server(pool):
         server = pool.running[0]
         await pool.checkin(server, (await request_seat(pool, server)).token)
         assert in_use(pool, server) == 1
-        await pool.server(server).admin.changes.drain(server, on=True)
+        await pool.server(server).admin.change_handlers.drain(server, on=True)
         await pool.advance(3.0)
         assert in_use(pool, server) == 0
 

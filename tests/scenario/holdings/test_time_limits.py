@@ -23,7 +23,7 @@ def pool_fixture():
 async def install(pool, rules=RULE, number=1):
     text = f"number: {number}\nrules:\n{rules}"
     assert (
-        await pool.server("alpha").admin.changes.install_policy(PolicyRequest(text))
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(text))
     ).number == number
     await pool.advance(0.1)
 
@@ -200,12 +200,12 @@ async def test_servers_that_ignore_the_rule_are_named(pool):
     async with pool:
         await pool.install({"cad": 1})
         alpha, text = pool.server("alpha"), f"number: 1\nrules:\n{RULE}"
-        alpha.state.servers["gamma"].knows = 3
+        alpha.state.servers["gamma"].max_state_version = 3
         ignored = "line 3: servers of an earlier release ignore `max_time`: upgrade gamma"
-        assert (await alpha.admin.changes.install_policy(PolicyRequest(text))).detail.startswith(
-            ignored
-        )
-        await alpha.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+        assert (
+            await alpha.admin.change_handlers.install_policy(PolicyRequest(text))
+        ).detail.startswith(ignored)
+        await alpha.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
         assert f"policy 1, {ignored}" in alpha.admin.views.pool_status().trouble
-        alpha.state.servers["gamma"].knows = 4
+        alpha.state.servers["gamma"].max_state_version = 4
         assert not alpha.admin.views.pool_status().trouble

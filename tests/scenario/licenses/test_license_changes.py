@@ -32,14 +32,14 @@ def a_pool() -> InProcessPool:
 async def preview_license(pool: InProcessPool, text: str) -> tuple[list[str], bool]:
     """Return what installing `text` would change, and assert that the preview changes nothing."""
     before = pool.server("beta").admin.views.get_license()
-    found = await pool.server("beta").admin.changes.preview_license(text)
+    found = await pool.server("beta").admin.change_handlers.preview_license(text)
     assert isinstance(found, LicensePreview), found
     assert pool.server("beta").admin.views.get_license() == before
     return found.lines, found.fewer
 
 
 async def add(pool: InProcessPool, code: str, distribution: str | None = None):
-    answer = await pool.server("beta").admin.changes.add_license_code(
+    answer = await pool.server("beta").admin.change_handlers.add_license_code(
         CodeRequest(code, distribution)
     )
     assert isinstance(answer, Installed), answer
@@ -97,7 +97,8 @@ async def test_preview_warns_if_reservations_would_exceed_the_license():
         await pool.install({"cad": 10})
         rules = "number: 1\nrules:\n- reserve: cad\n  for: ann\n  seats: 6\n"
         assert not isinstance(
-            await pool.server("beta").admin.changes.install_policy(PolicyRequest(rules)), Problem
+            await pool.server("beta").admin.change_handlers.install_policy(PolicyRequest(rules)),
+            Problem,
         )
         lines, _ = await preview_license(pool, pool.license_text({"cad": 5}, sequence=2))
         assert lines == [
@@ -127,7 +128,7 @@ async def test_preview_rejects_a_license_that_installation_would_reject():
             ("LIC1.x", "invalid_license"),
             (pool.license_text({"cad": 5}, sequence=1), "stale_sequence"),
         ]:
-            answer = await pool.server("beta").admin.changes.preview_license(text)
+            answer = await pool.server("beta").admin.change_handlers.preview_license(text)
             assert isinstance(answer, Problem)
             assert answer.code == code
 

@@ -89,7 +89,7 @@ async def install(pool: InProcessPool, *codes: str):
         pool.server(name).license_manager.reload(keys)
     pool.sequence += 1
     text = write_license_file(None, pool.sequence, [read_code(code, keys) for code in codes])
-    answer = await pool.server(pool.leader).admin.changes.install_license(text, alone=True)
+    answer = await pool.server(pool.leader).admin.change_handlers.install_license(text, alone=True)
     assert not isinstance(answer, Problem), answer
     servers = [pool.server(name) for name in pool.running]
     await pool.until(lambda: all(s.state.license.text == text for s in servers), "all have it")
@@ -235,7 +235,7 @@ async def test_policy_change_preserves_the_count_of_proved_seats(pool):
         assert [await program.starts() for program in programs] == [True, True]
         text = "number: {}\nrules:\n- limit: cad\n  for: everyone\n  each: 9\n"
         for number in (1, 2):
-            answer = await pool.server("alpha").admin.changes.install_policy(
+            answer = await pool.server("alpha").admin.change_handlers.install_policy(
                 PolicyRequest(text.format(number))
             )
             assert not isinstance(answer, Problem), answer
@@ -362,7 +362,7 @@ async def test_lost_seat_is_reacquired_with_a_proof_only_while_proved_seats_rema
         await pool.advance(2 * pool.ttl_s)
         assert await start(pool, 1) == 1
         assert [await first.beats(), await second.beats()] == [True, False]
-        assert pool.server("alpha").state.rights.proofs == {"cad": 2}
+        assert pool.server("alpha").state.quotas.proofs == {"cad": 2}
 
 
 async def test_proved_seats_are_still_counted_after_a_failover(pool):

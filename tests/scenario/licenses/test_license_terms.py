@@ -86,7 +86,7 @@ async def test_codes_with_equal_terms_need_no_commit():
     async with open_site() as site:
         await site.install(site.code(30, options=PRO), site.code(30, options=PRO))
         assert editions(await site.start_all(6, options=ASK_PRO)) == {"pro": 6}
-        assert not site.state.rights.held
+        assert not site.state.quotas.claims
 
 
 async def test_a_checkout_across_codes_gets_only_what_they_have_in_common():
@@ -167,7 +167,9 @@ async def test_a_code_can_forbid_write_offs(forbidden, proved):
         await site.install(site.code(2, no_write_off=forbidden))
         ticket, _ = await site.take_offline(5, count=2)
         await site.install(site.code(2, CUSTOMER))  # Removing the code changes nothing.
-        refusal = await site.pool.server("beta").admin.changes.write_off_offline_seats(ticket.id)
+        refusal = await site.pool.server("beta").admin.change_handlers.write_off_offline_seats(
+            ticket.id
+        )
         assert (refusal and refusal.status) == (403 if forbidden else None)
         await site.install(site.code(2, no_write_off=forbidden))
         assert len(await site.start_all()) == proved
@@ -196,7 +198,7 @@ async def test_holders_move_to_a_renewal_without_a_commit():
         await site.pass_days(2)
         await renew_twice(site, holders)
         assert [each.code.id for each in holders] == ["new"] * 3
-        assert not site.state.rights.held
+        assert not site.state.quotas.claims
 
 
 async def test_no_more_holders_move_to_a_renewal_than_it_has_seats():
@@ -289,7 +291,9 @@ async def test_an_offline_seat_does_not_move_to_the_customers_code():
         ticket, _ = await site.take_offline(5, count=2)
         await site.install(site.code(2, CUSTOMER))
         assert (await renew_offline(site, ticket)).code == "not_licensed"
-        assert await site.pool.server("beta").admin.changes.write_off_offline_seats(ticket.id)
+        assert await site.pool.server("beta").admin.change_handlers.write_off_offline_seats(
+            ticket.id
+        )
 
 
 async def test_an_offline_seat_prefers_a_code_that_lasts_and_never_outlives_its_code():

@@ -49,7 +49,9 @@ def a_pool(**options: float) -> InProcessPool:
 async def add(
     pool: InProcessPool, at: str, code: str, distribution: str | dict[str, int] | None = None
 ) -> Installed | Problem:
-    return await pool.server(at).admin.changes.add_license_code(CodeRequest(code, distribution))
+    return await pool.server(at).admin.change_handlers.add_license_code(
+        CodeRequest(code, distribution)
+    )
 
 
 async def must_add_code(
@@ -190,7 +192,7 @@ async def test_newer_file_on_an_isolated_server_wins_after_it_reconnects():
         await pool.advance(5.0)
         newer = pool.license_text({"cad": 9}, sequence=8)
         pool.given_license("gamma").write_text(newer)
-        answer = await pool.server("beta").admin.changes.install_license(
+        answer = await pool.server("beta").admin.change_handlers.install_license(
             pool.license_text({"cad": 7})
         )
         assert isinstance(answer, Installed)
@@ -507,7 +509,7 @@ async def test_holders_are_renewed_until_the_grace_period_ends_despite_one_wrong
         await pool.install({"cad": 9, "cam": 3})
         text = pool.license_text({"cad": 9}, expires=TODAY)
         codes = [make_code(pool.key, feature="cam", count=3)]
-        answer = await pool.server("beta").admin.changes.install_license(text)
+        answer = await pool.server("beta").admin.change_handlers.install_license(text)
         assert isinstance(answer, Installed)
         await must_add_code(pool, "beta", codes[0])
         tokens = {name: await must_checkout(pool, name) for name in pool.names}

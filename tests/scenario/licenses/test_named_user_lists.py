@@ -187,7 +187,7 @@ async def test_both_unicode_forms_share_a_seat_and_match_searches_and_rules(pool
         assert (await admin.views.list_checkouts("cad", named, None, named)).authorizations
         for number, subject in enumerate([named, f"={named}", f"{named[:-1]}*"], 1):
             text = f"number: {number}\nrules:\n- deny: cad\n  for: {subject}\n"
-            await admin.changes.install_policy(PolicyRequest(text, anyway=True))
+            await admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
             await pool.advance(1.0)
             assert (await pool.checkout("beta", request_for(user)))[1].code == "excluded"
 

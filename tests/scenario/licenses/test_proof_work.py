@@ -46,7 +46,7 @@ async def test_each_checkout_shows_the_code_that_is_valid_now():
         assert check_out_at_once(pool).proof.code == second
         await site.pass_days(3)
         assert check_out_at_once(pool).proof.code == third
-        assert not site.state.rights.held
+        assert not site.state.quotas.claims
 
 
 async def test_a_waiting_request_is_counted_under_the_license_that_frees_its_seat():
@@ -61,7 +61,7 @@ async def test_a_waiting_request_is_counted_under_the_license_that_frees_its_sea
         assert not waiting.done(), "the customer's own seats have no proof"
         await first.stop()
         assert (await waiting).is_licensed
-        assert site.state.rights.proofs == {"cad": 1}
+        assert site.state.quotas.proofs == {"cad": 1}
 
 
 async def test_a_server_proves_a_code_only_while_it_trusts_the_vendor_key():

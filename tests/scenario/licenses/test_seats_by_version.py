@@ -29,7 +29,7 @@ async def install(pool: InProcessPool, versions: dict[str, int]):
         for version, count in versions.items()
     ]
     text = write_license_file(None, pool.sequence, codes)
-    answer = await pool.server(pool.leader).admin.changes.install_license(text)
+    answer = await pool.server(pool.leader).admin.change_handlers.install_license(text)
     assert not isinstance(answer, Problem), answer
     servers = [pool.server(name) for name in pool.running]
     await pool.until(
@@ -58,7 +58,7 @@ async def checkout_concurrently(
 
 def claims_by_version(pool: InProcessPool) -> dict[str, int]:
     """Return the number of claimed seats for each version."""
-    return pool.server(pool.leader).state.rights.versions.get("cad", {})
+    return pool.server(pool.leader).state.quotas.versions.get("cad", {})
 
 
 async def test_seats_of_two_versions_add_up(pool):
@@ -129,10 +129,10 @@ async def test_policy_change_preserves_the_version_counts(pool):
         await checkout_concurrently(pool, "2026", 2)
         for number in (1, 2):
             policy = PolicyRequest(LIMIT.format(number))
-            await pool.server(pool.leader).admin.changes.install_policy(policy)
+            await pool.server(pool.leader).admin.change_handlers.install_policy(policy)
             await pool.advance(1.0)
             assert isinstance(await request_seat(pool, pool.leader, "2026"), Problem)
-            assert pool.server(pool.leader).state.rights.counts == {"cad/each ann": 2}
+            assert pool.server(pool.leader).state.quotas.counts == {"cad/each ann": 2}
 
 
 async def test_existing_holders_do_not_count_against_a_newly_added_newer_version(pool):
@@ -205,7 +205,7 @@ async def test_holders_keep_their_seats_when_a_code_for_their_version_expires(po
         codes = [make_code(pool.key, feature="cad", count=3, version="2025"), soon]
         codes.append(make_code(pool.key, feature="cad", count=1, version="2026"))
         read = [read_code(code, [pool.key.public]) for code in codes]
-        await pool.server(pool.leader).admin.changes.install_license(
+        await pool.server(pool.leader).admin.change_handlers.install_license(
             write_license_file(None, 1, read)
         )
         seats = await checkout_concurrently(pool, "2026", 4)

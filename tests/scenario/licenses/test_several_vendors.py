@@ -33,7 +33,7 @@ def seats(pool: InProcessPool, at: str = "alpha") -> dict[str, int]:
 
 
 async def install(pool: InProcessPool, text: str, at: str = "beta") -> Installed | Problem:
-    answer = await pool.server(at).admin.changes.install_license(text)
+    answer = await pool.server(at).admin.change_handlers.install_license(text)
     if isinstance(answer, Installed):
         await pool.until(
             lambda: (
@@ -155,7 +155,9 @@ async def test_a_code_counts_as_the_next_file_of_its_own_vendor_only():
         for key, feature in ((OTHER, "flow"), (pool.key, "cam")):
             code = make_code(key, feature=feature, count=3, id="order-1")
             assert isinstance(
-                await pool.server("alpha").admin.changes.add_license_code(CodeRequest(code)),
+                await pool.server("alpha").admin.change_handlers.add_license_code(
+                    CodeRequest(code)
+                ),
                 Installed,
             )
         assert seats(pool) == {"cad": 6, "cam": 3, "flow": 3}
@@ -221,9 +223,9 @@ async def test_the_codes_of_a_vendor_who_is_not_needed_any_more_can_be_removed()
         first = pool.license_text({"cad": 6}, sequence=1)
         await must_install(pool, first)
         await must_install(pool, file(pool, 7, {"flow": 5}))
-        found = await pool.server("beta").admin.changes.preview_license(first, alone=True)
+        found = await pool.server("beta").admin.change_handlers.preview_license(first, alone=True)
         assert found.lines == ["flow: 5 seats now, none with this file"]
-        answer = await pool.server("beta").admin.changes.install_license(first, alone=True)
+        answer = await pool.server("beta").admin.change_handlers.install_license(first, alone=True)
         assert isinstance(answer, Installed)
         assert answer.sequence == 8
         assert seats(pool, "beta") == {"cad": 6}

@@ -11,10 +11,10 @@ async def test_a_slow_machine_installs_a_license_in_the_end(monkeypatch):
     async with InProcessPool() as pool:
         server = pool.server(pool.leader)
         slow_threads(monkeypatch, 7.0)
-        answer = await server.admin.changes.install_license(pool.license_text({"cad": 9}))
+        answer = await server.admin.change_handlers.install_license(pool.license_text({"cad": 9}))
         assert answer.code == "outcome_unknown"
         await pool.until(lambda: server.state.license.sequence == 1, "it is installed")
         refused = asyncio.ensure_future(
-            server.admin.changes.install_license("this is no license file")
+            server.admin.change_handlers.install_license("this is no license file")
         )
         assert (await refused).code == "invalid_license"

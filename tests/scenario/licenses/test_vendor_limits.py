@@ -36,7 +36,7 @@ async def test_limits_are_refused_until_all_servers_are_upgraded(monkeypatch, li
     async with InProcessPool() as pool:
         await pool.until(pool.serving)
         code = make_code(pool.key, feature="cad", count=5, id="o-1", **limit)
-        changes, ((name, value),) = pool.server("alpha").admin.changes, limit.items()
+        changes, ((name, value),) = pool.server("alpha").admin.change_handlers, limit.items()
         for problem in (
             await changes.add_license_code(CodeRequest(code)),
             await changes.install_license(license_with(code)),
@@ -47,7 +47,9 @@ async def test_limits_are_refused_until_all_servers_are_upgraded(monkeypatch, li
         await upgrade(pool, monkeypatch)
         assert instances(pool) == before
         admin = pool.server("alpha").admin
-        assert isinstance(await admin.changes.add_license_code(CodeRequest(code)), Installed)
+        assert isinstance(
+            await admin.change_handlers.add_license_code(CodeRequest(code)), Installed
+        )
         assert getattr(admin.views.get_license().codes[0], name) == value
 
 
@@ -81,11 +83,11 @@ async def test_a_pool_with_older_servers_gets_no_limits_from_a_backup(monkeypatc
         text = license_with(make_code(pool.key, feature="cad", count=5, id="o-1", max_ttl=60))
         admin = pool.server("alpha").admin
         assert await admin.backups.restore(backup) is None
-        assert REFUSAL in (await admin.changes.install_license(text)).detail
+        assert REFUSAL in (await admin.change_handlers.install_license(text)).detail
         await upgrade(pool, monkeypatch)
         admin = pool.server("alpha").admin
         assert await admin.backups.restore(backup) is None
-        assert isinstance(await admin.changes.install_license(text), Installed)
+        assert isinstance(await admin.change_handlers.install_license(text), Installed)
         assert len(instances(pool)) == 2
 
 

@@ -119,7 +119,7 @@ async def faulty_file(pool, _):
 
 @causes("have different access tokens", "files", QUERIED_SERVER)
 async def other_tokens(pool, _):
-    pool.server(FAULTY_SERVER).admin.health.set_access_tokens(["new"])
+    pool.server(FAULTY_SERVER).admin.health_checks.set_access_tokens(["new"])
 
 
 @causes("the usage log cannot be", "files", FAULTY_SERVER)
@@ -140,7 +140,7 @@ async def without_key(pool, _):
 
 @causes("the certificate in", "certificates", FAULTY_SERVER)
 async def old_certificate(pool, _):
-    pool.server(FAULTY_SERVER).admin.health.set_certificate_expiry(
+    pool.server(FAULTY_SERVER).admin.health_checks.set_certificate_expiry(
         "api.tls", pool.clocks[FAULTY_SERVER].wall() + 9 * DAY_S
     )
 
@@ -156,7 +156,7 @@ async def no_copy(pool, _):
 @causes("corrupt near its end", "files", FAULTY_SERVER)
 async def altered_audit(pool, _):
     REQUESTER.set(AdminRequester("ann", "10.0.0.9"))
-    await pool.server(FAULTY_SERVER).admin.changes.set_leader("alpha")
+    await pool.server(FAULTY_SERVER).admin.change_handlers.set_leader("alpha")
     await pool.advance(1.0)
     await pool.stop(FAULTY_SERVER)
     log = pool.data_dir(FAULTY_SERVER) / "audit.log"

@@ -26,17 +26,17 @@ async def test_resolved_alert_disappears_from_other_servers():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})
         gamma = pool.server("gamma")
-        gamma.admin.health.set_file_alerts([ODD_FILE])
+        gamma.admin.health_checks.set_file_alerts([ODD_FILE])
         line = "server gamma: old.yaml is odd"
         await pool.until(lambda: line in alerts_text(pool, "beta"), within_s=5.0)
-        gamma.admin.health.set_file_alerts([])
+        gamma.admin.health_checks.set_file_alerts([])
         await pool.until(lambda: not alerts_text(pool, "beta"), within_s=5.0)
 
 
 async def test_restarted_server_receives_the_alerts_that_it_missed():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})
-        pool.server("gamma").admin.health.set_file_alerts([ODD_FILE])
+        pool.server("gamma").admin.health_checks.set_file_alerts([ODD_FILE])
         await pool.advance(5.0)
         pool.crash("beta")
         await pool.advance(1.0)
@@ -48,10 +48,10 @@ async def test_servers_with_other_access_tokens_are_named():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})
         for name in pool.names:
-            pool.server(name).admin.health.set_access_tokens({"one", "two"})
+            pool.server(name).admin.health_checks.set_access_tokens({"one", "two"})
         await pool.advance(5.0)
         assert not alerts_text(pool, "alpha")
-        pool.server("alpha").admin.health.set_access_tokens({"three", "two"})
+        pool.server("alpha").admin.health_checks.set_access_tokens({"three", "two"})
         await pool.advance(5.0)
         line = "alpha and beta, gamma have different access tokens"
         assert all(line in alerts_text(pool, name) for name in pool.names)
@@ -60,7 +60,7 @@ async def test_servers_with_other_access_tokens_are_named():
 async def test_drained_server_is_reported_as_drained_right_after_its_restart():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})
-        await pool.server("alpha").admin.changes.drain("gamma", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         await pool.stop("gamma")
         gamma = pool.start("gamma")
         await pool.until(lambda: gamma.status() == "draining")

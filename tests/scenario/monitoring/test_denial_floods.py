@@ -4,8 +4,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind

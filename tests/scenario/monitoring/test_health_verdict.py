@@ -11,7 +11,7 @@ from licraft.alerts.verdict import SUMMARIES, judge_health
 from licraft.api.guests import guest_route_variants
 from licraft.api.pool_status import get_pool_status
 from licraft.api.routes import ROUTES
-from licraft.cli.common.pool_summary import format_pool_summary
+from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.server.health import named_user_alerts
 from licraft.testing import InProcessPool
 
@@ -43,7 +43,7 @@ async def test_a_verdict_reveals_only_what_the_caller_may_see(alert, for_clients
     async with InProcessPool(1) as pool:
         await pool.install({"cad": 3})
         server = pool.server("alpha")
-        server.admin.health.set_file_alerts([alert])
+        server.admin.health_checks.set_file_alerts([alert])
         views = get_pool_status(server, {}), await guests.handler(server, None, {})
         for view, summary in zip(views, (for_clients, for_guests), strict=True):
             assert view.health.summary == summary

@@ -155,14 +155,14 @@ async def test_a_channel_that_recovers_gets_only_the_latest_state_of_each_alert(
             name: late.states("seats_unbound", name) for name in ("ended", "returns", "ending")
         }
         assert states == {"ended": ["over"], "returns": ["begun"], "ending": ["over"]}
-        assert len(pool.server("beta").state.notices) == 1
+        assert len(pool.server("beta").state.tracked_alerts) == 1
 
 
 @pytest.mark.gate
 async def test_retries_back_off_and_permanent_failures_are_not_retried():
     down, rejecting = Inbox(DOWN), Inbox(REJECTED)
     async with Pool(down, rejecting) as pool:
-        await pool.server("alpha").admin.changes.update_pool_settings(
+        await pool.server("alpha").admin.change_handlers.update_pool_settings(
             PoolSettings(muted=["notices"])
         )
         await pool.set_alerts(unbound(), for_s=1000.0)
@@ -219,7 +219,7 @@ async def test_a_dead_channels_backlog_never_keeps_out_a_new_alert(good):
             await pool.set_alerts(*(unbound(f"f{round}-{n}") for n in range(90)), for_s=60.0)
         assert good.states("seats_unbound").count("begun") == 270
         assert good.states("seats_unbound").count("over") == 180
-        assert len(pool.server("beta").state.notices) <= MAX_TRACKED_ALERTS
+        assert len(pool.server("beta").state.tracked_alerts) <= MAX_TRACKED_ALERTS
 
 
 async def test_undeliverable_resolution_is_eventually_dropped(monkeypatch):
@@ -263,7 +263,7 @@ async def test_alerts_that_appear_close_together_share_a_message(good):
 
 async def test_planned_work_is_not_sent(good):
     async with Pool(good) as pool:
-        await pool.server("beta").admin.changes.drain("beta", on=True)
+        await pool.server("beta").admin.change_handlers.drain("beta", on=True)
         await pool.advance(60.0)
         assert (pool.codes(), good.got) == (["server_draining"], [])
 
@@ -322,7 +322,7 @@ async def test_notifications_of_an_old_leader_are_neither_repeated_nor_resolved(
         await pool.set_alerts(expiring(7), for_s=60.0)
         await pool.set_alerts()
         assert good.states("license_expiry") == ["begun", "over"]
-        assert not pool.server("beta").state.notices
+        assert not pool.server("beta").state.tracked_alerts
 
 
 async def test_a_pool_with_old_servers_keeps_the_old_keys_and_wording(good, monkeypatch):
@@ -330,7 +330,7 @@ async def test_a_pool_with_old_servers_keeps_the_old_keys_and_wording(good, monk
     async with Pool(good) as pool:
         problems = expiring(11), unbound("2dcad"), unbound("3dcad")
         await pool.set_alerts(*problems, for_s=60.0)
-        notices = pool.server("beta").state.notices
+        notices = pool.server("beta").state.tracked_alerts
         assert notices[legacy_alerts.legacy_key(problems[0])].text.startswith(
             "cad (6 seats): expires on"
         )

@@ -61,9 +61,9 @@ async def test_alert_is_sent_once_when_raised_and_once_when_resolved(people):
 async def test_short_lived_alert_is_not_sent(people):
     async with a_pool(people, after_s=60.0) as pool:
         await pool.install({"cad": 6})
-        pool.server("alpha").admin.health.set_file_alerts([ODD_FILE])
+        pool.server("alpha").admin.health_checks.set_file_alerts([ODD_FILE])
         await pool.advance(30.0)
-        pool.server("alpha").admin.health.set_file_alerts([])
+        pool.server("alpha").admin.health_checks.set_file_alerts([])
         await pool.advance(120.0)
         assert people.heard() == []
 
@@ -72,9 +72,9 @@ async def test_new_leader_sends_an_alert_that_the_old_leader_had_only_committed(
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
         people.away = True
-        pool.server("beta").admin.health.set_file_alerts([ODD_FILE])
+        pool.server("beta").admin.health_checks.set_file_alerts([ODD_FILE])
         leader = pool.leader
-        await pool.until(lambda: bool(pool.server(leader).state.notices), within_s=60.0)
+        await pool.until(lambda: bool(pool.server(leader).state.tracked_alerts), within_s=60.0)
         pool.crash(leader)
         people.away = False
         line = "server beta: old.yaml is odd"
@@ -90,7 +90,7 @@ async def test_leader_crash_after_sending_causes_a_duplicate_with_the_same_id(pe
         first = pool.leader
         other = next(name for name in pool.names if name != first)
         people.on_message = lambda: pool.crash(first) if first in pool.running else None
-        pool.server(other).admin.health.set_file_alerts([ODD_FILE])
+        pool.server(other).admin.health_checks.set_file_alerts([ODD_FILE])
         line = f"server {other}: old.yaml is odd"
         await pool.until(lambda: people.heard().count(line) == 2, within_s=180.0)
         await pool.advance(120.0)
@@ -105,7 +105,7 @@ async def test_failing_channel_causes_no_duplicates_on_other_channels(people):
     async with a_pool(people, chat) as pool:
         await pool.install({"cad": 6})
         chat.away = True
-        pool.server("alpha").admin.health.set_file_alerts([ODD_FILE])
+        pool.server("alpha").admin.health_checks.set_file_alerts([ODD_FILE])
         line = "server alpha: old.yaml is odd"
         await pool.until(lambda: line in people.heard(), within_s=60.0)
         await pool.advance(200.0)
@@ -135,14 +135,14 @@ async def test_alerts_are_emitted_as_events_even_without_channels():
     async with a_pool() as pool:
         await pool.install({"cad": 6})
         for files in ([ODD_FILE], []):
-            pool.server("gamma").admin.health.set_file_alerts(files)
+            pool.server("gamma").admin.health_checks.set_file_alerts(files)
             await pool.advance(30.0)
         events = [told.event for told in pool.server("beta").events.events_after(0)]
         assert [(e.text, e.reason) for e in events if e.kind == "trouble"] == [
             ("server gamma: old.yaml is odd", ""),
             ("resolved: server gamma: old.yaml is odd", "over"),
         ]
-        assert not pool.server("beta").state.notices
+        assert not pool.server("beta").state.tracked_alerts
 
 
 @pytest.mark.gate
@@ -178,8 +178,10 @@ async def test_feature_that_is_full_every_day_is_reported_once_a_week(people):
 async def test_muted_topic_is_not_sent_until_it_is_unmuted(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
-        await pool.server("beta").admin.changes.update_pool_settings(PoolSettings(muted=["files"]))
-        pool.server("gamma").admin.health.set_file_alerts([ODD_FILE])
+        await pool.server("beta").admin.change_handlers.update_pool_settings(
+            PoolSettings(muted=["files"])
+        )
+        pool.server("gamma").admin.health_checks.set_file_alerts([ODD_FILE])
         pool.crash("beta")
         await pool.advance(60.0)
         (down,) = people.heard()
@@ -190,7 +192,7 @@ async def test_muted_topic_is_not_sent_until_it_is_unmuted(people):
         )
 
         # Muting a topic does not resolve its active alerts.
-        await pool.server("alpha").admin.changes.update_pool_settings(
+        await pool.server("alpha").admin.change_handlers.update_pool_settings(
             PoolSettings(muted=["servers"])
         )
         await pool.advance(60.0)
@@ -204,7 +206,9 @@ async def test_additional_mail_recipients_do_not_affect_other_channels(people, m
     mail = MailChannel(("it@example.com",), "licraft@example.com", "127.0.0.1", 25, "none")
     async with a_pool(mail, people) as pool:
         more = ["night@example.com", "it@example.com"]
-        await pool.server("beta").admin.changes.update_pool_settings(PoolSettings(mail_to=more))
+        await pool.server("beta").admin.change_handlers.update_pool_settings(
+            PoolSettings(mail_to=more)
+        )
         await pool.until(lambda: bool(people.heard()), within_s=60.0)
         await pool.server("gamma").admin.notifier.send_test()
         assert sent == [("it@example.com", "night@example.com")] * 2
@@ -214,7 +218,7 @@ async def test_additional_mail_recipients_do_not_affect_other_channels(people, m
 async def test_alert_of_a_server_is_not_resolved_just_because_the_server_is_down(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
-        pool.server("gamma").admin.health.set_file_alerts([ODD_FILE])
+        pool.server("gamma").admin.health_checks.set_file_alerts([ODD_FILE])
         await pool.until(lambda: bool(people.heard()), within_s=60.0)
         pool.crash("gamma")
         await pool.advance(120.0)

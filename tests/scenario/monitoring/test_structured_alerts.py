@@ -10,7 +10,7 @@ from licraft.alerts import alerts
 from licraft.alerts.pool_alerts import collect_alerts as needing_attention
 from licraft.alerts.pool_alerts import collect_health_items
 from licraft.api.metrics.server_metrics import render_metrics
-from licraft.cli.common.pool_summary import format_pool_summary
+from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
 from licraft.schema.pool import Concern, PoolSettings
@@ -41,7 +41,7 @@ def alerts_with_code(pool, code, at="alpha"):
 async def write_off(pool, id, feature, user):
     request = OfflineRequest(feature=feature, id=id, machine=["aaaa"], client=ClientInfo(user=user))
     await pool.server("alpha").take_offline(request)
-    await pool.server("alpha").admin.changes.write_off_offline_seats(id)
+    await pool.server("alpha").admin.change_handlers.write_off_offline_seats(id)
 
 
 async def run_pool_with_many_alerts():
@@ -53,10 +53,10 @@ async def run_pool_with_many_alerts():
         await pool.install({"cad": 9, "sim": 2})
         await pool.checkout("alpha", CheckoutRequest("cad", 9, wait=5.0))
         await pool.install({"cad": 2, "sim": 2}, expires=date(2026, 11, 30))
-        pool.server("beta").admin.health.set_certificate_expiry(
+        pool.server("beta").admin.health_checks.set_certificate_expiry(
             "api.tls", pool.clocks["beta"].wall() + DAY_S
         )
-        await pool.server("alpha").admin.changes.drain("beta", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("beta", on=True)
         pool.crash("gamma")
         await pool.advance(40.0)
         server = pool.server("alpha")
@@ -71,7 +71,7 @@ async def run_pool_with_many_alerts():
             ],
             "headline": format_pool_summary(view, []),
             "metrics": [m for m in metrics if m.startswith(("licraft_trouble", "licraft_alerts"))],
-            "notices": sorted(server.state.notices),
+            "notices": sorted(server.state.tracked_alerts),
             "sent": len(channel.lines),
         }, view.trouble
 
@@ -111,7 +111,7 @@ async def test_one_ca_is_one_alert_and_each_certificate_another():
     async with InProcessPool(3) as pool:
         for name in pool.names:
             for setting in ("peer_tls.ca", "api.tls"):
-                pool.server(name).admin.health.set_certificate_expiry(
+                pool.server(name).admin.health_checks.set_certificate_expiry(
                     setting, pool.clocks[name].wall() + DAY_S
                 )
         await pool.advance(5.0)
@@ -125,7 +125,7 @@ async def test_planned_work_is_shown_and_is_no_alert():
     channel = Channel()
     async with InProcessPool(3, channels=(channel,), notify_after_s=5.0) as pool:
         await pool.install({"cad": 3})
-        await pool.server("alpha").admin.changes.drain("gamma", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         await pool.advance(40.0)
         (drain,) = pool.server("alpha").admin.views.pool_status().concerns
         assert (drain.severity, drain.fix) == ("info", "licraft server undrain gamma")
@@ -162,7 +162,7 @@ async def test_a_weak_secret_is_not_named_in_the_metrics_or_for_clients():
         weak = alerts.make_alert(
             "token_guessable", "admin.token is weak", path="admin.token", line=1
         )
-        pool.server("gamma").admin.health.set_file_alerts([weak])
+        pool.server("gamma").admin.health_checks.set_file_alerts([weak])
         await pool.until(lambda: bool(alerts_with_code(pool, "token_guessable")), within_s=5.0)
         for_clients = alerts.redact_admin_alerts(pool.server("alpha").admin.views.pool_status())
         assert [concern.code for concern in for_clients.concerns] == ["admin_warning"]
@@ -177,13 +177,15 @@ async def test_the_pool_remembers_when_the_clients_old_ca_expires(days, expected
         await pool.install({"cad": 3})
         alpha = pool.server("alpha")
         day = alpha.state.pool_day + timedelta(days)
-        await alpha.admin.changes.update_pool_settings(PoolSettings(old_ca_expires=str(day)))
+        await alpha.admin.change_handlers.update_pool_settings(
+            PoolSettings(old_ca_expires=str(day))
+        )
         assert (
-            await alpha.admin.changes.update_pool_settings(
+            await alpha.admin.change_handlers.update_pool_settings(
                 PoolSettings(old_ca_expires="2027-02-30")
             )
         ).status == 409
         await pool.advance(1.0)
         assert [c.severity for c in alerts_with_code(pool, "client_ca_expiry", "beta")] == expected
-        await alpha.admin.changes.update_pool_settings(PoolSettings(old_ca_expires=""))
+        await alpha.admin.change_handlers.update_pool_settings(PoolSettings(old_ca_expires=""))
         assert alerts_with_code(pool, "client_ca_expiry") == []

@@ -34,13 +34,13 @@ async def test_each_grant_is_logged_once_after_every_server_has_been_replaced():
         known = grants(pool, "beta")
         for old in ("alpha", "beta", "gamma"):
             new, at = f"{old}2", pool.names[-1]
-            await pool.server(at).admin.changes.add_server(
+            await pool.server(at).admin.change_handlers.add_server(
                 ServerRequest(new, f"http://{new}:1", f"{new}:2")
             )
             pool.join(new)
             pool.clocks[new].set_wall(pool.clocks[at].wall())
             await pool.until(pool.serving)
-            await pool.server(new).admin.changes.remove_server(old)
+            await pool.server(new).admin.change_handlers.remove_server(old)
             await pool.until(lambda old=old, new=new: old not in pool.server(new).state.servers)
             pool.forget(old)
             await use(pool, new, 1)

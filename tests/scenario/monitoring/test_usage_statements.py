@@ -15,8 +15,8 @@ from support.usage_reports import run_job
 from licraft.cli.report.command import report as report_command
 from licraft.licensing.statements import read_statements
 from licraft.offline.ticket import parse_ticket
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo

@@ -33,7 +33,7 @@ def start_waiting(pool, user: str, **more) -> asyncio.Future:
 
 async def install_rules(pool, *rules: str, number: int = 1):
     text = f"number: {number}\nrules:\n{''.join(rules)}"
-    answer = await pool.server(pool.leader).admin.changes.install_policy(
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
         PolicyRequest(text, anyway=True)
     )
     assert answer.number == number, answer
@@ -179,7 +179,7 @@ async def test_drained_server_redirects_its_waiting_requests(pool):
         await close(pool)
         ann = start_waiting(pool, "ann", at="beta")
         await pool.advance(1)
-        await pool.server("alpha").admin.changes.drain("beta", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("beta", on=True)
         await pool.advance(2)
         assert ann.result().code == "draining"
 

@@ -97,7 +97,7 @@ async def sync(pool, *accept, at="gamma"):
 
 
 def alerts(pool):
-    found = pool.server("beta").admin.health.current_alerts()
+    found = pool.server("beta").admin.health_checks.current_alerts()
     return [each.code for each in found if each.topic == "policy"]
 
 
@@ -465,7 +465,7 @@ async def test_a_shared_seat_counts_toward_the_groups_of_all_its_users(pool, dir
         await install(pool, TWO_TOGETHER)
         await pool.install({"cad": 30}, options={"share": "host"})
         assert (await seat(pool, "ivy")).id == (await seat(pool, "ann")).id
-        before, rights = pool.log.index, pool.server("beta").state.rights
+        before, rights = pool.log.index, pool.server("beta").state.quotas
         await pool.advance(3)
         assert (list(rights.counts.values()), count_committed(pool, NoteRights, before)) == ([1], 0)
         directory.groups["design"] = ["bob", "cy"]

@@ -14,7 +14,7 @@ ONE_RESERVED = "number: {}\nrules:\n- reserve: cad\n  for: ann\n  seats: 1\n"
 
 
 async def install(pool: InProcessPool, text: str, number: int = 1):
-    answer = await pool.server(pool.leader).admin.changes.install_policy(
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
         PolicyRequest(text.format(number))
     )
     assert answer.number == number, answer
@@ -32,7 +32,7 @@ async def request_seat(
 
 
 def quota_counters(pool: InProcessPool) -> dict[str, int]:
-    return dict(pool.server(pool.running[0]).state.rights.counts)
+    return dict(pool.server(pool.running[0]).state.quotas.counts)
 
 
 async def test_limit_holds_for_concurrent_requests_at_all_servers(pool):

@@ -65,7 +65,7 @@ async def test_limits_hold_and_no_quota_leaks(seed):
     chance = random.Random(seed)
     async with InProcessPool() as pool:
         await pool.install({"cad": SEATS})
-        await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(POLICY))
+        await pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(POLICY))
         await pool.advance(1.0)
         users = Users(pool, chance)
         asking = set()
@@ -89,7 +89,7 @@ async def test_limits_hold_and_no_quota_leaks(seed):
             task.cancel()
         await pool.until(pool.serving, "all servers serve again")
         await pool.advance(3 * pool.server(pool.leader).state.ttl_s)
-        assert pool.server(pool.leader).state.rights.counts == {}
+        assert pool.server(pool.leader).state.quotas.counts == {}
         users.seats.clear()
         for user in USERS:
             await users.take(user, pool.leader)

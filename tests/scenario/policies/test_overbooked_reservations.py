@@ -23,7 +23,7 @@ def reservation_alerts(pool: InProcessPool) -> list[str]:
 
 
 async def install(pool: InProcessPool, text: str):
-    answer = await pool.server(pool.leader).admin.changes.install_policy(
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
         PolicyRequest(text, anyway=True)
     )
     assert answer.number == 1, answer
@@ -48,7 +48,7 @@ async def test_retired_seats_cannot_be_reserved(pool):
     async with pool:
         await pool.install({"cad": 6})
         await install(pool, SIX)
-        await pool.server(pool.leader).admin.changes.add_or_retire_seats(
+        await pool.server(pool.leader).admin.change_handlers.add_or_retire_seats(
             "cad", AllocationsRequest(-2)
         )
         await pool.advance(1.0)

@@ -23,7 +23,7 @@ async def request_seat(pool: InProcessPool, server: str, user: str, id: str | No
 
 async def install(pool: InProcessPool, number: int = 1, say: str = "", at: str | None = None):
     request = PolicyRequest(POLICY.format(number=number, say=say))
-    return await pool.server(at or pool.leader).admin.changes.install_policy(request)
+    return await pool.server(at or pool.leader).admin.change_handlers.install_policy(request)
 
 
 async def test_every_server_denies_users_that_the_policy_excludes(pool):
@@ -103,10 +103,10 @@ async def test_policy_that_denies_everyone_requires_confirmation(pool):
         await pool.install({"cad": 9})
         text = "number: 1\nrules:\n- deny: cad\n  for: everyone\n"
         server = pool.server(pool.leader)
-        refused = await server.admin.changes.install_policy(PolicyRequest(text))
+        refused = await server.admin.change_handlers.install_policy(PolicyRequest(text))
         assert "line 3: nobody at all can use cad" in refused.detail
         assert (
-            await server.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+            await server.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
         ).number == 1
 
 
@@ -118,10 +118,10 @@ async def test_ambiguous_policy_requires_confirmation_and_raises_an_alert(pool):
     async with pool:
         await pool.install({"cad": 9})
         server = pool.server(pool.leader)
-        refused = await server.admin.changes.install_policy(PolicyRequest(text))
+        refused = await server.admin.change_handlers.install_policy(PolicyRequest(text))
         assert (refused.status, "write `group lab`" in refused.detail) == (409, True)
         assert (
-            await server.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+            await server.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
         ).number == 1
         await pool.advance(1.0)
         for name in pool.running:

@@ -27,9 +27,9 @@ async def test_the_number_of_listings_does_not_grow_with_the_features(monkeypatc
     monkeypatch.setattr(ledger_sync, "LIST_LIMIT", 10)
     listings, listing = [], ledger_sync.LedgerSync.query_checkouts
 
-    def counted(self, search):
-        listings.append(search)
-        return listing(self, search)
+    def counted(self, query):
+        listings.append(query)
+        return listing(self, query)
 
     async with InProcessPool(3, threshold=1.0) as pool:
         shares = dict.fromkeys(FEATURES, "alpha:1^gamma:1")
@@ -44,7 +44,7 @@ async def test_the_number_of_listings_does_not_grow_with_the_features(monkeypatc
         await pool.advance(3.0)  # Until the servers have reported their seats in use.
         beta = pool.server("beta")
         if is_gamma_old:  # An old server gets only requests from state version 2.
-            monkeypatch.setattr(beta.state.servers["gamma"], "knows", 2)
+            monkeypatch.setattr(beta.state.servers["gamma"], "max_state_version", 2)
         monkeypatch.setattr(ledger_sync.LedgerSync, "query_checkouts", counted)
         found = await beta.admin.policy_preview.preview(PolicyRequest(POLICY))
         monkeypatch.undo()

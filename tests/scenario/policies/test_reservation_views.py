@@ -24,7 +24,9 @@ rules:
 
 async def install(pool, number=1, lends="false"):
     text = POLICY.format(number, lends)
-    answer = await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
+        PolicyRequest(text)
+    )
     assert answer.number == number, answer
     # Each server must report its existing checkouts before new ones are granted.
     await pool.advance(2.0)

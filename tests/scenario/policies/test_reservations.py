@@ -25,7 +25,7 @@ def pool_fixture():
 
 async def install_reservation(pool, number, seats, more=""):
     request = PolicyRequest(RESERVE.format(number, seats, more), anyway=True)
-    answer = await pool.server(pool.leader).admin.changes.install_policy(request)
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(request)
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 
@@ -58,7 +58,8 @@ async def by_retired_seats(pool):
     await install_reservation(pool, 1, 6)
     request = AllocationsRequest(-4)
     assert not isinstance(
-        await pool.server(pool.leader).admin.changes.add_or_retire_seats("cad", request), Problem
+        await pool.server(pool.leader).admin.change_handlers.add_or_retire_seats("cad", request),
+        Problem,
     )
 
 

@@ -29,8 +29,10 @@ async def test_returning_user_gets_the_seat_that_an_expired_version_no_longer_re
     """
     async with InProcessPool(1, wall_believed_after_s=0.0) as pool:
         server = pool.server("alpha")
-        await server.admin.changes.install_license(two_versions(pool, server.state.pool_day))
-        await server.admin.changes.install_policy(PolicyRequest(EACH_VERSION))
+        await server.admin.change_handlers.install_license(
+            two_versions(pool, server.state.pool_day)
+        )
+        await server.admin.change_handlers.install_policy(PolicyRequest(EACH_VERSION))
         bob = CheckoutRequest("cad", client=ClientInfo(user="bob", host="ws12"))
         _, seat = await pool.checkout("alpha", bob)
         await pool.checkin("alpha", seat.token)

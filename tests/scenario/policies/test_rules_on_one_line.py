@@ -20,7 +20,7 @@ TWO_LIMITS = (
 async def install(pool, *rules, number=1):
     await pool.install({"cad": 10}, prices=[PriceCode("flow", "cad", 2)])
     text = json.dumps({"number": number, "rules": rules})
-    await pool.server("alpha").admin.changes.install_policy(PolicyRequest(text))
+    await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(text))
     await pool.advance(2.0)
 
 
@@ -72,7 +72,7 @@ async def test_counters_of_an_earlier_release_stay_until_the_next_policy(monkeyp
     async with InProcessPool() as pool:
         await install(pool, *TWO_LIMITS)
         assert (await take_all(pool, "bob"))[0] == 3
-        assert pool.server("alpha").state.rights.counts == {"cad/line 1": 3}
+        assert pool.server("alpha").state.quotas.counts == {"cad/line 1": 3}
         monkeypatch.undo()
         for name in pool.names:
             await pool.stop(name)

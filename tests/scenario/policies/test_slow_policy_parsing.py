@@ -49,7 +49,7 @@ async def install(pool: InProcessPool, text: str, *, announced: bool = False):
     leader = pool.server(pool.leader)
     before = leader.state.policy.number
     installing = asyncio.ensure_future(
-        server.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+        server.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
     )
     await pool.until(lambda: leader.state.policy.number > before, "the policy is committed")
     return installing
@@ -144,4 +144,4 @@ async def test_limits_hold_while_another_policy_is_read(pool, monkeypatch):
         assert (await asyncio.gather(*asked)).count(201) == 1
         await installing
         await pool.advance(1.0)
-        assert pool.server(pool.leader).state.rights.counts == {"cad/line 4": 2}
+        assert pool.server(pool.leader).state.quotas.counts == {"cad/line 4": 2}

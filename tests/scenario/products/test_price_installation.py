@@ -60,7 +60,7 @@ async def test_the_license_lists_prices_and_the_audit_log_their_changes():
         assert alerts(pool) == []
         text = file_of(pool, UNITS, SIM | {"price": 30})
         REQUESTER.set(AdminRequester("ann", "alpha"))
-        await alpha.admin.changes.install_license(text)
+        await alpha.admin.change_handlers.install_license(text)
         record = alpha.state.audit.recent[-1]
         assert record.before.endswith("price sim 25 units")
         assert record.after.endswith("price sim 30 units")
@@ -80,7 +80,7 @@ async def test_a_price_that_cannot_work_is_refused_on_every_way_in(code, reason)
         await install(pool, *codes)
         alpha, text = pool.server("alpha"), file_of(pool, *codes, code)
         assert reason in (await add(pool, code)).detail
-        assert reason in (await alpha.admin.changes.install_license(text)).detail
+        assert reason in (await alpha.admin.change_handlers.install_license(text)).detail
         with pytest.raises(LicenseError, match=re.escape(reason)):
             await alpha.license_manager.preview(text)
         await pool.stop("alpha")
@@ -105,7 +105,9 @@ async def test_a_price_may_be_in_the_units_of_another_vendor():
         await install(pool, SIM)
         assert [code.id for code in alpha.state.license.codes] == ["u", "s"]
         pool.key = first
-        refusal = await alpha.admin.changes.install_license(file_of(pool, UNITS | {"feature": "x"}))
+        refusal = await alpha.admin.change_handlers.install_license(
+            file_of(pool, UNITS | {"feature": "x"})
+        )
         assert "the license has no code for units" in refusal.detail
 
 
@@ -259,7 +261,9 @@ async def test_a_policy_may_name_products(rule, warning):
         admin, request = pool.server("alpha").admin, PolicyRequest(f"number: 1\nrules:\n- {rule}")
         doubts = (await admin.policy_preview.preview(request)).doubts
         assert [warning in doubt.detail for doubt in doubts] == [True] * bool(warning)
-        assert isinstance(await admin.changes.install_policy(request), Problem) == bool(warning)
+        assert isinstance(await admin.change_handlers.install_policy(request), Problem) == bool(
+            warning
+        )
         lines = (await pool.server("alpha").license_manager.preview(file_of(pool, UNITS))).lines
         assert any(line.startswith("policy 1, line 3") for line in lines) != bool(warning)
 
@@ -304,7 +308,9 @@ async def test_a_restored_pool_has_its_prices_and_counts_offline_products():
         await pool.until(pool.serving)
         admin = pool.server("alpha").admin
         assert await admin.backups.restore(backup) is None
-        assert isinstance(await admin.changes.install_license(file_of(pool, *codes)), Installed)
+        assert isinstance(
+            await admin.change_handlers.install_license(file_of(pool, *codes)), Installed
+        )
         await pool.advance(2.0)
         await take(pool, "sim")
         assert (await pool.checkout("alpha", CheckoutRequest("sim")))[1].cause == "cap"

@@ -63,7 +63,7 @@ async def install(pool, *codes):
         pool.server(name).license_manager.reload([pool.key.public, CUSTOMER.public])
     pool.sequence += 1
     text = write_license_file(None, pool.sequence, codes)
-    answer = await pool.server(pool.leader).admin.changes.install_license(text, alone=True)
+    answer = await pool.server(pool.leader).admin.change_handlers.install_license(text, alone=True)
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 

@@ -7,8 +7,8 @@ import pytest
 from support.scenario_helpers import heartbeat_and_confirm
 
 from licraft.reports.checkouts import CheckoutHistory
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import Authorization, AuthorizationList, CheckoutRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
@@ -56,7 +56,7 @@ async def report_usage(pool, begin):
     offline = pool.server("gamma").offline().seats
     period, held = ReportPeriod(begin, now(pool), UTC), collect_held_checkouts(listed, offline)
     since = format_timestamp(begin.timestamp())
-    usage = await replay(pool, UsageReportBuilder(period, held=held), since)
+    usage = await replay(pool, UsageReportBuilder(period, current_checkouts=held), since)
     (use,) = usage.build_report().features
     return use, {row.product: row for row in use.products}
 
@@ -99,7 +99,7 @@ async def test_a_member_that_fails_over_or_lingers_is_not_counted_twice():
     async with InProcessPool(ttl_s=60.0) as pool:
         await pool.install({"units": 90}, prices=LEVELED)
         policy = "number: 1\nrules:\n- {linger: mesh, for: everyone, time: 5s}\n"
-        await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(policy))
+        await pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(policy))
         await pool.advance(1.0)
         begin = now(pool)
         mesh = await take(pool, "alpha", "ann", "mesh")

@@ -28,7 +28,7 @@ from licraft.schema.events import EventKind
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
-from licraft.server.checkout.quotas import quota_shares
+from licraft.server.checkout.quotas import claim_cache
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.testing import InProcessPool, PriceCode
 from licraft.testing.shared_log import late
@@ -91,13 +91,15 @@ async def in_use(pool, feature="units"):
     ledgers = (pool.server(name).grants.ledger for name in pool.running)
     return (
         sum(each.in_use.get(feature, 0) for each in ledgers)
-        + state.table.features[feature].commuters
+        + state.table.features[feature].pool_held
     )
 
 
 async def install_policy(pool, *rules, number=1):
     text = f"number: {number}\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
-    answer = await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
+        PolicyRequest(text)
+    )
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 
@@ -474,11 +476,11 @@ async def test_a_resized_member_is_not_added_to_the_checkout_that_it_replaces(po
         assert await in_use(pool) == 21
 
 
-# Shares of groups, which servers of state version 4 create
+# Cached claims of groups, which servers of state version 4 create
 
 
-async def test_a_busy_server_keeps_no_share_of_a_group(pool, monkeypatch):
-    monkeypatch.setattr(quota_shares, "BUSY_PER_S", 0)
+async def test_a_busy_server_keeps_no_cached_claim_of_a_group(pool, monkeypatch):
+    monkeypatch.setattr(claim_cache, "BUSY_PER_S", 0)
     async with pool:
         await pool.install({"units": 21}, prices=LEVELED)
         await release(pool, await take(pool, "mesh", at="beta"))
@@ -486,28 +488,28 @@ async def test_a_busy_server_keeps_no_share_of_a_group(pool, monkeypatch):
 
 
 async def take_covered(pool):
-    """Return a leveled checkout on beta that only a share covers, until that is recalled."""
+    """Return a leveled checkout on beta that only a cached claim covers, until that is recalled."""
     await pool.install({"units": 21}, prices=LEVELED)
     seat, beta = await take(pool, "mesh", at="beta"), pool.server("beta")
-    claimer, rights, share = beta.clients.quotas, beta.state.rights, "share beta 1 1"
-    tick, begun = claimer.tick, rights.begun
+    claimer, rights, share = beta.clients.quota_claimer, beta.state.quotas, "share beta 1 1"
+    tick, begun = claimer.tick, rights.recount_index
 
     def tick_once_recalled():
-        if claimer.shares._recalled_until_s or beta.state.rights.begun != begun:
+        if claimer.claim_cache._recalled_until_s or beta.state.quotas.recount_index != begun:
             tick()
 
-    claimer.tick, claimer.shares._epoch = tick_once_recalled, (-1, -1)
-    products = {share: replace(rights.held[seat.id].product, is_share=True)}
+    claimer.tick, claimer.claim_cache._epoch = tick_once_recalled, (-1, -1)
+    products = {share: replace(rights.claims[seat.id].product, is_cached=True)}
     noted = ((share, "units", 0, ()),)
     await beta.proposer.submit(NoteRights("beta", begun, noted, False, products=products))
     await beta.proposer.submit(EndRights("beta", (seat.id,)))
     await pool.advance(0.5)
-    assert list(beta.state.rights.held) == [share]
+    assert list(beta.state.quotas.claims) == [share]
     return seat
 
 
 @pytest.mark.parametrize("wait", [0.0, 45.0])
-async def test_an_idle_share_is_recalled_for_a_request_that_needs_its_units(pool, wait):
+async def test_an_idle_cached_claim_is_recalled_for_a_request_that_needs_its_units(pool, wait):
     async with pool:
         await release(pool, await take_covered(pool))
         began_s = pool.now()
@@ -515,7 +517,7 @@ async def test_an_idle_share_is_recalled_for_a_request_that_needs_its_units(pool
         assert pool.now() - began_s < 1.0
 
 
-async def test_a_dry_run_counts_on_the_units_of_an_idle_share(pool):
+async def test_a_dry_run_counts_on_the_units_of_an_idle_cached_claim(pool):
     async with pool:
         await release(pool, await take_covered(pool))
         assert (await pool.server("alpha").check("mesh", 1, "", "bob", "ws1")).granted
@@ -540,7 +542,7 @@ async def test_a_covered_checkout_stays_paid_for(pool, fault):
         if fault == "policy":
             await install_policy(pool, "limit: mesh, for: everyone, each: 1")
         elif fault == "handover":
-            pool.server("gamma").seats.moves.request_handover(
+            pool.server("gamma").seats.mover.request_handover(
                 decode_trusted_token(seat.token), "beta"
             )
             await pool.advance(0.1)
@@ -554,7 +556,7 @@ async def test_a_covered_checkout_stays_paid_for(pool, fault):
         await keep_alive(pool, 3 * TTL_S, seat)
         assert (await ask(pool, "view", user="bob", at="gamma")).code == "no_seats"
         assert await in_use(pool) == 21
-        assert list(pool.server("gamma").state.rights.held) == [seat.id]
+        assert list(pool.server("gamma").state.quotas.claims) == [seat.id]
 
 
 # Policies
@@ -663,7 +665,7 @@ async def install_signed(pool, *codes):
         pool.server(name).license_manager.reload(keys)
     pool.sequence += 1
     text = write_license_file(None, pool.sequence, parsed)
-    answer = await pool.server(pool.leader).admin.changes.install_license(text, alone=True)
+    answer = await pool.server(pool.leader).admin.change_handlers.install_license(text, alone=True)
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 

@@ -47,13 +47,15 @@ async def in_use(pool):
     state = pool.server(pool.leader).state
     assert not check_invariants(state)
     ledgers = (pool.server(name).grants.ledger for name in pool.running)
-    held = state.table.features["units"].commuters
+    held = state.table.features["units"].pool_held
     return held + sum(each.in_use.get("units", 0) for each in ledgers)
 
 
 async def install_policy(pool, *rules):
     text = "number: 1\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
-    answer = await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
+        PolicyRequest(text)
+    )
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 
@@ -103,7 +105,7 @@ async def test_a_checkout_that_changes_its_id_in_a_failover_stays_counted(pool, 
         adopted = await heartbeat_and_confirm(pool, "gamma", seat.token)
         await pool.checkin("gamma", other.token)
         assert await in_use(pool) == 21
-        assert list(pool.server("gamma").state.rights.held) == [adopted.id]
+        assert list(pool.server("gamma").state.quotas.claims) == [adopted.id]
 
 
 @pytest.mark.gate

@@ -34,7 +34,7 @@ async def start_case(case, first_server=0, *, is_sticky=True):
     random.seed(0)  # for the clients' jitter
     async with InProcessPool(3, ttl_s=TTL_S, tick_s=0.25) as pool:
         text = sign_license(case.codes, pool.key, 1)
-        answer = await pool.server("alpha").admin.changes.install_license(text)
+        answer = await pool.server("alpha").admin.change_handlers.install_license(text)
         assert not isinstance(answer, Problem), answer
         await pool.advance(0.5)
         front = HealthCheckingBalancer(pool, tcp=is_sticky)

@@ -150,7 +150,7 @@ async def test_limits_of_borrowing_are_respected(limits):
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})
         assert not isinstance(
-            await pool.server("alpha").admin.changes.set_borrowing_limits(
+            await pool.server("alpha").admin.change_handlers.set_borrowing_limits(
                 "cad", BorrowingRequest(**limits)
             ),
             Problem,
@@ -177,7 +177,7 @@ async def test_overtake_rule_grants_a_seat_ahead_of_a_larger_waiting_request():
     async with InProcessPool(1) as pool:
         await pool.install({"cad": 3})
         rules = "number: 1\nrules:\n- overtake: cad\n  for: everyone\n  seats: 1\n"
-        await pool.server("alpha").admin.changes.install_policy(PolicyRequest(rules))
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(rules))
         await must_checkout(pool, "alpha", 1)
         waits = asyncio.ensure_future(pool.checkout("alpha", CheckoutRequest("cad", 3, 60.0)))
         await pool.advance(1)
@@ -217,7 +217,7 @@ async def test_seats_of_a_down_server_are_held_for_its_clients():
 async def test_dry_run_is_rejected_by_a_server_that_cannot_grant():
     async with InProcessPool(3, ttl_s=6.0) as pool:
         await pool.install({"cad": 6})
-        await pool.server("alpha").admin.changes.drain("gamma", on=True)
+        await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         await pool.advance(1)
         assert await assert_dry_run_matches(pool, "gamma") == "draining"
         pool.log.isolate("beta")
@@ -256,7 +256,9 @@ async def test_dry_run_matches_a_checkout_in_random_states(seed):
                         floor=chance.choice((None, 1)),
                         cap=chance.choice((None, 3)),
                     )
-                    await pool.server(server).admin.changes.set_borrowing_limits("cad", limits)
+                    await pool.server(server).admin.change_handlers.set_borrowing_limits(
+                        "cad", limits
+                    )
                 case "lose" if len(pool.running) == 3:
                     pool.crash(server)
                     await pool.advance(chance.choice((0.5, 5, 15)))
@@ -272,7 +274,7 @@ async def test_dry_run_matches_a_checkout_in_random_states(seed):
                     await pool.advance(chance.choice((0.5, 5, 15)))
                 case "drain":
                     drained = pool.server(server).state.servers[server].drained
-                    await pool.server(server).admin.changes.drain(server, on=not drained)
+                    await pool.server(server).admin.change_handlers.drain(server, on=not drained)
                 case "install":
                     await pool.install({"cad": chance.randint(2, 9)})
             await pool.advance(chance.choice((0.5, 1, 2)))

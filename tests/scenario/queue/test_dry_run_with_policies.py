@@ -33,13 +33,15 @@ async def install(pool: InProcessPool, chance: random.Random):
     ]
     read = [read_code(code, [pool.key.public]) for code in codes]
     text = write_license_file(None, pool.sequence, read)
-    answer = await pool.server(pool.leader).admin.changes.install_license(text)
+    answer = await pool.server(pool.leader).admin.change_handlers.install_license(text)
     assert not isinstance(answer, Problem), answer
     lines = [f"number: {pool.sequence}", "groups:\n  design: ann, bob", "rules:"]
     for rule in chance.sample(RULES, chance.randint(1, 3)):
         lines.append(rule.format(chance.randint(1, 3), who=chance.choice(USERS)))
     # A policy that reserves more seats than the new license has is rejected, and the old one stays.
-    await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest("\n".join(lines)))
+    await pool.server(pool.leader).admin.change_handlers.install_policy(
+        PolicyRequest("\n".join(lines))
+    )
     await pool.advance(2.0)
 
 

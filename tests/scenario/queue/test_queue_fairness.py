@@ -45,7 +45,7 @@ def start_multi_checkout(pool, server, user) -> asyncio.Future:
 async def install(pool, *rules):
     text = "number: 1\nrules:\n" + "\n".join(f"- {{{rule}}}" for rule in rules)
     assert (
-        await pool.server("alpha").admin.changes.install_policy(PolicyRequest(text))
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(text))
     ).number == 1
     await pool.advance(1.0)
 
@@ -251,7 +251,7 @@ async def test_a_request_for_a_newer_version_is_listed_and_holds_up_nobody(pool)
     async with pool:
         codes = [make_code(pool.key, feature="cad", count=1, version=v) for v in ("2025", "2026")]
         text = write_license_file(None, 1, [read_code(code, [pool.key.public]) for code in codes])
-        await pool.server("alpha").admin.changes.install_license(text)
+        await pool.server("alpha").admin.change_handlers.install_license(text)
         await pool.advance(1.0)
         seat = await start_checkout(pool, "alpha", "ann", version="2026")
         waiting = start_checkout(pool, "beta", "bob", 30.0, version="2026")
@@ -268,7 +268,7 @@ async def test_wait_that_ends_in_a_single_server_pool_blocks_nobody_later():
         alpha, seat = pool.server("alpha"), await start_checkout(pool, "alpha", "ann")
         waiting = start_checkout(pool, "alpha", "bob", 200.0)
         await pool.advance(2.0)
-        await alpha.admin.changes.remove_server("beta")
+        await alpha.admin.change_handlers.remove_server("beta")
         while "beta" in alpha.state.servers:
             await pool.heartbeat("alpha", seat.token)
             await pool.advance(2.0)
@@ -276,7 +276,7 @@ async def test_wait_that_ends_in_a_single_server_pool_blocks_nobody_later():
         await pool.checkin("alpha", seat.token)
         await pool.checkin("alpha", (await waiting).token)
         await pool.advance(1.0)
-        await alpha.admin.changes.add_server(
+        await alpha.admin.change_handlers.add_server(
             ServerRequest("gamma", "http://gamma.invalid:7700", "gamma.invalid:7800")
         )
         pool.join("gamma")

@@ -23,7 +23,7 @@ def pool_fixture():
 async def fill_and_queue(pool: InProcessPool) -> tuple[WaitingClients, list[tuple[str, str]]]:
     """Check out all seats, and start four waiting clients at different servers."""
     await pool.install({"cad": 3})
-    await pool.server("alpha").admin.changes.install_policy(PolicyRequest(POLICY))
+    await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(POLICY))
     taken = [(name, await must_checkout(pool, name)) for name in pool.names]
     crowd = WaitingClients(pool)
     for name, server in (("ann", "gamma"), ("bob", "alpha"), ("eve", "gamma"), ("boss", "beta")):

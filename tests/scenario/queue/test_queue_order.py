@@ -32,7 +32,9 @@ def pool_fixture():
 async def checkout_every_seat(pool: InProcessPool, seats: int = 6) -> list[tuple[str, str]]:
     """Check out all seats, spread over the servers. Return (server, token) for each seat."""
     await pool.install({"cad": seats})
-    installed = await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(POLICY))
+    installed = await pool.server(pool.leader).admin.change_handlers.install_policy(
+        PolicyRequest(POLICY)
+    )
     assert isinstance(installed, PolicyInstalled)
     await pool.advance(1.0)
     names = [pool.names[number % len(pool.names)] for number in range(seats)]

@@ -34,7 +34,7 @@ def pool_fixture(request):
 
 async def install_policy(pool, *rules):
     text = "number: 1\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
-    answer = await pool.server("alpha").admin.changes.install_policy(PolicyRequest(text))
+    answer = await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(text))
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 
@@ -402,7 +402,7 @@ async def test_a_request_for_a_proof_keeps_its_turn_before_one_that_needs_none(
         if end == "checkin":
             await pool.checkin("alpha", held.token)
         elif end == "revoke":
-            await server.admin.changes.revoke_checkout(held.id)
+            await server.admin.change_handlers.revoke_checkout(held.id)
         else:
             await server.return_offline(ticket.id, OfflineReturn(ticket.key))
         await pool.advance(1.5)

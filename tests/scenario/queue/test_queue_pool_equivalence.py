@@ -58,7 +58,7 @@ async def play(seed, servers):
         rules = "".join(f"- {{{rule}}}\n" for rule in rng.sample(RULES, rng.randint(1, 3)))
         print(counts, rules)
         admin = pool.server("alpha").admin
-        await admin.changes.install_policy(PolicyRequest(f"number: 1\nrules:\n{rules}"))
+        await admin.change_handlers.install_policy(PolicyRequest(f"number: 1\nrules:\n{rules}"))
         await pool.advance(2.0)
         for step in range(30):
             server, dice = pool.running[rng.randrange(3) % servers], rng.random()
@@ -103,7 +103,7 @@ async def test_concurrent_requests_are_all_served_and_leave_nothing_behind(seed)
         counts = {"cad": 2, "sim": 2, "units": 7}
         await pool.install(counts, prices=PRICES)
         rules = "".join(f"- {{{rule}}}\n" for rule in rng.sample(RULES, 4))
-        changes = pool.server("alpha").admin.changes
+        changes = pool.server("alpha").admin.change_handlers
         await changes.install_policy(PolicyRequest(f"number: 1\nrules:\n{rules}"))
 
         async def work(number):

@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.scenario_helpers import must_checkout
 
 from licraft.api.metrics.server_metrics import render_metrics
-from licraft.cli.common.pool_summary import count_waiting_requests, format_pool_summary
+from licraft.cli.common.views.pool_summary import count_waiting_requests, format_pool_summary
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckinRequest, CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind
@@ -67,7 +67,7 @@ class Site:
 async def site_with(seats, rules):
     async with InProcessPool(3, threshold=1.0, ttl_s=3600.0) as pool:
         await pool.install({"cad": seats})
-        await pool.server("alpha").admin.changes.install_policy(
+        await pool.server("alpha").admin.change_handlers.install_policy(
             PolicyRequest(f"number: 1\nrules:\n{rules}")
         )
         await pool.advance(2.0)

@@ -52,7 +52,7 @@ async def test_sites_that_are_down_slow_or_old_are_named_in_time():
     async with Company() as company:
         down = await company.add_site("down", lease=10)
         slow, old, lyon = [await company.add_site(name) for name in ("slow", "old", "lyon")]
-        client = old.server("alpha").sites.parent
+        client = old.server("alpha").sites.parent_client
         call = client.call
         client.call = lambda kind, request, *rest: call(
             kind, msgspec.structs.replace(request, takes_calls=False), *rest

@@ -4,7 +4,7 @@ import pytest
 from support.named_users import install, sign
 from support.sites import LEASE_S, Company, ask
 
-from licraft.cli.common.site_seats import count_seats_in_other_pools
+from licraft.cli.common.views.site_seats import count_seats_in_other_pools
 from licraft.schema.checkouts import Authorization
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
@@ -60,7 +60,9 @@ async def test_a_site_without_contact_counts_only_its_own_seats():
 async def test_a_prediction_at_a_site_follows_the_policy(rule, unused):
     async with Company() as company:
         text = f"number: 1\nrules:\n  - {{{rule}}}\n"
-        installed = await company.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+        installed = await company.admin.change_handlers.install_policy(
+            PolicyRequest(text, anyway=True)
+        )
         assert installed.number == 1, installed
         site = await company.add_site()
         await site.advance(RENEWED_S)
@@ -85,7 +87,7 @@ async def test_a_parent_counts_the_seats_that_its_sites_would_return():
 async def test_a_site_cannot_retire_leased_seats():
     async with Company() as company:
         site = await company.add_site(floor=2)
-        changes = site.server("alpha").admin.changes
+        changes = site.server("alpha").admin.change_handlers
         refusal = await changes.add_or_retire_seats("cad", AllocationsRequest(-1))
         assert "`licraft site set lyon`" in refusal.detail
 

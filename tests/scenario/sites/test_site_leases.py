@@ -227,7 +227,7 @@ async def test_offline_seats_and_bookings_end_with_the_lease():
         server, ann = lyon.server("alpha"), ClientInfo(user="ann", host="lap1")
         status, _ = await server.take_offline(OfflineRequest("cad", "lap1", MACHINE, client=ann))
         assert status == 201
-        assert 7100 < server.state.kept["lap1"].until_s - server.state.time_s <= 7200
+        assert 7100 < server.state.pool_held["lap1"].until_s - server.state.time_s <= 7200
         longer = OfflineRequest("cad", "lap2", MACHINE, seconds=7300.0, client=ann)
         assert "this site's lease" in (await server.take_offline(longer))[1].detail
         _, denial = await server.book(BookingRequest("1", {"cad": 1}, 7300.0, client=ann))
@@ -278,6 +278,6 @@ async def test_only_an_empty_pool_becomes_a_site_and_it_takes_no_license_of_its_
         assert "must be a new pool" in (await other.server("alpha").admin.sites.join(file)).detail
         assert "parent pool itself" in (await company.admin.sites.join(file)).detail
         admin = lyon.server("alpha").admin
-        denial = await admin.changes.install_license(lyon.license_text({"sim": 1}))
+        denial = await admin.change_handlers.install_license(lyon.license_text({"sim": 1}))
         assert "install the license in the parent pool" in denial.detail
         assert "cannot have sites" in (await admin.sites.add("nice", SiteSettings())).detail

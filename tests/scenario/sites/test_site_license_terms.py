@@ -26,7 +26,7 @@ async def license(company, *codes):
 async def set_policy(company, *rules):
     number = company.parent.server("alpha").state.policy.number + 1
     text = f"number: {number}\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
-    installed = await company.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+    installed = await company.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
     assert not isinstance(installed, Problem), installed
     await company.parent.advance(2.0)
 
@@ -164,7 +164,9 @@ async def test_the_parents_policy_applies_at_the_site():
         assert "whole company" in (await ask(lyon, user="bob")).detail
         request = OfflineRequest("cad", "lap1", ["id.1"], client=request_for("ann").client)
         assert "whole company" in (await lyon.server("alpha").take_offline(request))[1].detail
-        own = await lyon.server("alpha").admin.changes.install_policy(PolicyRequest("number: 9"))
+        own = await lyon.server("alpha").admin.change_handlers.install_policy(
+            PolicyRequest("number: 9")
+        )
         assert "install the policy in the pool acme" in own.detail
 
 

@@ -232,6 +232,6 @@ async def test_many_sites_do_without_spare_seats_for_longer_after_a_shortage(mon
         assert isinstance(await ask(company.parent, 7), Problem)
         await lyon.advance(8.0)
         assert company.leased() == 4
-        assert not company.parent.server("alpha").clients.demand.is_scarce("cad")
+        assert not company.parent.server("alpha").clients.demand_publisher.is_scarce("cad")
         await lyon.advance(8.0)
         assert company.leased() == 5

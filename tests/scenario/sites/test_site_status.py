@@ -12,7 +12,7 @@ from support.sites import LEASE_S, TTL_S, Company, ask, back_up, restore
 
 from docs.reference import load_generator
 from licraft.api.metrics.server_metrics import render_metrics
-from licraft.cli.common.pool_summary import format_pool_summary
+from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.core.log.site_commands import AddSite, RenewSite
 from licraft.schema.events import EventKind
 from licraft.schema.policies import PolicyRequest
@@ -211,7 +211,7 @@ async def test_many_silent_sites_make_few_alerts():
             await submit(AddSite(f"s{number:02}", "key", {}))
             await submit(RenewSite(f"s{number:02}", "key", "0" * 12, 1, 0, (), 1))
         await company.parent.advance(12)
-        *named, rest = company.admin.health.current_alerts()
+        *named, rest = company.admin.health_checks.current_alerts()
         assert [each.about for each in named] == [f"s{number:02}" for number in range(10)]
         assert rest.params == {"alert": "site_no_contact", "count": 30}
 
@@ -222,7 +222,7 @@ async def test_both_ends_list_what_cannot_be_used_at_sites():
         await install(parent, sign(parent, count=8), sign(parent, feature="cam", named_users=2))
         rules = "- {limit: cad, for: everyone, each: 5}\n- {limit: cad, for: bob, together: 2}\n"
         policy = PolicyRequest(f"number: 1\nrules:\n{rules}", anyway=True)
-        await company.admin.changes.install_policy(policy)
+        await company.admin.change_handlers.install_policy(policy)
         site = await company.add_site()
         for view in (
             await company.admin.site_views.list_sites(),

@@ -155,7 +155,7 @@ async def test_seats_that_move_faster_than_the_upload_are_not_counted_twice():
         parent, lyon = company.parent, await company.add_site()
         holder = await company.hold(lyon, 10, wait=5.0)
         await parent.advance(UPLOADED_S)
-        lyon.server("alpha").sites.uploader.tick = lambda leads: None
+        lyon.server("alpha").sites.uploader.tick = lambda is_leader: None
         await holder.check_in()
         await company.hold(parent, 10, wait=5.0)
         await parent.advance(3.0)
@@ -195,9 +195,9 @@ async def test_a_shorter_lease_ends_no_checkout_before_the_ttl_that_its_holder_w
         await ask(lyon, 2, wait=5.0)
         lyon.parent_link.is_cut = True
         server = lyon.server("alpha")
-        server.sites.leased.clock.age_s = lambda: LEASE_S + 5.0
+        server.sites.leased_seats.clock.age_s = lambda: LEASE_S + 5.0
         await lyon.advance(TTL_S - 2)
-        assert server.sites.leased.seconds_left("cad") == 0
+        assert server.sites.leased_seats.seconds_left("cad") == 0
         assert server.grants.ledger
 
 

@@ -55,9 +55,9 @@ async def test_every_response_is_documented(fault):
             pool.log.isolate("gamma")
             await pool.advance(5.0)
         elif fault == "drained":
-            await pool.server("alpha").admin.changes.drain("gamma", on=True)
+            await pool.server("alpha").admin.change_handlers.drain("gamma", on=True)
         elif fault == "being removed":
-            await pool.server("alpha").admin.changes.remove_server("gamma")
+            await pool.server("alpha").admin.change_handlers.remove_server("gamma")
         await pool.advance(1.0)
         undescribed = []
         for call in ROUTES:

@@ -43,7 +43,7 @@ async def test_search_finds_a_checkout_beyond_the_listing_limit(gone):
         assert (await asked.admin.views.list_checkouts(None, None, None)).truncated
         if not gone:
             REQUESTER.set(AdminRequester("admin", "10.0.0.7"))
-            assert await asked.admin.changes.revoke_checkout(seat.id) is None
+            assert await asked.admin.change_handlers.revoke_checkout(seat.id) is None
             (*_, record) = asked.admin.views.list_audit_records(0).records
             assert "zoe@ws-late" in record.what + record.before
 
@@ -56,7 +56,9 @@ async def test_all_features_are_listed_while_a_server_joins():
         listing = server.admin.views.list_features()
         listing.send(None)
         delta = ServerRequest("delta", "http://delta:7700", "delta:7800")
-        assert isinstance(await pool.server("beta").admin.changes.add_server(delta), ServerAnswer)
+        assert isinstance(
+            await pool.server("beta").admin.change_handlers.add_server(delta), ServerAnswer
+        )
         await pool.until(lambda: "delta" in server.state.servers)
         assert len(run_to_completion(listing).features) == 120
 

@@ -35,7 +35,9 @@ async def book(pool, **features):
 
 async def set_policy(pool, *rules):
     text = "number: 1\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
-    await pool.server("alpha").admin.changes.install_policy(PolicyRequest(text, anyway=True))
+    await pool.server("alpha").admin.change_handlers.install_policy(
+        PolicyRequest(text, anyway=True)
+    )
     await pool.advance(1)
 
 
@@ -184,7 +186,7 @@ def test_a_heading_names_what_its_rows_count(in_units, headings):
 async def test_a_borrowing_limit_is_named_only_if_it_keeps_seats_away():
     async with InProcessPool(2) as pool:
         await pool.install({"cad": 4})
-        await pool.server("alpha").admin.changes.set_borrowing_limits(
+        await pool.server("alpha").admin.change_handlers.set_borrowing_limits(
             "cad", BorrowingRequest(False)
         )
         await request(pool, "beta", 2)
@@ -207,7 +209,7 @@ async def test_units_are_called_units_and_a_booking_has_no_date():
 async def test_a_refused_change_of_allocations_calls_units_units():
     async with InProcessPool(1) as pool:
         await pool.install({"pts": 30}, prices=[PriceCode("solve", "pts", 16)])
-        changes = pool.server("alpha").admin.changes
+        changes = pool.server("alpha").admin.change_handlers
         for change, body, words in [
             (changes.add_or_retire_seats, AllocationsRequest(1), "add 1 unit,"),
             (changes.add_or_retire_seats, AllocationsRequest(-31), "retire 31 units,"),

@@ -27,7 +27,7 @@ async def test_an_empty_pool_and_an_untrusted_vendor_have_a_cause():
         assert (await pool.checkout("alpha", CheckoutRequest("cam")))[1].cause is None
         code = make_code(generate(), feature="cam", count=1)
         assert (
-            await server.admin.changes.add_license_code(CodeRequest(code))
+            await server.admin.change_handlers.add_license_code(CodeRequest(code))
         ).cause == "untrusted_vendor"
 
 
@@ -36,10 +36,10 @@ async def test_summaries_and_changes_reach_events_but_not_readers_without_names(
         await pool.install({"cad": 2})
         server = pool.server("alpha")
         before = REQUESTER.set(AdminRequester("admin 3f2a91bc (erika)", "10.0.0.7"))
-        await server.admin.changes.install_policy(
+        await server.admin.change_handlers.install_policy(
             PolicyRequest("number: 1\nrules:\n- deny: cad\n  for: dora\n")
         )
-        await server.admin.changes.add_or_retire_seats("cad", AllocationsRequest(-1))
+        await server.admin.change_handlers.add_or_retire_seats("cad", AllocationsRequest(-1))
         REQUESTER.reset(before)
         request = CheckoutRequest("cad", client=ClientInfo(user="dora"))
         _, problem = await pool.checkout("alpha", request)

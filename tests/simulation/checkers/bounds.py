@@ -28,8 +28,8 @@ def _sizes(pool: InProcessPool, name: str, server: LicenseServer) -> Iterator[tu
     yield "waiting requests", sum(len(queue.waiters) for queue in queues), 0
     yield "commands to be proposed", len(server.proposer._queue) + len(server.proposer._entry), 0
     yield "pending borrows", sum(len(p.pending) for p in server.state.table.features.values()), 0
-    yield "claims", len(server.seats.moves._pending_handovers), 0
-    yield "adoptions under way", len(server.seats.moves._adoptions), 0
+    yield "claims", len(server.seats.mover._pending_handovers), 0
+    yield "adoptions under way", len(server.seats.mover._adoptions), 0
     yield "borrows that were asked for", len(server.leader._solicited_at), MOST_WAITING
     process = pool.engine(name).process
     yield "log entries", len(process.journal), MOST_ENTRIES

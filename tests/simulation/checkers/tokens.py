@@ -40,13 +40,13 @@ class Tokens:
         """After each entry that is new."""
         if not entry.newest or entry.renews:
             return ""
-        features, claims = entry.state.table.features, entry.state.rights.held
+        features, claims = entry.state.table.features, entry.state.quotas.claims
         self._deployed = Counter({name: seats.deployed for name, seats in features.items()})
         self._leveled = Counter({name: seats.leveled for name, seats in features.items()})
         self._groups = {id: claim.group for id, claim in claims.items() if claim.group}
         self._counts["a group on several servers"] += any(
             len({claims[id].servers for id in group.members}) > 1
-            for group in entry.state.rights.groups.values()
+            for group in entry.state.quotas.groups.values()
         )
         return self._find_overcharged_group(entry.state) or self.now()
 
@@ -103,8 +103,8 @@ class Tokens:
 
     def _find_overcharged_group(self, state: PoolState) -> str:
         """Check each charge against all members, including those whose clients have gone."""
-        for name, group in state.rights.groups.items():
-            members = [state.rights.held[id].product for id in group.members]
+        for name, group in state.quotas.groups.items():
+            members = [state.quotas.claims[id].product for id in group.members]
             uses = [
                 Use(raised(find_code(self._prices, member.feature, group.feature)), member.seats)
                 for member in members

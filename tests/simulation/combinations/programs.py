@@ -73,7 +73,7 @@ class Program(SimulatedTransport):
                     await self._leaving.wait()
             self._judge_losses()
         if self.status == "killed":
-            await client._keeper.stop_heartbeats()
+            await client._checkout_manager.stop_heartbeats()
         else:
             self.status = "checked in" if self.seats else "ended"
             await client.aclose()
@@ -112,7 +112,7 @@ class Program(SimulatedTransport):
         self.status, self._added_fields["instead_of"] = "running", ""
         self.stays_until_s = workload.pool.now() + workload.faults.rng.choice(MIN_STAYS_S)
         for seat in seats:
-            seat._hold.reacquire = None
+            seat._checkout.reacquire = None
             if seat.id not in self._grants:
                 continue  # It has been converted on its way here, so its terms are unknown.
             said, has_joined = self._grants[seat.id]
@@ -133,7 +133,7 @@ class Program(SimulatedTransport):
                 # Faults can keep heartbeats from arriving, but excuse no refusal of a timely one.
                 if reason != EXPIRED and not workload.has_lost_a_ledger():
                     raise SafetyBroken(f"a heartbeat has lost its seat ({reason}): {holding}")
-                ago_s = self.clock.now() - seat._hold.current_validity().sent_at
+                ago_s = self.clock.now() - seat._checkout.current_validity().sent_at
                 workload.liveness.lost(self.name, seat.id, reason, ago_s)
 
     # The transport.

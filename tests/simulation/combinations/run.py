@@ -215,7 +215,7 @@ async def _end_pool_held_seats(workload):
         asked = session.asked
         if id in state.bookings:
             await workload.call(asked, "end_booking", id)
-        elif id in state.kept and not state.kept[id].written_off:
+        elif id in state.pool_held and not state.pool_held[id].written_off:
             seat = await workload.call(asked, "take_offline", wire.write_request(asked))
             if not isinstance(seat, Problem):
                 key = parse_ticket(seat.ticket)[0].key
@@ -227,8 +227,8 @@ def _list_leftovers(pool):
     for server in map(pool.server, pool.names):
         state = server.state
         left |= {each.id: "a checkout" for each in server.grants.ledger}
-        left |= {id: kept for id, kept in state.kept.items() if not kept.written_off}
-        left |= state.bookings | state.rights.held | state.rights.groups
+        left |= {id: kept for id, kept in state.pool_held.items() if not kept.written_off}
+        left |= state.bookings | state.quotas.claims | state.quotas.groups
     return left
 
 

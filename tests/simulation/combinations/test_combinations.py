@@ -31,8 +31,8 @@ def fail_on_moved_checkout(self, fields):
 
 
 def drop_claim(state, seats, id, count, issuer, server):
-    if id in state.rights.held and not state.rights.held[id].group:
-        state.rights.remove_claim(id)
+    if id in state.quotas.claims and not state.quotas.claims[id].group:
+        state.quotas.remove_claim(id)
 
 
 MUTANTS = [

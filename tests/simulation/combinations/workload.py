@@ -141,7 +141,7 @@ class Workload:
             asked = replace(asked, job=job.asked.id, client=job.asked.client)
         elif old and len(old.seats) == 1:
             asked = replace(asked, instead_of=old.name, client=old.asked.client, at=old.asked.at)
-            token = next(iter(old.seats))._hold.token
+            token = next(iter(old.seats))._checkout.token
             old.leave("killed")
         self.trace.tell(asked.id, str(asked))
         if isinstance(asked, v.Checkout):
@@ -185,7 +185,7 @@ class Workload:
                 id = next(iter(session.seats.values())).id
                 self.checker.freed_ids.add(id)
                 if isinstance(operation, v.Revoke):
-                    await call("admin.changes.revoke_checkout", id)
+                    await call("admin.change_handlers.revoke_checkout", id)
                 else:
                     await call("admin.self_release.release", ReleaseRequest(id, asked.client.user))
             case v.MoveToFront():
@@ -231,13 +231,13 @@ class Workload:
                 self.codes |= signed
                 self._licenses[sequence] = operation.codes
                 text = wire.write_license(sequence, signed)
-                await call("admin.changes.install_license", text, alone=True)
+                await call("admin.change_handlers.install_license", text, alone=True)
             case v.InstallPolicy():
                 self._policies.append(operation.rules)
                 text = wire.write_policy(
                     len(self._policies), operation.rules, operation.on_one_line
                 )
-                await call("admin.changes.install_policy", PolicyRequest(text, anyway=True))
+                await call("admin.change_handlers.install_policy", PolicyRequest(text, anyway=True))
             case v.AddUser(feature=feature, user=user):
                 await call("admin.named_users.assign", feature, NamedUserRequest(user))
             case v.RemoveUser(feature=feature, user=user):

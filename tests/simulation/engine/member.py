@@ -169,7 +169,7 @@ class Member(EngineProcess):
     def reaches(self, servers: Iterable[str]) -> bool:
         """Whether it knows a majority of these servers, itself perhaps among them."""
         wanted = set(servers)
-        return 2 * len(wanted & {self.name, *self._addresses.peer_names}) > len(wanted)
+        return 2 * len(wanted & {self.name, *self._address_book.peer_names}) > len(wanted)
 
     # Safeguards that a run can disable, and callbacks.
 
@@ -275,14 +275,14 @@ class CarelessStore(SnapshotStore):
 
     _taken = b""
 
-    def receive_chunk(self, node: Any, piece: SnapshotChunk) -> bool:
+    def receive_chunk(self, node: Any, chunk: SnapshotChunk) -> bool:
         """Append whatever comes; the last piece counts as a snapshot taken."""
-        self._taken = piece.data if piece.first else self._taken + piece.data
-        if not piece.last:
+        self._taken = chunk.data if chunk.first else self._taken + chunk.data
+        if not chunk.last:
             return False
         content, self._taken = self._taken, b""
         super().receive_chunk(
-            node, SnapshotChunk(content, True, True, piece.id, offset=0, total=len(content))
+            node, SnapshotChunk(content, True, True, chunk.id, offset=0, total=len(content))
         )
         return True
 

@@ -274,7 +274,7 @@ class CompanyChecker:
             return
         self._kept = Counter()
         for name, site in state.sites.items():
-            for held in (state.kept[id] for id in site.leases):
+            for held in (state.pool_held[id] for id in site.leases):
                 self._kept[name, held.feature] += held.count
             for feature in state.table.features if site.restored_limits is not None else ():
                 self._kept[name, feature] += state.table.features[feature].withheld
@@ -291,7 +291,7 @@ class CompanyChecker:
             if seats.deployed > (kept := self._kept[site.name, feature]) and any(
                 server.state.index == site.state.index
                 and server.may_grant()
-                and server.sites.leased.seconds_left(feature)
+                and server.sites.leased_seats.seconds_left(feature)
                 for server in servers
             ):
                 self.record_violation(

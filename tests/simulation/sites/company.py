@@ -79,12 +79,12 @@ class Company:
     async def install_license(self, server: LicenseServer) -> object:
         """Install the vendor's next license."""
         text = self.vendor.issue(server.state.pool_key)
-        return await server.admin.changes.install_license(text, alone=True)
+        return await server.admin.change_handlers.install_license(text, alone=True)
 
     async def install_policy(self, server: LicenseServer, *, has_limits: bool = True) -> object:
         """Install a new policy."""
         request = PolicyRequest(self.policies.write(has_limits=has_limits), anyway=True)
-        return await server.admin.changes.install_policy(request)
+        return await server.admin.change_handlers.install_policy(request)
 
     async def start_pool(self, office: Office, secret: str = ""):
         """Give an office a new pool."""

@@ -306,7 +306,9 @@ class FaultInjector:
             await asyncio.sleep(self._timing.ttl_s * (1 + self._plan.drift))
             company.checker.forget(parent, backup.taken_s - self._timing.lease_s)
             text = backup.license_text
-            await company.insist(parent, lambda server: server.admin.changes.install_license(text))
+            await company.insist(
+                parent, lambda server: server.admin.change_handlers.install_license(text)
+            )
 
     async def _restore_site(self):
         site = self._choose_site()

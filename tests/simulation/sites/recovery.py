@@ -97,11 +97,11 @@ def _find_leftovers(company: Company) -> str:
                 _find_limits(company, site, feature).floor,
             )
             at_sites, floors = at_sites + own.deployed, floors + floor
-            if own.deployed > floor or own.commuters:
+            if own.deployed > floor or own.pool_held:
                 return f"{site.name} has {own.deployed} of {feature}, with a floor of {floor}"
-        if not seats.commuters == at_sites == min(floors, licensed):
+        if not seats.pool_held == at_sites == min(floors, licensed):
             return (
-                f"the parent keeps {seats.commuters} of {feature}, the sites have {at_sites}, and "
+                f"the parent keeps {seats.pool_held} of {feature}, the sites have {at_sites}, and "
                 f"their floors are {floors}"
             )
     return ""

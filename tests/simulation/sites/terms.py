@@ -45,7 +45,7 @@ class Reliance:
     @property
     def is_valid(self) -> bool:
         """Whether the client may use the seats now. A booking ends whenever its pool says so."""
-        is_ended = self.is_booking and self.hold.id not in self.office.state.kept
+        is_ended = self.is_booking and self.hold.id not in self.office.state.pool_held
         return self.hold.relied_on and not is_ended
 
     def is_under(self, rule: Rule) -> bool:

@@ -122,7 +122,7 @@ BY_SCENARIO = {
     "sites-renewals": [
         mutant(
             "changes-class-without-admission",
-            {(LeaseRoom, "take"): lambda self, own, count: count},
+            {(LeaseRoom, "take"): lambda self, seat_class, count: count},
             2,
             "beyond what was sold",
         )

@@ -54,7 +54,7 @@ class Wan:
 
     def attach(self, server: LicenseServer):
         """Let a site's server use this link."""
-        server.sites.parent.connect = lambda _: _Connection(self, server)
+        server.sites.parent_client.connect = lambda _: _Connection(self, server)
 
     async def post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, bytes]:
         """Send a request, and return the response. Raise ParentError if there is none."""

@@ -60,7 +60,8 @@ async def test_pool_held_seats_are_reported_separately():
         server = pool.server(pool.leader)
         policy = "number: 1\nrules:\n- reserve: cad\n  for: ann\n  seats: 5\n"
         assert isinstance(
-            await server.admin.changes.install_policy(PolicyRequest(policy)), PolicyInstalled
+            await server.admin.change_handlers.install_policy(PolicyRequest(policy)),
+            PolicyInstalled,
         )
         await pool.advance(2)
         await must_checkout(pool, "beta", 3)
@@ -145,7 +146,9 @@ async def test_denial_counters_exist_before_the_first_denial():
         await pool.install({"cad": 6, "sim": 6, "cam": 6})
         server = pool.server("alpha")
         policy = PolicyRequest(f"number: 1\nrules:\n{rules}")
-        assert isinstance(await server.admin.changes.install_policy(policy), PolicyInstalled)
+        assert isinstance(
+            await server.admin.change_handlers.install_policy(policy), PolicyInstalled
+        )
         await pool.advance(1)
         denials = (await figures(pool))["licraft_denials_total"]
         reasons = {(name, reason) for name, reason in denials if name}
@@ -175,7 +178,9 @@ async def test_seat_expiry_metrics():
         async def expires(feature: str, **code: date) -> float | None:
             text = make_code(pool.key, feature=feature, count=1, **code)
             assert isinstance(
-                await pool.server("alpha").admin.changes.add_license_code(CodeRequest(text)),
+                await pool.server("alpha").admin.change_handlers.add_license_code(
+                    CodeRequest(text)
+                ),
                 Installed,
             )
             await pool.advance(1)

@@ -81,7 +81,7 @@ class WholePool(InProcessPool):
 
     def kept(self):
         """Return the expiry of each offline checkout and booking, by id."""
-        return {id: kept.until_s for id, kept in self.server(self.leader).state.kept.items()}
+        return {id: kept.until_s for id, kept in self.server(self.leader).state.pool_held.items()}
 
 
 class Line:

@@ -193,7 +193,7 @@ def test_servers_below_their_target_come_before_borrows():
     distribute(pool, "alpha:5^beta:15^gamma:10")
     pool.give(ALPHA, 5, "")
     assert pool.seats() == {ALPHA: 5, BETA: 15, GAMMA: 10}
-    assert pool.pending(ALPHA).want == 3
+    assert pool.pending(ALPHA).wanted_seats == 3
 
 
 # Seats in service

@@ -34,7 +34,7 @@ def pool_fixture():
 
 
 def kept(pool):
-    return {name: seats.commuters for name, seats in pool.state.table.features.items()}
+    return {name: seats.pool_held for name, seats in pool.state.table.features.items()}
 
 
 def book(pool, *checkouts, job="4711", planned=False):
@@ -47,7 +47,7 @@ def change(pool, *checkouts, hours=1, **features):
     alpha.
     """
     booking = pool.state.bookings["4711"]
-    until_s = booking.until_s - booking.lasts_s + hours * HOUR_S
+    until_s = booking.until_s - booking.duration_s + hours * HOUR_S
     wanted = tuple(features.items())
     command = ChangeBooking(ALPHA, "4711", booking.index, wanted, until_s, checkouts)
     return pool.ask(ALPHA, command).outcomes[0]
@@ -63,10 +63,10 @@ def test_all_features_are_booked_or_none(pool):
     assert book(pool, ("a", CAD, 2), ("b", "unknown", 1)) is not CommandEffect.DONE
     assert book(pool, ("a", CAD, 6), ("b", CAD, 6)) is not CommandEffect.DONE, "one feature, twice"
     assert kept(pool) == {CAD: 0, CAM: 0}
-    assert not pool.state.servers[ALPHA].gone
+    assert not pool.state.servers[ALPHA].moved_checkouts
     assert book(pool, ("a", CAD, 2), ("b", CAM, 1)) is CommandEffect.DONE
     assert kept(pool) == {CAD: 2, CAM: 1}
-    assert pool.state.servers[ALPHA].gone.keys() == {"a", "b"}
+    assert pool.state.servers[ALPHA].moved_checkouts.keys() == {"a", "b"}
 
 
 def test_a_planned_booking_is_fulfilled_once_and_not_after_its_end(pool):
@@ -111,23 +111,23 @@ def test_an_old_token_of_a_step_leads_to_its_new_seats(pool):
     one = step(pool, "one")
     pool.ask(ALPHA, LendBooked(ALPHA, one, CAD, 1, NOBODY))
     pool.ask(ALPHA, ReturnBooked(ALPHA, one, CAD))
-    assert pool.state.servers[ALPHA].gone[one][0] == ""
+    assert pool.state.servers[ALPHA].moved_checkouts[one][0] == ""
     pool.ask(BETA, LendBooked(BETA, one, CAD, 1, NOBODY))
-    assert pool.state.servers[ALPHA].gone[one][0] == BETA
+    assert pool.state.servers[ALPHA].moved_checkouts[one][0] == BETA
 
 
 def test_limits_count_a_booking_once_and_its_steps_after_it(pool):
-    rights = pool.state.rights
+    rights = pool.state.quotas
     rights.policy = 1
     rights.add_claim("a", QuotaClaim((ALPHA,), CAD, 3, ("ann",)))
     book(pool, ("a", CAD, 3))
-    assert rights.held.keys() == {booked_seats_id("4711", CAD)}
+    assert rights.claims.keys() == {booked_seats_id("4711", CAD)}
     one = step(pool, "one")
     pool.ask(BETA, LendBooked(BETA, one, CAD, 2, NOBODY))
     assert rights.counts == {"ann": 3}
     pool.now(EndBooking("4711", HoldEndReason.RETURNED))
     assert rights.counts == {"ann": 2}
-    assert rights.held[one].servers == (BETA,)
+    assert rights.claims[one].servers == (BETA,)
 
 
 def test_a_step_id_is_unique_across_features_and_job_runs(pool):
@@ -158,7 +158,7 @@ def test_the_seats_and_end_time_of_a_booking_change_atomically(pool):
     assert change(pool, ("b", CAD, 11), cad=13).effect is not CommandEffect.DONE, (
         "alpha has no eleven"
     )
-    assert (kept(pool), pool.state.bookings["4711"].lasts_s) == ({CAD: 2, CAM: 0}, HOUR_S)
+    assert (kept(pool), pool.state.bookings["4711"].duration_s) == ({CAD: 2, CAM: 0}, HOUR_S)
     more = ("b", CAD, 2), ("c", CAM, 1)
     assert change(pool, *more, hours=3, cad=4, cam=1).effect is CommandEffect.DONE
     assert change(pool, *more, hours=3, cad=4, cam=1).effect is not CommandEffect.DONE, (
@@ -166,10 +166,10 @@ def test_the_seats_and_end_time_of_a_booking_change_atomically(pool):
     )
     booking = pool.state.bookings["4711"]
     assert (kept(pool), booking.features) == ({CAD: 4, CAM: 1}, {CAD: 4, CAM: 1})
-    assert booking.lasts_s == 3 * HOUR_S
-    assert {part.until_s for part in pool.state.kept.values()} == {booking.until_s}
+    assert booking.duration_s == 3 * HOUR_S
+    assert {part.until_s for part in pool.state.pool_held.values()} == {booking.until_s}
     assert change(pool, cad=1, cam=0).effect is CommandEffect.DONE
-    assert (kept(pool), pool.state.kept.keys()) == (
+    assert (kept(pool), pool.state.pool_held.keys()) == (
         {CAD: 1, CAM: 0},
         {booked_seats_id("4711", CAD)},
     )
@@ -192,7 +192,7 @@ def test_a_change_does_not_affect_the_next_run_of_the_job(pool):
     book(pool, ("b", CAD, 1))
     late = ChangeBooking(ALPHA, "4711", index, ((CAD, 1),), pool.state.time_s + 9 * HOUR_S)
     assert pool.ask(ALPHA, late).outcomes[0].effect is not CommandEffect.DONE
-    assert pool.state.bookings["4711"].lasts_s == HOUR_S
+    assert pool.state.bookings["4711"].duration_s == HOUR_S
 
 
 def test_a_planned_booking_can_be_changed_before_it_begins(pool):
@@ -208,13 +208,13 @@ def test_a_planned_booking_can_be_changed_before_it_begins(pool):
 
 
 def test_limits_count_what_a_booking_has_after_each_change(pool):
-    rights = pool.state.rights
+    rights = pool.state.quotas
     rights.policy = 1
     rights.add_claim("a", QuotaClaim((ALPHA,), CAD, 3, ("ann",)))
     book(pool, ("a", CAD, 3))
     rights.add_claim("b", QuotaClaim((ALPHA,), CAD, 2, ("ann",)))
     change(pool, ("b", CAD, 2), cad=5)
-    assert (rights.counts, rights.held.keys()) == ({"ann": 5}, {booked_seats_id("4711", CAD)})
+    assert (rights.counts, rights.claims.keys()) == ({"ann": 5}, {booked_seats_id("4711", CAD)})
     change(pool, cad=1)
     assert rights.counts == {"ann": 1}
     pool.now(EndBooking("4711", HoldEndReason.RETURNED))

@@ -64,7 +64,7 @@ def test_a_borrow_that_lacks_seats_stays_pending():
     applied = pool.ask(BETA)
     pool.borrow(BETA, 5, need=3, hold=True)
     pending = pool.pending(BETA)
-    assert (pending.want, pending.need, pending.hold) == (3, 1, True)
+    assert (pending.wanted_seats, pending.need, pending.keeps_waiting) == (3, 1, True)
     assert pending.since == applied.index + 1
     assert not pending.exhausted
     assert not pending.leader_gave
@@ -89,23 +89,26 @@ def test_a_fail_over_takes_from_leader_free_pool_down_servers_and_others_in_this
     pool.down(GAMMA)
     pool.reclaim(GAMMA)
     pool.borrow(BETA, 13, reason=FAILOVER)
-    assert pool.pending(BETA).got == {}
+    assert pool.pending(BETA).received == {}
     pool.give(ALPHA, 2, BETA, leader=True)
-    assert list(pool.pending(BETA).got.items()) == [
+    assert list(pool.pending(BETA).received.items()) == [
         (BorrowSource.LEADER, 2),
         (BorrowSource.FREE, 3),
         (BorrowSource.DOWN, 5),
     ]
     pool.give(ALPHA, 1, BETA, level=LendLevel.UNUSED)
     pool.give(ALPHA, 1, BETA, level=LendLevel.OFFERED)
-    assert pool.pending(BETA).got[BorrowSource.OTHERS] == 2
+    assert pool.pending(BETA).received[BorrowSource.OTHERS] == 2
     assert decode_state(encode_state(pool.state)) == pool.state
 
 
 def test_a_request_takes_from_free_pool_and_down_servers_in_this_order():
     pool = with_a_reclaimed(free=3, left=4)
     pool.borrow(BETA, 9)
-    assert list(pool.pending(BETA).got.items()) == [(BorrowSource.FREE, 3), (BorrowSource.DOWN, 4)]
+    assert list(pool.pending(BETA).received.items()) == [
+        (BorrowSource.FREE, 3),
+        (BorrowSource.DOWN, 4),
+    ]
 
 
 def test_a_new_borrow_replaces_the_old_one():
@@ -223,7 +226,7 @@ def test_the_level_of_a_response_is_recorded_and_an_unsolicited_release_is_not_a
     assert pool.pending(BETA).answered == {ALPHA: LendLevel.SPARE}
     pool.give(ALPHA, 1, BETA, level=LendLevel.UNUSED)
     assert pool.pending(BETA).answered == {ALPHA: LendLevel.UNUSED}
-    assert pool.pending(BETA).want == 6
+    assert pool.pending(BETA).wanted_seats == 6
 
 
 # The oldest request first
@@ -248,7 +251,7 @@ def test_a_borrower_that_lends_takes_the_queue_position_of_its_oldest_waiting_re
     given = Release(CAD, GAMMA, 2, ALPHA, "alpha-1", LendLevel.OFFERED, False, need=2, since=since)
     pool.ask(GAMMA, given)
     own = pool.pending(GAMMA)
-    assert (own.since, own.need, own.want) == (since, 2, 2)
+    assert (own.since, own.need, own.wanted_seats) == (since, 2, 2)
     pool.give(BETA, 1, "")
     assert pool.seats() == {ALPHA: 13, BETA: 9, GAMMA: 8}
 
@@ -258,10 +261,10 @@ def test_the_need_of_a_borrower_that_lends_is_never_negative():
     pool.borrow(GAMMA, 3, hold=True)
     pool.borrow(ALPHA, 3, hold=True)
     own = pool.pending(GAMMA)
-    before = own.want, own.need
+    before = own.wanted_seats, own.need
     level = LendLevel.OFFERED
     pool.ask(GAMMA, Release(CAD, GAMMA, 2, ALPHA, "alpha-1", level, False, need=-1, since=1))
-    assert (own.want, own.need) == before
+    assert (own.wanted_seats, own.need) == before
 
 
 def test_a_new_borrow_without_an_older_request_comes_last():
@@ -293,7 +296,7 @@ def test_the_level_at_which_a_server_was_solicited_is_recorded():
     for level in (LendLevel.SPARE, LendLevel.UNUSED):
         applied = pool.solicit(GAMMA, BETA, level)
         assert applied.events == (Solicit(CAD, BETA, "beta-1", GAMMA, level),)
-        assert pool.pending(BETA).asked == {GAMMA: level}
+        assert pool.pending(BETA).asked_lenders == {GAMMA: level}
     assert pool.seats() == {ALPHA: 10, BETA: 10, GAMMA: 10}
 
 
@@ -314,7 +317,7 @@ def test_commands_for_another_borrow_have_no_effect(late):
     pool.borrow(BETA, 3)
     applied = pool.now(late)
     assert (applied.outcomes, applied.events) == ((NO_EFFECT,), ())
-    assert pool.pending(BETA).asked == {}
+    assert pool.pending(BETA).asked_lenders == {}
 
 
 @pytest.mark.parametrize(
@@ -335,7 +338,7 @@ def test_an_exhausted_borrow_stays_only_for_requests_that_wait(exhausted, hold, 
     assert (BETA in pool.feature().pending) is stays
     if stays:
         assert pool.pending(BETA).exhausted
-        assert pool.pending(BETA).want == need
+        assert pool.pending(BETA).wanted_seats == need
         pool.give(ALPHA, 5, "")
         assert pool.seats() == {"free": 3, ALPHA: 5, BETA: 12, GAMMA: 10}
         assert pool.feature().pending == {}

@@ -78,17 +78,17 @@ def test_a_server_whose_fields_contradict_each_other(change, fault):
 def test_a_checkout_whose_moves_lead_nowhere(moves, fault):
     state = a_pool()
     for name in (ALPHA, BETA, GAMMA):
-        state.servers[name].gone = {}
+        state.servers[name].moved_checkouts = {}
     state.servers[BETA].moved_index = 8
     state.servers[GAMMA].moved_index = 9
     for name, move in moves.items():
-        state.servers[name].gone = {"A": move}
+        state.servers[name].moved_checkouts = {"A": move}
     assert only_fault(state).startswith(fault)
 
 
 def test_a_checkout_may_have_moved_to_a_server_that_has_left():
     state = a_pool()
-    state.servers[BETA].gone = {"B": ("delta", 4)}
+    state.servers[BETA].moved_checkouts = {"B": ("delta", 4)}
     state.past_names = ("delta",)
     assert check_invariants(state) == []
 

@@ -27,7 +27,7 @@ def hunt(
         found = next_lender(pool.feature(), borrow, leader, spare, passed)
         if found is None:
             pool.end(borrower, exhausted=True)
-            return [*trace, f"exhausted, lacks {borrow.want}"]
+            return [*trace, f"exhausted, lacks {borrow.wanted_seats}"]
         giver, level = found
         count = gives.get(found, 0)
         if giver != leader:

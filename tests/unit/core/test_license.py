@@ -211,4 +211,4 @@ def test_the_single_code_shortcut_agrees_with_the_general_rule(only, state_versi
         return compute_entitlements(file, "acme", TODAY, state_version=state_version)[code.feature]
 
     spread = entitlement(replace(only, distribution=(("alpha", only.count),)))
-    assert entitlement(only) == replace(spread, shares=(), distribution=())
+    assert entitlement(only) == replace(spread, assigned_seats=(), distribution=())

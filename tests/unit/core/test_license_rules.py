@@ -312,23 +312,23 @@ def test_versions_add_up_once_all_servers_are_upgraded():
     assert (pool.feature().entitled, pool.feature().versions) == (2, ())
     for name in (ALPHA, BETA):
         pool.now(ServerUp(name, 2, 0.8, "upgraded", 2))
-    seats, rights = pool.feature(), pool.state.rights
+    seats, rights = pool.feature(), pool.state.quotas
     assert (seats.entitled, seats.versions) == (5, (("2025", 3), ("2026", 2)))
-    assert (seats.uncounted, rights.begun) == ("2026", pool.state.index)
+    assert (seats.recount_version, rights.recount_index) == ("2026", pool.state.index)
     assert ask_for(pool, "new", "2026") is CommandEffect.NONE
-    pool.ask(ALPHA, NoteRights(ALPHA, rights.begun, (("old", CAD, 1, ()),), complete=True))
+    pool.ask(ALPHA, NoteRights(ALPHA, rights.recount_index, (("old", CAD, 1, ()),), complete=True))
     assert ask_for(pool, "new", "2026") is CommandEffect.NONE
-    pool.ask(BETA, NoteRights(BETA, rights.begun, (), complete=True))
+    pool.ask(BETA, NoteRights(BETA, rights.recount_index, (), complete=True))
     assert [ask_for(pool, id, "2026") for id in ("new", "more")] == [
         CommandEffect.DONE,
         CommandEffect.REFUSED,
     ]
-    assert pool.state.rights.versions == {CAD: {"2026": 2}}
+    assert pool.state.quotas.versions == {CAD: {"2026": 2}}
 
 
 def ask_for(pool: Pool, id: str, version: str) -> CommandEffect:
     """Request a quota claim for a client of a given product version."""
-    command = TakeRight(ALPHA, id, CAD, 1, pool.state.rights.policy, (), (), (), version)
+    command = TakeRight(ALPHA, id, CAD, 1, pool.state.quotas.policy, (), (), (), version)
     (outcome,) = pool.ask(ALPHA, command).outcomes
     return outcome.effect
 

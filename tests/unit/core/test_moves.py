@@ -86,7 +86,7 @@ def test_a_hand_over_moves_the_checkout_and_then_its_seats():
     )
     assert pool.seats() == MOVED
     assert moved_indexes(pool) == {BETA: applied.index, GAMMA: applied.index}
-    assert pool.state.servers[GAMMA].gone == {"A": (BETA, applied.index)}
+    assert pool.state.servers[GAMMA].moved_checkouts == {"A": (BETA, applied.index)}
 
 
 def test_a_server_without_the_checkout_answers_and_moves_nothing():
@@ -171,7 +171,7 @@ def test_an_adoption_moves_the_seats_and_is_remembered_where_they_were():
     )
     assert pool.seats() == MOVED
     assert moved_indexes(pool) == {BETA: applied.index}  # GAMMA is notified when it comes up.
-    assert pool.state.servers[GAMMA].gone == {"A": (BETA, applied.index)}
+    assert pool.state.servers[GAMMA].moved_checkouts == {"A": (BETA, applied.index)}
 
 
 def test_a_checkout_moves_as_a_whole_or_not_at_all():
@@ -180,7 +180,7 @@ def test_a_checkout_moves_as_a_whole_or_not_at_all():
     assert adopt(pool, id="C", count=4).outcomes == (NO_EFFECT,)
     assert adopt(pool, id="D", count=3).outcomes == (CommandOutcome(CommandEffect.DONE, 3),)
     assert pool.seats() == {ALPHA: 10, BETA: 20}
-    assert list(pool.state.servers[GAMMA].gone) == ["B", "D"]
+    assert list(pool.state.servers[GAMMA].moved_checkouts) == ["B", "D"]
 
 
 @pytest.mark.parametrize(
@@ -203,7 +203,7 @@ def test_an_invalid_adoption_moves_nothing(change):
     applied = adopt(pool, **change)
     assert (applied.outcomes, applied.events) == ((NO_EFFECT,), ())
     assert (pool.seats(), moved_indexes(pool)) == (THIRDS, {})
-    assert pool.state.servers[GAMMA].gone == {}
+    assert pool.state.servers[GAMMA].moved_checkouts == {}
 
 
 def test_a_checkout_is_adopted_once_by_whichever_server():
@@ -267,7 +267,7 @@ def test_a_returning_server_learns_what_was_adopted_since_it_went_down():
     assert came_up.adopted == ("A", "B")
     assert not came_up.reclaimed
     # They are remembered: clients may not know of them when the server goes down again.
-    assert list(pool.state.servers[GAMMA].gone) == ["A", "B"]
+    assert list(pool.state.servers[GAMMA].moved_checkouts) == ["A", "B"]
     pool.down(GAMMA)
     assert adopt(pool, down_index=pool.state.index).outcomes == (NO_EFFECT,)
     assert pool.up(GAMMA).events[0].adopted == ()  # As above.
@@ -296,9 +296,9 @@ def test_an_adopted_checkout_can_be_adopted_from_its_new_server():
 def test_seats_that_move_with_a_checkout_do_not_serve_a_borrow():
     pool = licensed(30)
     pool.borrow(BETA, 5)
-    assert pool.pending(BETA).want == 5
+    assert pool.pending(BETA).wanted_seats == 5
     pool.ask(GAMMA, HAND_OVER)
-    assert pool.pending(BETA).want == 5
+    assert pool.pending(BETA).wanted_seats == 5
     assert pool.seats() == MOVED
 
 
@@ -314,7 +314,7 @@ def test_a_snapshot_has_the_moves():
     pool = with_gamma_down()
     adopt(pool)
     copy = decode_state(encode_state(pool.state))
-    assert copy.servers[GAMMA].gone == {"A": (BETA, pool.state.index)}
+    assert copy.servers[GAMMA].moved_checkouts == {"A": (BETA, pool.state.index)}
     assert copy.servers[BETA].moved_index == pool.state.index
 
 
@@ -335,8 +335,8 @@ def test_a_checkout_that_came_back_can_be_adopted():
     pool = licensed(30)
     pool.ask(GAMMA, HAND_OVER)
     pool.ask(BETA, replace(HAND_OVER, issuer=BETA, server=GAMMA))
-    assert pool.state.servers[GAMMA].gone == {}
-    assert list(pool.state.servers[BETA].gone) == ["A"]
+    assert pool.state.servers[GAMMA].moved_checkouts == {}
+    assert list(pool.state.servers[BETA].moved_checkouts) == ["A"]
     pool.down(GAMMA)
     assert adopt(pool, down_index=pool.state.index).outcomes == (
         CommandOutcome(CommandEffect.DONE, 3),
@@ -348,19 +348,19 @@ def test_moves_are_forgotten_up_to_an_index_but_not_from_a_server_that_may_retur
     first = pool.ask(GAMMA, HAND_OVER).index
     pool.ask(GAMMA, replace(HAND_OVER, id="B", count=1))
     assert pool.now(ForgetMoves(first)).outcomes == (DONE,)
-    assert list(pool.state.servers[GAMMA].gone) == ["B"]
+    assert list(pool.state.servers[GAMMA].moved_checkouts) == ["B"]
     assert pool.now(ForgetMoves(first)).outcomes == (NO_EFFECT,)
     pool.down(GAMMA)
     pool.now(ForgetMoves(10**6))
-    assert list(pool.state.servers[GAMMA].gone) == ["B"]
+    assert list(pool.state.servers[GAMMA].moved_checkouts) == ["B"]
     pool.reclaim(GAMMA)
     pool.now(ForgetMoves(10**6))
-    assert pool.state.servers[GAMMA].gone == {}
+    assert pool.state.servers[GAMMA].moved_checkouts == {}
 
 
 def test_a_server_whose_move_history_is_full_hands_nothing_over():
     pool = licensed(30)
-    pool.state.servers[GAMMA].gone = {str(n): (BETA, 1) for n in range(MAX_MOVE_HISTORY)}
+    pool.state.servers[GAMMA].moved_checkouts = {str(n): (BETA, 1) for n in range(MAX_MOVE_HISTORY)}
     pool.state.servers[BETA].moved_index = 1
     assert pool.ask(GAMMA, HAND_OVER).outcomes == (NO_EFFECT,)
     assert pool.seats() == THIRDS

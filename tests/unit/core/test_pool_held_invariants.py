@@ -28,8 +28,8 @@ def kept_pool(features=1):
     state = licensed(30).state
     names = [f"f{n}" for n in range(features)]
     for name in names:
-        state.table.features[name] = FeatureSeats(name, 5, deployed=5, free=2, commuters=3)
-    state.kept = Counted(
+        state.table.features[name] = FeatureSeats(name, 5, deployed=5, free=2, pool_held=3)
+    state.pool_held = Counted(
         (f"{name}-{count}", PoolHeldSeats(HoldPurpose.OFFLINE, name, count, ANN, 1, 1))
         for name in names
         for count in (1, 2)
@@ -41,14 +41,14 @@ def kept_pool(features=1):
 def test_the_check_takes_one_pass_for_any_number_of_features(features):
     state = kept_pool(features)
     assert check_invariants(state) == []
-    assert state.kept.passes == 1
+    assert state.pool_held.passes == 1
 
 
 def test_each_mismatch_is_reported():
     state = kept_pool(2)
-    state.kept["f0-1"].count = 3
+    state.pool_held["f0-1"].count = 3
     state.table.features[CAD].free += 1
-    state.table.features[CAD].commuters -= 1
+    state.table.features[CAD].pool_held -= 1
     del state.table.features["f1"]
     assert check_invariants(state) == [
         "cad: a negative part in [1, -1, 10, 10, 10]",
@@ -60,7 +60,7 @@ def test_each_mismatch_is_reported():
 
 def test_written_off_seats_need_no_feature():
     state = kept_pool()
-    for kept in state.kept.values():
+    for kept in state.pool_held.values():
         kept.written_off, kept.count = kept.count, 0
     del state.table.features["f0"]
     assert check_invariants(state) == []

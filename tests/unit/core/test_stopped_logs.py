@@ -27,14 +27,14 @@ def a_feature_that_left_with_a_lost_seat() -> Pool:
     pool.install(newest)
     pool.ask("alpha", Release(CAM, "alpha", 1, "", "", LendLevel.OFFERED, False, due=True))
     assert CAM not in pool.state.table.features
-    assert "lap7" in pool.state.kept
+    assert "lap7" in pool.state.pool_held
     pool.install(newest, code(5, id="old", version="2024", replaces=""))
     return pool
 
 
 def test_every_server_reaches_the_same_state_from_any_starting_point():
     pool = a_feature_that_left_with_a_lost_seat()
-    assert (pool.feature(CAD).deployed, pool.feature(CAD).uncounted) == (15, "2026")
+    assert (pool.feature(CAD).deployed, pool.feature(CAD).recount_version) == (15, "2026")
     log = [encode_entry(entry, 2) for entry in pool.log]
     state = PoolState()
     for begin in range(len(log) + 1):

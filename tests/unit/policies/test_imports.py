@@ -153,9 +153,13 @@ async def test_the_same_people_get_seats(case):
     policy = found.render_policy(1, case["id"])
     async with InProcessPool(1, wall_believed_after_s=0.0) as pool:
         server = pool.server(pool.leader)
-        answer = await server.admin.changes.install_license(licensed(pool.key, case["licensed"]))
+        answer = await server.admin.change_handlers.install_license(
+            licensed(pool.key, case["licensed"])
+        )
         assert answer.sequence == 2, answer
-        answer = await server.admin.changes.install_policy(PolicyRequest(policy, anyway=True))
+        answer = await server.admin.change_handlers.install_policy(
+            PolicyRequest(policy, anyway=True)
+        )
         assert answer.number == 1, answer
         await pool.advance(1.0)  # Seats that the policy takes out of service are gone.
         play = Play(pool)

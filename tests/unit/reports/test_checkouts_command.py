@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from licraft.cli.main import cli
 from licraft.cli.report import past_checkouts
 from licraft.cli.report.usage_logs import UsageLogs
-from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent
+from licraft.reports.log.log_events import CurrentCheckouts, LoggedClient, UsageEvent
 from licraft.server.usage.log_files import UsageFiles, read_time_range
 
 AT = ("--at", "2025-11-03 14:05")

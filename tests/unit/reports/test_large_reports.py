@@ -5,8 +5,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from support.usage_year import BEGIN_S, FEATURES, write_usage_log
 
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.server.usage.log_files import read_time_range
 

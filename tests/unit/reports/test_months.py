@@ -12,10 +12,10 @@ import pytest
 from click.testing import CliRunner
 
 from licraft.cli.main import cli
-from licraft.reports.license_history import LicenseChangeLog, prevailing_seat_count
-from licraft.reports.periods import default_first_day
-from licraft.reports.recommendations import PeriodDemand, recommend_purchase
-from licraft.reports.svg_chart import Bar, render_bar_chart
+from licraft.reports.history.license_history import LicenseChangeLog, prevailing_seat_count
+from licraft.reports.model.periods import default_first_day
+from licraft.reports.model.recommendations import PeriodDemand, recommend_purchase
+from licraft.reports.rendering.svg_chart import Bar, render_bar_chart
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import EventKind, PoolEvent, SeatChange
 from licraft.server.usage.log_files import UsageFiles

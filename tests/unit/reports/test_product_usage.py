@@ -13,7 +13,7 @@ from support.synthetic_usage import FORMULA, product_days
 
 from licraft.cli.main import cli
 from licraft.cli.report import past_checkouts, usage_logs
-from licraft.reports.recommendations import PeriodDemand, recommend_purchase
+from licraft.reports.model.recommendations import PeriodDemand, recommend_purchase
 from licraft.schema.usage_report import ProductUsage
 from licraft.server.usage.log_files import UsageFiles
 

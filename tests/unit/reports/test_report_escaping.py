@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from licraft.reports.csv_report import render_usage_csv
-from licraft.reports.html_report import render_usage_html
-from licraft.reports.recommendations import format_recommendation
-from licraft.reports.usage_model import FeatureUsage, UsageReport, UsageRow
+from licraft.reports.model.recommendations import format_recommendation
+from licraft.reports.model.usage_model import FeatureUsage, UsageReport, UsageRow
+from licraft.reports.rendering.csv_report import render_usage_csv
+from licraft.reports.rendering.html_report import render_usage_html
 
 HOSTILE = ("=1+1", "+1", "-1", "@x", "\tx", "\rx", '<script>alert("1")</script>', 'a",\r\n"b')
 

@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 
 from licraft.cli.main import cli
-from licraft.reports.log_events import MAX_SEATS, LoggedClient, UsageEvent
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_events import MAX_SEATS, LoggedClient, UsageEvent
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.server.usage import log_parts, summary_files
 from licraft.server.usage.log_files import UsageFiles, list_usage_files, summary_path

@@ -5,10 +5,15 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 
-from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent, UsageLogReader
+from licraft.reports.log.log_events import (
+    CurrentCheckouts,
+    LoggedClient,
+    UsageEvent,
+    UsageLogReader,
+)
+from licraft.reports.log.summarizer import DENIAL_DELAY_S
 from licraft.reports.metering import UsageMeter
-from licraft.reports.periods import ReportPeriod
-from licraft.reports.summarizer import DENIAL_DELAY_S
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.server.events.denials import SETTLE_S
 from licraft.util.user_host_matching import canonical_host_names, canonical_user_names
@@ -73,7 +78,7 @@ def test_a_checkout_that_is_lost_with_its_server_counts_while_the_pool_was_activ
     log.add("granted", 5, "short").add("returned", 5.5, "short")
     log.add("server", 9, server="beta", other="beta", feature="")
     log.add("granted", 10, "later").add("returned", 10.5, "later")
-    use = log.use(held=CurrentCheckouts({"alpha": at(24), "beta": at(24)}, {}))
+    use = log.use(current_checkouts=CurrentCheckouts({"alpha": at(24), "beta": at(24)}, {}))
     assert (use.seat_hours, use.peak) == (4.5 + 0.5 + 0.5, 2)
 
 
@@ -154,9 +159,11 @@ def test_checkouts_whose_end_was_missed_count_for_the_usual_time(known):
     log.add("granted", 23, "new")
     held = {id: UsageEvent("", at(3), "granted", "alpha", "cad", 1, id) for id in ("held", "old")}
     if known:
-        use = log.use(held=CurrentCheckouts({"alpha": DAY.end - timedelta(hours=2)}, held))
+        use = log.use(
+            current_checkouts=CurrentCheckouts({"alpha": DAY.end - timedelta(hours=2)}, held)
+        )
         assert use.seat_hours == 1 + 1 + 21 + 1 + 21
-        silent = log.use(held=CurrentCheckouts({"alpha": None}, held))
+        silent = log.use(current_checkouts=CurrentCheckouts({"alpha": None}, held))
         assert silent.seat_hours == 1 + 1 + 21 + 1 + 21  # The gap may hide the end of "lost".
     else:
         assert log.use().seat_hours == 1 + 1 + 1 + 1
@@ -257,15 +264,23 @@ def test_seats_that_are_still_offline_count_until_now():
         {"alpha": at(24)}, {"a": UsageEvent("", at(2), "offline", "", "cad", 1, "a")}
     )
     for known in (None, held):
-        use = log.use(held=known)
+        use = log.use(current_checkouts=known)
         assert (use.seat_hours, use.offline_hours) == (23.0, 22.0)
 
 
 def test_seats_that_went_offline_before_the_log_begins_count():
     away = UsageEvent("", at(-50), "offline", "", "cad", 3, "a")
-    use = Log().add("denied", 5).use(held=CurrentCheckouts({"alpha": at(24)}, {"a": away}))
+    use = (
+        Log()
+        .add("denied", 5)
+        .use(current_checkouts=CurrentCheckouts({"alpha": at(24)}, {"a": away}))
+    )
     assert (use.seat_hours, use.offline_hours, use.peak) == (72.0, 72.0, 3)
-    use = Log().add("offline", 6, "a", reason="expired").use(held=CurrentCheckouts({}, {"a": away}))
+    use = (
+        Log()
+        .add("offline", 6, "a", reason="expired")
+        .use(current_checkouts=CurrentCheckouts({}, {"a": away}))
+    )
     assert (use.seat_hours, use.offline_hours) == (6.0, 6.0)
 
 
@@ -308,20 +323,20 @@ def test_checkouts_that_follow_each_other_within_a_millisecond_do_not_add_up():
 def test_a_checkin_that_has_not_reached_the_log_does_not_count_beside_the_next_grant(held_s):
     successor = UsageEvent("", at(24 - 1 / 3600), "granted", "alpha", "cad", 1, "b")
     held = CurrentCheckouts({"alpha": at(24)}, {"b": successor})
-    assert Log().add("granted", 24 - held_s / 3600, "a").use(held=held).peak == 1
+    assert Log().add("granted", 24 - held_s / 3600, "a").use(current_checkouts=held).peak == 1
 
 
 @pytest.mark.parametrize("restarted", ["alpha", "beta"])
 def test_the_estimate_for_a_lost_checkout_ends_before_its_seat_is_granted_again(restarted):
     log = Log().add("granted", 1, "lost").add("server", 2, feature="", other=restarted)
     log.add("granted", 3, "b").add("returned", 12, "b")
-    assert log.use(held=CurrentCheckouts({"alpha": at(24)}, {})).peak == 1
+    assert log.use(current_checkouts=CurrentCheckouts({"alpha": at(24)}, {})).peak == 1
 
 
 def test_a_checkin_may_be_lost_by_the_logs_server_before_the_checkouts_server_restarts():
     log = Log().add("granted", 1, "lost").add("server", 2, feature="", other="beta")
     log.add("granted", 3, "b").add("server", 5, feature="", other="alpha").add("returned", 12, "b")
-    assert log.use(held=CurrentCheckouts({"alpha": at(24)}, {})).peak == 1
+    assert log.use(current_checkouts=CurrentCheckouts({"alpha": at(24)}, {})).peak == 1
 
 
 def test_a_checkin_that_is_logged_before_its_grant_counts_once():

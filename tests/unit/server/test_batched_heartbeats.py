@@ -42,11 +42,13 @@ class Bench:
             "replicated": SimpleNamespace(state=SimpleNamespace(ttl_s=60.0)),
             "grants": grants,
             "responses": answers,
-            "modes": SimpleNamespace(sharing=SimpleNamespace(sharers={})),
+            "seat_modes": SimpleNamespace(sharing=SimpleNamespace(sharers={})),
             "terminator": SimpleNamespace(is_needed=False),
             "failover": SimpleNamespace(heartbeat=self._heartbeat),
         }
-        rest = dict.fromkeys(("server", "checkins", "proofs", "claimer", "excess"))
+        rest = dict.fromkeys(
+            ("server", "checkin_processor", "proof_issuer", "quota_claimer", "excess_terminator")
+        )
         self.calls = HeartbeatCheckinHandler(**parts | rest)
 
     def _heartbeat(self, heartbeat, confirm) -> HeartbeatResult | Awaitable[HeartbeatResult]:

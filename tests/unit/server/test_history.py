@@ -24,7 +24,7 @@ class Seen:
         self.clock = ManualClock()
         self.used = {name: {CAD: 0} for name in self.pool.state.servers}
         self.recent: deque[PoolEvent] = deque(maxlen=1000)
-        grants = SimpleNamespace(waiting=SimpleNamespace(queues={}))
+        grants = SimpleNamespace(wait_queue=SimpleNamespace(queues={}))
         denials = SimpleNamespace(recent=self.recent)
         replicated = SimpleNamespace(state=self.pool.state)
         counter = SimpleNamespace(count=self.count_seats)
@@ -105,7 +105,7 @@ def test_history_is_retained_for_one_day(seen):
         hours: len(seen.history.recent_history(hours).features[CAD].in_use) for hours in (1, 8, 24)
     }
     assert lengths == {1: 60, 8: 48, 24: 144}
-    assert {len(numbers) for numbers in seen.history._short.values()} == {4 * 120}
+    assert {len(numbers) for numbers in seen.history._short_term.values()} == {4 * 120}
 
 
 def test_after_a_pause_of_the_process_the_steps_are_still_minutes(seen):

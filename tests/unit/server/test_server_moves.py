@@ -409,7 +409,7 @@ async def test_a_running_server_notices_a_move_that_a_snapshot_hid(
     bench.granted("B")
     bench.moves.on_checkout_moved(came("C", 1), 9)
     me = bench.state.servers["beta"]
-    me.moved_index, me.gone = 9, {"A": ("gamma", 8)}
+    me.moved_index, me.moved_checkouts = 9, {"A": ("gamma", 8)}
     assert bench.moves.reconcile_with_snapshot(7)
     assert sorted(a.id for a in bench.grants.ledger) == ["B", "C"]
     me.moved_index = 10
@@ -421,6 +421,6 @@ async def test_a_snapshot_keeps_a_checkout_granted_after_one_with_its_id_had_mov
 ):
     bench = Bench(tmp_path)
     bench.granted("A")
-    bench.state.servers["beta"].gone = {"A": ("gamma", 8)}
+    bench.state.servers["beta"].moved_checkouts = {"A": ("gamma", 8)}
     assert bench.moves.reconcile_with_snapshot(8)
     assert [a.id for a in bench.grants.ledger] == ["A"]

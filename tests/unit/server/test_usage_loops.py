@@ -7,8 +7,8 @@ from itertools import count, groupby
 import msgspec
 import pytest
 
-from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import ReportPeriod
+from licraft.reports.log.log_events import UsageLogReader
+from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent

@@ -5,7 +5,7 @@ import ssl
 import pytest
 from support.company_ca import CompanyCa
 
-from licraft.cli.common.connection_settings import PoolOptions
+from licraft.cli.common.connection.connection_settings import PoolOptions
 from licraft.client.transport import tls_context
 from licraft.system.certificates import find_handshake_error
 from licraft.system.ldap.directory import LdapDirectory

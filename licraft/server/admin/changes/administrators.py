@@ -46,9 +46,9 @@ class AccessSettings:
 class AdministratorRegistry:
     """Handlers that list, add and remove the pool's administrators."""
 
-    def __init__(self, context: ServerContext, changes: AdminChangeHandlers) -> None:
+    def __init__(self, context: ServerContext, change_handlers: AdminChangeHandlers) -> None:
         self._context = context
-        self._changes = changes
+        self._change_handlers = change_handlers
         self._published = AccessSettings()
         self._subscriber: Callable[[AccessSettings], None] | None = None
 
@@ -84,7 +84,7 @@ class AdministratorRegistry:
         if known := self._matching_names(name):
             return _duplicate_name_error(known[0])
         sha256 = hashlib.sha256(token.encode()).hexdigest()
-        outcome = await self._changes.commit(AddAdministrator(name, request.role, sha256))
+        outcome = await self._change_handlers.commit(AddAdministrator(name, request.role, sha256))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is CommandEffect.DONE:
@@ -101,7 +101,7 @@ class AdministratorRegistry:
         removed = False
         # An earlier release may have issued separate tokens to `erika` and `Erika`.
         for spelling in self._matching_names(name) or [name]:
-            outcome = await self._changes.commit(RemoveAdministrator(spelling))
+            outcome = await self._change_handlers.commit(RemoveAdministrator(spelling))
             if isinstance(outcome, Problem):
                 return outcome
             removed |= outcome.effect is CommandEffect.DONE

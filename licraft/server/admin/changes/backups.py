@@ -35,9 +35,9 @@ _DAMAGED = "the backup is inconsistent: it was modified or is corrupt"
 class BackupHandler:
     """Handlers for `GET /v1/saved` (back up the pool) and `PUT /v1/saved` (restore it)."""
 
-    def __init__(self, context: ServerContext, changes: AdminChangeHandlers) -> None:
+    def __init__(self, context: ServerContext, change_handlers: AdminChangeHandlers) -> None:
         self._context = context
-        self._changes = changes
+        self._change_handlers = change_handlers
 
     async def create_backup(self) -> SavedPool | Problem:
         """Export a consistent copy of the replicated state, taken at a single log index."""
@@ -53,9 +53,9 @@ class BackupHandler:
         """Restore a lost pool from a backup. Return None once the whole backup is committed."""
         try:
             saved = await asyncio.to_thread(lambda: extract_backup(decode_backup(request.state)))
-        except CodecError as fault:
+        except CodecError as error:
             return Problem(
-                400, DenialCode.INVALID_REQUEST, f"not a valid backup: {fault}", field="state"
+                400, DenialCode.INVALID_REQUEST, f"not a valid backup: {error}", field="state"
             )
         if not await asyncio.to_thread(is_restorable, saved):
             return Problem(409, DenialCode.INVALID_REQUEST, _DAMAGED)
@@ -67,7 +67,9 @@ class BackupHandler:
         fits = sum(len(data) for _, data in encoded) <= PART_BYTES
         if fits or self._context.state.version < RestorePart.SINCE:
             head, parts = saved, []
-        begun = await self._changes.commit(RestorePool(head, _backup_time_s(request), len(parts)))
+        begun = await self._change_handlers.commit(
+            RestorePool(head, _backup_time_s(request), len(parts))
+        )
         if isinstance(begun, Problem):
             return begun
         if begun.effect is not CommandEffect.DONE:
@@ -91,7 +93,7 @@ class BackupHandler:
         The commit is retried, so that a transient error does not abort the restore.
         """
         for _ in range(_ATTEMPTS):
-            outcome, state = await self._changes.commit(command), self._context.state
+            outcome, state = await self._change_handlers.commit(command), self._context.state
             if state.restore_index != command.index:
                 return Problem(
                     409, DenialCode.INVALID_REQUEST, "another restore has replaced this one"

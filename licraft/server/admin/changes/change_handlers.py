@@ -106,21 +106,21 @@ class AdminChangeHandlers:
         self,
         context: ServerContext,
         grants: GrantManager,
-        reports: LedgerSync,
-        keeper: LicenseManager,
-        answers: ResponseBuilder,
+        ledger_sync: LedgerSync,
+        license_manager: LicenseManager,
+        responses: ResponseBuilder,
         views: PoolViews,
-        time: PoolTimeEstimator,
-        rules: PolicyEvaluator,
+        pool_time: PoolTimeEstimator,
+        policy_evaluator: PolicyEvaluator,
     ) -> None:
         self._context = context
         self._grants = grants
-        self._reports = reports
-        self._keeper = keeper
-        self._answers = answers
+        self._ledger_sync = ledger_sync
+        self._license_manager = license_manager
+        self._responses = responses
         self._views = views
-        self._time = time
-        self._rules = rules
+        self._pool_time = pool_time
+        self._policy_evaluator = policy_evaluator
         self.ldap = LdapSynchronizer(context, self.commit)
 
     # -- license ---------------------------------------------------------------------------
@@ -130,36 +130,36 @@ class AdminChangeHandlers:
 
         With `alone`, only this file is installed. Otherwise other vendors' licenses are kept.
         """
-        return await self._run_license_install(lambda: self._keeper.install(text, alone))
+        return await self._run_license_install(lambda: self._license_manager.install(text, alone))
 
     async def preview_license(self, text: str, alone: bool = False) -> LicensePreview | Problem:
         """List the changes that a license file or license codes would make if installed."""
         if refusal := self._context.check_pool_formed():
             return refusal
         try:
-            return await self._keeper.preview(
+            return await self._license_manager.preview(
                 text,
                 alone,
                 {self._context.name: self._grants.ledger.in_use},
                 announce=announce_license_change,
             )
-        except LicenseError as fault:
-            return self._license_error_response(fault)
+        except LicenseError as error:
+            return self._license_error_response(error)
 
     async def add_license_code(self, request: CodeRequest) -> Installed | Problem:
         """Add a license code to the installed license file."""
         try:
-            shares = _parse_target_distribution(request.distribution)
-        except ValueError as fault:
-            return Problem(400, DenialCode.INVALID_REQUEST, str(fault), field="distribution")
+            targets = _parse_target_distribution(request.distribution)
+        except ValueError as error:
+            return Problem(400, DenialCode.INVALID_REQUEST, str(error), field="distribution")
         unknown = next(
-            (name for name, _ in shares if name not in self._context.state.servers), None
+            (name for name, _ in targets if name not in self._context.state.servers), None
         )
         if unknown is not None:
             detail = f"no server {unknown} in this pool"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="distribution")
         return await self._run_license_install(
-            lambda: self._keeper.add_code(request.code, shares or None, request.threshold)
+            lambda: self._license_manager.add_code(request.code, targets or None, request.threshold)
         )
 
     async def install_policy(self, request: PolicyRequest) -> PolicyInstalled | Problem:
@@ -171,19 +171,19 @@ class AdminChangeHandlers:
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         try:
-            policy = await self._rules.preload(request.text)
-        except TextError as fault:
-            return Problem(400, DenialCode.INVALID_REQUEST, str(fault), field="text")
+            policy = await self._policy_evaluator.preload(request.text)
+        except TextError as error:
+            return Problem(400, DenialCode.INVALID_REQUEST, str(error), field="text")
         state = self._context.state
         seats = add_product_seats(
             {name: each.entitled for name, each in state.table.features.items()},
             current_prices(state.license, state.pool, state.pool_day, state.pool_key),
         )
-        products = self._keeper.terms.products
+        products = self._license_manager.terms.products
         found = await asyncio.to_thread(
             lambda: [str(doubt) for doubt in lint_policy(policy, seats, products)]
         )
-        found += map(str, self._rules.find_unsupported_rules(policy))
+        found += map(str, self._policy_evaluator.find_unsupported_rules(policy))
         groups = await self.ldap.read_new_groups(policy)
         if isinstance(groups, Problem):
             return groups
@@ -239,11 +239,15 @@ class AdminChangeHandlers:
         A reset can move it back only by a limited amount, so the response says how far the pool
         clock is still ahead of the wall clock.
         """
-        outcome = await self.commit(SetClock(self._time.wall_s))
+        outcome = await self.commit(SetClock(self._pool_time.wall_s))
         if isinstance(outcome, Problem):
             return outcome
         state = self._context.state
-        ahead_s = round(-self._time.pool_clock_lag_s()) if self._time.is_pool_clock_ahead() else 0
+        ahead_s = (
+            round(-self._pool_time.pool_clock_lag_s())
+            if self._pool_time.is_pool_clock_ahead()
+            else 0
+        )
         return ClockAnswer(format_timestamp(state.time_s), state.index, outcome.count, ahead_s)
 
     async def _run_license_install(
@@ -257,16 +261,16 @@ class AdminChangeHandlers:
             installing = asyncio.ensure_future(install())
             installing.add_done_callback(_consume_exception)
             sequence = await self._await_change(asyncio.shield(installing), _INSTALL_S)
-        except LicenseError as fault:
-            return self._license_error_response(fault)
+        except LicenseError as error:
+            return self._license_error_response(error)
         if isinstance(sequence, Problem):
             return sequence
         return Installed(sequence, self._context.state.index)
 
-    def _license_error_response(self, fault: LicenseError) -> Problem:
-        status = 409 if fault.code == DenialCode.STALE_SEQUENCE else 422
+    def _license_error_response(self, error: LicenseError) -> Problem:
+        status = 409 if error.code == DenialCode.STALE_SEQUENCE else 422
         sequence = self._context.state.license.sequence
-        return Problem(status, fault.code, str(fault), sequence=sequence, cause=fault.cause or None)
+        return Problem(status, error.code, str(error), sequence=sequence, cause=error.cause or None)
 
     # -- servers ---------------------------------------------------------------------------
 
@@ -275,10 +279,11 @@ class AdminChangeHandlers:
         state, named = self._context.state, request.contacts or {}
         for feature, text in named.items():
             is_known = (
-                feature in state.table.features or feature in self._keeper.terms.price_statuses
+                feature in state.table.features
+                or feature in self._license_manager.terms.price_statuses
             )
             if text.strip() and not is_known:
-                return self._answers.unknown_feature_error(feature, state)
+                return self._responses.unknown_feature_error(feature, state)
         if (day := request.old_ca_expires) is not None:
             outcome = await self.commit(SetOldCa(day))
             if isinstance(outcome, Problem):
@@ -330,7 +335,7 @@ class AdminChangeHandlers:
         detail = (
             f"after {_LEAD_S:g} s, {now} is the leader instead of {server}: check again, or retry"
         )
-        return self._answers.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
+        return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
 
     def _cannot_lead_error(self, name: str) -> Problem:
         server = self._context.state.servers.get(name)
@@ -340,7 +345,7 @@ class AdminChangeHandlers:
         drained = server is not None and server.drained
         step = f"`licraft server undrain {name}`" if drained else "make sure that it is running"
         detail = f"{name} is {server.state_name if server else 'removed'} and cannot lead: {step}"
-        return self._answers.failover_error(DenialCode.NO_QUORUM, detail)
+        return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
 
     async def drain(self, server: str, *, on: bool) -> ServerAnswer | Problem:
         """Start or stop draining a server. Its seats move to other servers in the background."""
@@ -366,8 +371,8 @@ class AdminChangeHandlers:
         """
         try:
             split_address(request.peer)
-        except SettingsError as fault:
-            return Problem(400, DenialCode.INVALID_REQUEST, str(fault), field="peer")
+        except SettingsError as error:
+            return Problem(400, DenialCode.INVALID_REQUEST, str(error), field="peer")
         member = Member(request.name, request.api, request.peer)
         outcome = await self.commit(AddServer(member))
         if isinstance(outcome, Problem):
@@ -412,7 +417,7 @@ class AdminChangeHandlers:
         """Explain why a server with this name or address cannot join the pool."""
         state = self._context.state
         if new.name in state.past_names and state.version < BindServer.SINCE:
-            old = [s.name for s in state.servers.values() if s.knows < BindServer.SINCE]
+            old = [s.name for s in state.servers.values() if s.max_state_version < BindServer.SINCE]
             step = f"upgrade and start {', '.join(old)}" if old else "restart any one server"
             return (
                 f"{new.name} was removed from this pool, and its name cannot be reused until the "
@@ -446,7 +451,9 @@ class AdminChangeHandlers:
         # While a checkout moves between servers, there is a moment when no server has it.
         deadline_s = asyncio.get_running_loop().time() + _MOVE_S
         while not self._grants.revoke(id):
-            found, silent = await self._reports.revoke_on_any_peer(self._context.state.servers, id)
+            found, silent = await self._ledger_sync.revoke_on_any_peer(
+                self._context.state.servers, id
+            )
             if found:
                 break
             if silent or asyncio.get_running_loop().time() > deadline_s:
@@ -460,13 +467,13 @@ class AdminChangeHandlers:
 
     async def _find_checkout(self, id: str) -> LedgerCheckout | ReportedCheckout | None:
         servers = self._context.state.servers
-        return self._grants.ledger.get(id) or await self._reports.find_checkout(servers, id)
+        return self._grants.ledger.get(id) or await self._ledger_sync.find_checkout(servers, id)
 
     async def audit_revocation(
-        self, id: str, known: LedgerCheckout | ReportedCheckout | None
+        self, id: str, checkout: LedgerCheckout | ReportedCheckout | None
     ) -> Problem | None:
         """Record the revocation of a checkout in the audit log. Return None on success."""
-        outcome = await self.commit(RemoveAuthorization(id, _describe_holder(known)))
+        outcome = await self.commit(RemoveAuthorization(id, _describe_holder(checkout)))
         return outcome if isinstance(outcome, Problem) else None
 
     async def write_off_offline_seats(self, id: str) -> Problem | None:
@@ -475,14 +482,14 @@ class AdminChangeHandlers:
         The offline machine cannot be notified, so it can still use the same seats until the
         checkout expires.
         """
-        kept = self._context.state.kept.get(id)
-        if kept is None or kept.purpose is not HoldPurpose.OFFLINE:
+        holding = self._context.state.pool_held.get(id)
+        if holding is None or holding.purpose is not HoldPurpose.OFFLINE:
             return Problem(404, DenialCode.NOT_FOUND, f"no seats with the id {id} are offline")
-        outcome = await self.commit(EndKept(id, kept.feature, HoldEndReason.WRITTEN_OFF))
+        outcome = await self.commit(EndKept(id, holding.feature, HoldEndReason.WRITTEN_OFF))
         if not isinstance(outcome, Problem) and outcome.code is DenialCode.NOT_LICENSED:
             detail = (
-                f"{kept.feature}: its license forbids writing off offline seats; they become free "
-                f"after they expire at {format_timestamp(kept.until_s)}"
+                f"{holding.feature}: its license forbids writing off offline seats; they become "
+                f"free after they expire at {format_timestamp(holding.until_s)}"
             )
             return Problem(403, DenialCode.NOT_LICENSED, detail)
         return outcome if isinstance(outcome, Problem) else None
@@ -498,11 +505,13 @@ class AdminChangeHandlers:
         """Set how many seats of a feature each server should have."""
         try:
             target = _parse_target_distribution(request.distribution)
-        except ValueError as fault:
-            return Problem(400, DenialCode.INVALID_REQUEST, str(fault), field="distribution")
+        except ValueError as error:
+            return Problem(400, DenialCode.INVALID_REQUEST, str(error), field="distribution")
 
         def exceeds(seats: FeatureSeats, _: int) -> str:
-            total = format_count(sum(count for _, count in target), self._answers.unit_of(feature))
+            total = format_count(
+                sum(count for _, count in target), self._responses.unit_of(feature)
+            )
             wanted = f"{format_distribution(target)} is {total}"
             return f"{wanted}, but only {seats.desired_seats_in_service} can be distributed"
 
@@ -532,7 +541,7 @@ class AdminChangeHandlers:
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
 
         def exceeds(_: FeatureSeats, left: int) -> str:
-            amount = format_count(abs(request.count), self._answers.unit_of(feature))
+            amount = format_count(abs(request.count), self._responses.unit_of(feature))
             if request.count > 0:
                 return f"cannot add {amount}, only {left} can be added"
             at = f" at {server}" if server else ""
@@ -581,8 +590,8 @@ class AdminChangeHandlers:
 
         `exceeds` builds the error message for a change that needs more seats than exist.
         """
-        if self._views.products.is_without_seats(feature):
-            counted = self._views.products.list_counted_features(feature)
+        if self._views.product_views.is_without_seats(feature):
+            counted = self._views.product_views.list_counted_features(feature)
             detail = (
                 f"{feature} has no seats of its own, because it is paid with "
                 f"{' or '.join(counted)}: change that feature instead"
@@ -602,7 +611,7 @@ class AdminChangeHandlers:
             return self._views.get_feature(feature)
         seats = self._context.state.table.features.get(feature)
         if seats is None or outcome.code == DenialCode.UNKNOWN_FEATURE:
-            return self._answers.unknown_feature_error(feature, self._context.state)
+            return self._responses.unknown_feature_error(feature, self._context.state)
         if outcome.code == DenialCode.NOT_FOUND:
             known = self._context.state.voters
             return self._unknown_server_error(
@@ -615,7 +624,7 @@ class AdminChangeHandlers:
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail, field="to")
         if outcome.code == DenialCode.EXCEEDS_ENTITLEMENT:
-            unit = self._answers.unit_of(feature)
+            unit = self._responses.unit_of(feature)
             detail = (
                 f"{feature}: {exceeds(seats, outcome.count)}:"
                 f" {format_count(seats.entitled, f'{unit} is', f'{unit}s are')} licensed, "
@@ -653,11 +662,11 @@ class AdminChangeHandlers:
         """
 
         def may_be_over() -> bool:
-            refusal = self._answers.check_can_serve()
+            refusal = self._responses.check_can_serve()
             return refusal is None or refusal.code != DenialCode.NO_QUORUM
 
         await self._context.wait_until(may_be_over, _ELECTION_S)
-        return self._answers.check_can_serve()
+        return self._responses.check_can_serve()
 
     async def _submit_audited_command(self, command: Command) -> CommandOutcome:
         if isinstance(command, _DRY_RUN_COMMANDS):
@@ -701,23 +710,23 @@ class AdminChangeHandlers:
         try:
             async with asyncio.timeout(within_s):
                 return await change
-        except TooLarge as fault:
-            return Problem(413, DenialCode.TOO_LARGE, str(fault))
-        except NotExecuted as fault:
-            code = DenialCode.OVERLOADED if isinstance(fault, Overloaded) else DenialCode.NO_QUORUM
-            return self._answers.failover_error(
-                code, f"the change was not made, and it is safe to retry: {fault}"
+        except TooLarge as error:
+            return Problem(413, DenialCode.TOO_LARGE, str(error))
+        except NotExecuted as error:
+            code = DenialCode.OVERLOADED if isinstance(error, Overloaded) else DenialCode.NO_QUORUM
+            return self._responses.failover_error(
+                code, f"the change was not made, and it is safe to retry: {error}"
             )
-        except OutcomeUnknown as fault:
-            return self._answers.failover_error(
-                DenialCode.OUTCOME_UNKNOWN, f"the change may or may not have been made: {fault}"
+        except OutcomeUnknown as error:
+            return self._responses.failover_error(
+                DenialCode.OUTCOME_UNKNOWN, f"the change may or may not have been made: {error}"
             )
         except TimeoutError:
             detail = (
                 f"the change did not complete within {within_s:g} s, but may still take "
                 "effect: check before you retry"
             )
-            return self._answers.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
+            return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
 
 
 def _consume_exception(done: asyncio.Future[int]) -> None:
@@ -743,23 +752,25 @@ def _parse_target_distribution(
     return tuple(distribution.items())
 
 
-def _describe_holder(found: LedgerCheckout | ReportedCheckout | None) -> str:
+def _describe_holder(checkout: LedgerCheckout | ReportedCheckout | None) -> str:
     """Return a short description of a checkout and its holder for the audit log."""
-    if found is None:
+    if checkout is None:
         return ""
-    _, user, host, _, app = found.client
-    product = f" for {found.product.feature}" if found.product else ""
-    return f"{found.units} of {found.feature}{product}, {user}@{host} {app}".rstrip()
+    _, user, host, _, app = checkout.client
+    product = f" for {checkout.product.feature}" if checkout.product else ""
+    return f"{checkout.units} of {checkout.feature}{product}, {user}@{host} {app}".rstrip()
 
 
-def _checkout_not_found_error(id: str, silent: list[str]) -> Problem:
+def _checkout_not_found_error(id: str, unreachable_servers: list[str]) -> Problem:
     """Build the error response for a checkout ID that none of the servers knows.
 
-    `silent` lists the servers that did not respond, and so might still have the checkout.
+    `unreachable_servers` lists the servers that did not respond, and so might still have the
+    checkout.
     """
-    if silent:
+    if unreachable_servers:
         detail = (
-            f"checkout {id} was not found, but these servers did not respond: {', '.join(silent)}"
+            f"checkout {id} was not found, but these servers did not respond: "
+            f"{', '.join(unreachable_servers)}"
         )
         return Problem(503, DenialCode.OUTCOME_UNKNOWN, detail, retry_after=1.0)
     return Problem(404, DenialCode.NOT_FOUND, f"no checkout {id} in this pool")

@@ -33,7 +33,9 @@ class LdapChanges:
 
 
 def compare_groups(
-    stored: Mapping[str, LdapGroup], found: Mapping[str, GroupReading], accept: Collection[str] = ()
+    stored: Mapping[str, LdapGroup],
+    readings: Mapping[str, GroupReading],
+    accept: Collection[str] = (),
 ) -> LdapChanges:
     """Return the changes that bring `stored` up to date. Raises LimitExceeded.
 
@@ -41,8 +43,8 @@ def compare_groups(
     """
     changes, lines = LdapChanges(), {}
     members = size = subgroups = 0
-    for name in {**stored, **found}:
-        group, reading = stored.get(name, LdapGroup()), found.get(name)
+    for name in {**stored, **readings}:
+        group, reading = stored.get(name, LdapGroup()), readings.get(name)
         status, old = group.status, set(group.names)
         new = old
         if reading is not None and reading.error:

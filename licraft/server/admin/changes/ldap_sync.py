@@ -234,20 +234,22 @@ class LdapSynchronizer:
         """
         state, lines = self._context.state, policy.ldap_groups
         if lines and state.version < SyncLdapGroups.SINCE:
-            old = [s.name for s in state.servers.values() if s.knows < SyncLdapGroups.SINCE]
+            old = [
+                s.name for s in state.servers.values() if s.max_state_version < SyncLdapGroups.SINCE
+            ]
             return _refusal(
                 f"line {min(lines.values())}: servers of an earlier release cannot use LDAP "
                 f"groups: upgrade {', '.join(old) or 'all servers'} first"
             )
-        kept = {name: group for name, group in state.ldap.groups.items() if name in lines}
-        members = {name: group.members for name, group in kept.items()}
-        if len(kept) == len(lines):
+        retained = {name: group for name, group in state.ldap.groups.items() if name in lines}
+        members = {name: group.members for name, group in retained.items()}
+        if len(retained) == len(lines):
             return NewGroups(members, [], LdapChanges(), state.ldap.interval_s)
-        names = [name for name in lines if name not in kept]
+        names = [name for name in lines if name not in retained]
         if is_preview:
-            reading, changes = await self._read_for_preview(kept, names), LdapChanges()
+            reading, changes = await self._read_for_preview(retained, names), LdapChanges()
         else:
-            reading, changes = await self._read_and_compare(kept, names)
+            reading, changes = await self._read_and_compare(retained, names)
         if reading.error:
             return _refusal(f"the policy's LDAP groups cannot be read: {reading.error}")
         warnings = []

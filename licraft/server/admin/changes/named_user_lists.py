@@ -39,11 +39,11 @@ class NamedUserHandlers:
     """The administrator's endpoints for the lists of named users."""
 
     def __init__(
-        self, context: ServerContext, views: PoolViews, changes: AdminChangeHandlers
+        self, context: ServerContext, views: PoolViews, change_handlers: AdminChangeHandlers
     ) -> None:
         self._context = context
         self._views = views
-        self._changes = changes
+        self._change_handlers = change_handlers
 
     async def list_users(self, feature: str) -> NamedUsersView | Problem:
         """Return a feature's named users, with the seats that each of them holds."""
@@ -60,9 +60,9 @@ class NamedUserHandlers:
             if each.feature == feature and not each.id.startswith(LINGERING):
                 # A product may cost no units, and its user is active nonetheless.
                 in_use[user_key(each.client.user, state.version)] += (each.product or each).count
-        for kept in state.kept.values():
-            if kept.feature == feature and kept.purpose is HoldPurpose.OFFLINE:
-                in_use[user_key(kept.client.user, state.version)] += kept.requested_count
+        for holding in state.pool_held.values():
+            if holding.feature == feature and holding.purpose is HoldPurpose.OFFLINE:
+                in_use[user_key(holding.client.user, state.version)] += holding.requested_count
         # The checkouts of a down server have all expired once its seats are reclaimed.
         silent = {name for name, time in checkouts.as_of.items() if time is None}
         idle = None if checkouts.truncated or silent.difference(state.reclaimable_servers()) else 0
@@ -88,7 +88,7 @@ class NamedUserHandlers:
         if not is_valid_user_key(name):
             detail = "the user name is blank or too long"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="user")
-        outcome = await self._changes.commit(AssignUser(feature, name))
+        outcome = await self._change_handlers.commit(AssignUser(feature, name))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is CommandEffect.DONE:
@@ -102,7 +102,7 @@ class NamedUserHandlers:
         name = self._resolve_name(feature, request.user, is_removal=True)
         if isinstance(name, Problem):
             return name
-        outcome = await self._changes.commit(RemoveUser(feature, name))
+        outcome = await self._change_handlers.commit(RemoveUser(feature, name))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is CommandEffect.DONE:
@@ -115,15 +115,15 @@ class NamedUserHandlers:
         )
         return Problem(404, DenialCode.NOT_FOUND, detail, field="user")
 
-    def _resolve_name(self, feature: str, given: str, *, is_removal: bool) -> str | Problem:
+    def _resolve_name(self, feature: str, given_name: str, *, is_removal: bool) -> str | Problem:
         """Return the key for a name. A malformed name is accepted only if it is on the list."""
         state = self._context.state
         listed = state.named_users.get(feature, NamedUserList()).users
-        known = listed.get(given.lower())
+        known = listed.get(given_name.lower())
         if known and (is_removal or known.first_used_s):
-            return given.lower()
+            return given_name.lower()
         try:
-            name = user_key(parse_user_name(given), state.version)
+            name = user_key(parse_user_name(given_name), state.version)
         except TextError as error:
             return Problem(400, DenialCode.INVALID_REQUEST, str(error), field="user")
         if is_removal and name not in listed:
@@ -184,9 +184,12 @@ def _find_free_times(state: PoolState, feature: str) -> dict[str, int]:
     """Return when each removed user's place becomes free, unless seats are returned early."""
     users = state.named_users.get(feature, NamedUserList()).users
     times = {name: user.free_at_s for name, user in users.items() if user.is_removed}
-    for kept in state.kept.values() if times else ():
-        if kept.feature == feature and (name := user_key(kept.client.user, state.version)) in times:
-            times[name] = max(times[name], kept.free_s)
+    for holding in state.pool_held.values() if times else ():
+        if (
+            holding.feature == feature
+            and (name := user_key(holding.client.user, state.version)) in times
+        ):
+            times[name] = max(times[name], holding.free_s)
     return times
 
 

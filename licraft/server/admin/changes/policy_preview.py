@@ -41,8 +41,8 @@ class PolicyPreviewer:
         async with self._lock:
             try:
                 policy = await asyncio.to_thread(read_policy, normalize_nfc(request.text))
-            except TextError as fault:
-                return Problem(400, DenialCode.INVALID_REQUEST, str(fault), field="text")
+            except TextError as error:
+                return Problem(400, DenialCode.INVALID_REQUEST, str(error), field="text")
         # Without the lock, so that a slow directory delays only the previews that need it.
         groups = await self._ldap.read_new_groups(policy, is_preview=True)
         if isinstance(groups, Problem):

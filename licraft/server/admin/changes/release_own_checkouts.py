@@ -48,18 +48,18 @@ class OwnCheckoutsHandler:
     def __init__(
         self,
         context: ServerContext,
-        reports: LedgerSync,
-        rules: PolicyEvaluator,
+        ledger_sync: LedgerSync,
+        policy_evaluator: PolicyEvaluator,
         sharing: SharedSeatManager,
-        endings: CheckoutTerminator,
-        changes: AdminChangeHandlers,
+        terminator: CheckoutTerminator,
+        change_handlers: AdminChangeHandlers,
     ) -> None:
         self._context = context
-        self._reports = reports
-        self._rules = rules
+        self._ledger_sync = ledger_sync
+        self._policy_evaluator = policy_evaluator
         self._sharing = sharing
-        self._released = endings.releases
-        self._changes = changes
+        self._released = terminator.releases
+        self._change_handlers = change_handlers
         self._callers: deque[tuple[float, str]] = deque()
         """For each release accepted by this server: when it leaves the rate limit, and the caller's
         address.
@@ -69,81 +69,91 @@ class OwnCheckoutsHandler:
         """List a user's checkouts and offline seats. An empty `feature` matches all features."""
         if not user:
             return Problem(400, DenialCode.INVALID_REQUEST, "a user name is required", field="user")
-        await self._rules.wait_until_loaded()
+        await self._policy_evaluator.wait_until_loaded()
         state = self._context.state
         searches = [
             CheckoutQuery(name, feature, normalize_user(user), limit=_MAX_LISTED)
             for name in state.servers
         ]
-        listings = await asyncio.gather(*map(self._reports.query_checkouts, searches))
+        listings = await asyncio.gather(*map(self._ledger_sync.query_checkouts, searches))
         held = {each.id: each for listing in listings for each in listing.checkouts}
         seats = [self._build_own_seat_view(each) for each in held.values()]
         seats += [
             OwnSeat(
                 id,
-                kept.feature,
-                kept.count,
-                public_client_info(kept.client),
-                _offline_seat_message(kept),
+                holding.feature,
+                holding.count,
+                public_client_info(holding.client),
+                _offline_seat_message(holding),
                 False,
-                product_view(kept.product) or UNSET,
+                product_view(holding.product) or UNSET,
             )
-            for id, kept in state.kept.items()
-            if kept.purpose is HoldPurpose.OFFLINE
-            and feature in ("", kept.feature, kept.requested_feature)
-            and is_same_user(user, kept.client.user)
+            for id, holding in state.pool_held.items()
+            if holding.purpose is HoldPurpose.OFFLINE
+            and feature in ("", holding.feature, holding.requested_feature)
+            and is_same_user(user, holding.client.user)
         ]
         return OwnSeatList([each for each in seats if is_same_user(user, each.client.user)])
 
     async def release(self, request: ReleaseRequest) -> OwnSeat | Problem:
         """Release a checkout on whichever server has it. The request is idempotent."""
-        await self._rules.wait_until_loaded()
+        await self._policy_evaluator.wait_until_loaded()
         id, state = request.checkout, self._context.state
-        kept = state.kept.get(id)
-        if kept is not None and kept.purpose is HoldPurpose.OFFLINE:
+        holding = state.pool_held.get(id)
+        if holding is not None and holding.purpose is HoldPurpose.OFFLINE:
             return Problem(
-                409, DenialCode.INVALID_REQUEST, _offline_seat_message(kept), cause="offline"
+                409, DenialCode.INVALID_REQUEST, _offline_seat_message(holding), cause="offline"
             )
-        held = await self._reports.find_checkout(state.servers, id)
-        if held is None:
+        checkout = await self._ledger_sync.find_checkout(state.servers, id)
+        if checkout is None:
             detail = f"no checkout {id} in this pool: it may have ended"
             return Problem(404, DenialCode.NOT_FOUND, detail, field="checkout")
-        holder = public_client_info(held.client).user
+        holder = public_client_info(checkout.client).user
         if not (holder and is_same_user(request.user, holder)):
             detail = f"this checkout belongs to {holder or 'an unnamed user'}, not {request.user}"
             return Problem(403, DenialCode.EXCLUDED, detail, cause="other_user")
-        if self._released.is_released(id, held.granted_at_s):
-            return self._build_own_seat_view(held)
+        if self._released.is_released(id, checkout.granted_at_s):
+            return self._build_own_seat_view(checkout)
         is_shared = await self._released.has_several_users(id)
         refusal = (
-            self._check_releasable(held, is_shared=is_shared)
+            self._check_releasable(checkout, is_shared=is_shared)
             or self._apply_rate_limit()
-            or await self._write_audit_record(request, held)
+            or await self._write_audit_record(request, checkout)
         )
         if refusal is not None:
             return refusal
-        await self._released.release(id, held.granted_at_s)
-        return self._build_own_seat_view(held)
+        await self._released.release(id, checkout.granted_at_s)
+        return self._build_own_seat_view(checkout)
 
-    def _build_own_seat_view(self, held: ReportedCheckout) -> OwnSeat:
+    def _build_own_seat_view(self, checkout: ReportedCheckout) -> OwnSeat:
         refusal, releasing = (
-            self._check_releasable(held),
-            self._released.is_released(held.id, held.granted_at_s),
+            self._check_releasable(checkout),
+            self._released.is_released(checkout.id, checkout.granted_at_s),
         )
-        why = refusal.detail if refusal is not None and not releasing else ""
-        client, product = public_client_info(held.client), product_view(held.product) or UNSET
-        return OwnSeat(held.id, held.feature, held.count, client, why, releasing, product)
+        reason = refusal.detail if refusal is not None and not releasing else ""
+        client, product = (
+            public_client_info(checkout.client),
+            product_view(checkout.product) or UNSET,
+        )
+        return OwnSeat(
+            checkout.id, checkout.feature, checkout.count, client, reason, releasing, product
+        )
 
     def _check_releasable(
-        self, held: ReportedCheckout, *, is_shared: bool = False
+        self, checkout: ReportedCheckout, *, is_shared: bool = False
     ) -> Problem | None:
         """Return an error if the checkout's user may not release it, otherwise None."""
         product, client = (
-            held.product.feature if held.product else "",
-            public_client_info(held.client),
+            checkout.product.feature if checkout.product else "",
+            public_client_info(checkout.client),
         )
-        feature = product or held.feature
-        if self._rules.find_rule(SELF_RELEASE, held.feature, client, product=product) is None:
+        feature = product or checkout.feature
+        if (
+            self._policy_evaluator.find_rule(
+                SELF_RELEASE, checkout.feature, client, product=product
+            )
+            is None
+        ):
             detail = (
                 f"the policy has no `{SELF_RELEASE}` rule for this seat of {feature}: close the "
                 "application, or ask an administrator to revoke the seat"
@@ -151,10 +161,11 @@ class OwnCheckoutsHandler:
             return Problem(403, DenialCode.EXCLUDED, detail, cause="no_rule")
         if self._context.state.version < VERB_MIN_STATE_VERSION[SELF_RELEASE]:
             cause, detail = "old_servers", "seats can be released once all servers are upgraded"
-        elif is_step_checkout(held.id):
+        elif is_step_checkout(checkout.id):
             cause = "booked"
             detail = (
-                f"this seat is booked for job {job_of_checkout(held.id)}: end the job to free it"
+                f"this seat is booked for job {job_of_checkout(checkout.id)}: end the job to "
+                "free it"
             )
         elif is_shared or (not product and self._sharing.is_shared_across_users(feature)):
             cause = "shared"
@@ -185,17 +196,17 @@ class OwnCheckoutsHandler:
         return None
 
     async def _write_audit_record(
-        self, request: ReleaseRequest, held: ReportedCheckout
+        self, request: ReleaseRequest, checkout: ReportedCheckout
     ) -> Problem | None:
         before = REQUESTER.set(
             AdminRequester(f"user {request.user} (self-release)", CLIENT_ADDRESS.get())
         )
         try:
-            return await self._changes.audit_revocation(held.id, held)
+            return await self._change_handlers.audit_revocation(checkout.id, checkout)
         finally:
             REQUESTER.reset(before)
 
 
-def _offline_seat_message(kept: PoolHeldSeats) -> str:
-    host = public_client_info(kept.client).host or "its machine"
+def _offline_seat_message(holding: PoolHeldSeats) -> str:
+    host = public_client_info(holding.client).host or "its machine"
     return f"an offline seat cannot be released remotely: run `licraft offline return` on {host}"

@@ -44,11 +44,15 @@ class ReleaseRequests:
     """This server's list of the pool's pending requests that a holder check in its seats."""
 
     def __init__(
-        self, context: ServerContext, grants: GrantManager, reports: LedgerSync, events: EventStream
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        ledger_sync: LedgerSync,
+        events: EventStream,
     ) -> None:
         self._context = context
         self._grants = grants
-        self._reports = reports
+        self._ledger_sync = ledger_sync
         self._events = events
         self._requests: dict[str, tuple[float, Ask]] = {}
         """The expiry time and details of each release request, by checkout ID, oldest first."""
@@ -70,7 +74,7 @@ class ReleaseRequests:
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         if (refusal := self._check_rate_limits(id)) is not None:
             return refusal
-        held = self._grants.ledger.get(id) or await self._reports.find_checkout(servers, id)
+        held = self._grants.ledger.get(id) or await self._ledger_sync.find_checkout(servers, id)
         if held is None or id.startswith(LINGERING):
             detail = "no application holds this checkout: it may have been checked in"
             return Problem(404, DenialCode.NOT_FOUND, detail, field="checkout")
@@ -132,8 +136,8 @@ class ReleaseRequests:
         return tell
 
     def _attach_release_requests(self, answered: HeartbeatsResult) -> HeartbeatsResult:
-        answer = answered[1]
-        for result in answer.results if isinstance(answer, HeartbeatAnswer) else ():
+        response = answered[1]
+        for result in response.results if isinstance(response, HeartbeatAnswer) else ():
             if result.ttl is not None and result.ask is None and result.id in self._requests:
                 _, ask = self._requests[result.id]
                 result.ask = AskNote(ask.id, ask.by, ask.note)
@@ -144,29 +148,29 @@ class ReleaseRequests:
         self._drop_expired()
         own = [end_s for end_s, address in self._callers if address == CLIENT_ADDRESS.get()]
         if id in self._requests:
-            end_s, why = self._requests[id][0], "this holder has already been asked"
+            end_s, reason = self._requests[id][0], "this holder has already been asked"
         elif len(own) >= MAX_PER_ADDRESS:
-            end_s, why = own[0], f"this machine has already asked {MAX_PER_ADDRESS} holders"
+            end_s, reason = own[0], f"this machine has already asked {MAX_PER_ADDRESS} holders"
         elif len(self._requests) >= MAX_REQUESTS:
-            end_s, why = (
+            end_s, reason = (
                 next(iter(self._requests.values()))[0],
                 "too many release requests are pending",
             )
         else:
             return None
         left_s = max(1, ceil(end_s - self._context.now()))
-        detail = f"{why}: ask again in {ceil(left_s / 60)} min"
+        detail = f"{reason}: ask again in {ceil(left_s / 60)} min"
         return Problem(409, DenialCode.INVALID_REQUEST, detail, retry_after=left_s)
 
-    def _record_request_from_event(self, told: StoredEvent) -> None:
+    def _record_request_from_event(self, stored: StoredEvent) -> None:
         """Store a request that a holder check in its seats, as announced by a pool event.
 
         If two servers accepted a request for the same checkout at the same time, keep the first to
         arrive.
         """
-        if told.event.kind is EventKind.ASKED:
+        if stored.event.kind is EventKind.ASKED:
             self._requests.setdefault(
-                told.event.checkout, (self._expiry_time_s(), _request_from_event(told.event))
+                stored.event.checkout, (self._expiry_time_s(), _request_from_event(stored.event))
             )
 
     def _expiry_time_s(self) -> float:

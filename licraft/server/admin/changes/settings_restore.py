@@ -51,9 +51,9 @@ class _SettingDiff(NamedTuple):
 class SettingsRestorer:
     """Handlers that compare a backup's settings with the pool's, and restore them."""
 
-    def __init__(self, context: ServerContext, changes: AdminChangeHandlers) -> None:
+    def __init__(self, context: ServerContext, change_handlers: AdminChangeHandlers) -> None:
         self._context = context
-        self._changes = changes
+        self._change_handlers = change_handlers
 
     async def preview(self, request: SavedPool) -> SettingChanges | Problem:
         """List the settings that `apply_settings` would change, without changing anything."""
@@ -72,7 +72,7 @@ class SettingsRestorer:
             return steps
         done = SettingChanges([], [])
         for text, command in steps:
-            outcome = await self._changes.commit(command) if command else None
+            outcome = await self._change_handlers.commit(command) if command else None
             if isinstance(outcome, Problem):
                 return outcome
             if outcome is None:
@@ -89,32 +89,32 @@ class SettingsRestorer:
         try:
             saved = await asyncio.to_thread(decode_backup, request.state)
             _validate_settings(saved)
-        except (CodecError, msgspec.ValidationError) as fault:
+        except (CodecError, msgspec.ValidationError) as error:
             return Problem(
-                400, DenialCode.INVALID_REQUEST, f"not a valid backup: {fault}", field="state"
+                400, DenialCode.INVALID_REQUEST, f"not a valid backup: {error}", field="state"
             )
         state = self._context.state
         licensed = {name for name, seats in state.table.features.items() if not seats.is_removed}
-        own = extract_backup(replace(state, kept={}, bookings={}))
+        current = extract_backup(replace(state, pool_held={}, bookings={}))
         products = {code.feature for code in state.license.codes if code.price}
-        steps = list(_diff_pool_settings(own, saved, licensed | products))
+        steps = list(_diff_pool_settings(current, saved, licensed | products))
         for name, seats in saved.table.features.items():
             is_uncounted = name in licensed and state.table.features[name].is_unlimited
             if name in licensed and not is_uncounted:
-                steps += _diff_feature_settings(own.table.features[name], seats, state)
+                steps += _diff_feature_settings(current.table.features[name], seats, state)
             elif seats.target or seats.limits or seats.retired:
-                why = "uncounted" if is_uncounted else "not licensed"
-                steps.append(_SettingDiff(f"the settings of {name}: the feature is {why}", None))
-        return steps + list(_diff_site_limits(own, saved))
+                reason = "uncounted" if is_uncounted else "not licensed"
+                steps.append(_SettingDiff(f"the settings of {name}: the feature is {reason}", None))
+        return steps + list(_diff_site_limits(current, saved))
 
 
-def _diff_site_limits(own: PoolState, saved: PoolState) -> Iterator[_SettingDiff]:
+def _diff_site_limits(state: PoolState, saved: PoolState) -> Iterator[_SettingDiff]:
     """Yield the differences in the sites' floors, caps and lease times. No credential changes."""
     for name, site in sorted(saved.sites.items()):
-        if name not in own.sites:
+        if name not in state.sites:
             yield _SettingDiff(f"the site {to_safe_line(name)}: add it again", None)
             continue
-        current = own.sites[name].limits
+        current = state.sites[name].limits
         for feature in sorted(site.limits.keys() | current.keys()):
             new, old = site.limits.get(feature, SiteLimits()), current.get(feature, SiteLimits())
             what = f"site {name}, limits for {to_safe_line(feature) or 'all features'}"
@@ -137,34 +137,34 @@ def _validate_settings(saved: PoolState) -> None:
 
 
 def _diff_pool_settings(
-    own: PoolState, saved: PoolState, licensed: set[str]
+    current: PoolState, saved: PoolState, licensed: set[str]
 ) -> Iterator[_SettingDiff]:
     """Yield the differences between the current and the backed-up pool-wide settings."""
     public = SetPool(public=saved.public, public_names=saved.public_names)
-    ttl = format_duration(saved.ttl_s), format_duration(own.ttl_s)
+    ttl = format_duration(saved.ttl_s), format_duration(current.ttl_s)
     for what, (new, old), command in (
         ("ttl", ttl, SetPool(ttl_s=saved.ttl_s)),
-        ("name", (saved.shown_as, own.shown_as), SetPool(shown_as=saved.shown_as)),
+        ("name", (saved.shown_as, current.shown_as), SetPool(shown_as=saved.shown_as)),
         (
             "visible without a token",
-            (_describe_public_access(saved), _describe_public_access(own)),
+            (_describe_public_access(saved), _describe_public_access(current)),
             public,
         ),
         (
             "muted notifications",
-            map(", ".join, (saved.muted, own.muted)),
+            map(", ".join, (saved.muted, current.muted)),
             SetPool(muted=saved.muted),
         ),
         (
             "additional email recipients",
-            map(", ".join, (saved.mail_to, own.mail_to)),
+            map(", ".join, (saved.mail_to, current.mail_to)),
             SetPool(mail_to=saved.mail_to),
         ),
     ):
         yield from _diff_if_changed(what, new, old, command)
-    for name in sorted(saved.contacts.keys() | own.contacts.keys()):
+    for name in sorted(saved.contacts.keys() | current.contacts.keys()):
         what = f"contact for {name}" if name else "contact"
-        new, old = to_safe_line(saved.contacts.get(name, "")), own.contacts.get(name, "")
+        new, old = to_safe_line(saved.contacts.get(name, "")), current.contacts.get(name, "")
         if name and new and new != old and name not in licensed:
             yield _SettingDiff(f"{what}: the feature is not licensed", None)
         else:
@@ -172,28 +172,28 @@ def _diff_pool_settings(
 
 
 def _diff_feature_settings(
-    own: FeatureSeats, saved: FeatureSeats, state: PoolState
+    current: FeatureSeats, saved: FeatureSeats, state: PoolState
 ) -> Iterator[_SettingDiff]:
     """Yield the differences between a feature's current and backed-up settings.
 
     The number of retired (out-of-service) seats comes first, because the distribution of seats
     among the servers must fit the seats that remain in service.
     """
-    name = own.feature
-    retire = AddAllocations(name, own.retired - saved.retired, "")
+    name = current.feature
+    retire = AddAllocations(name, current.retired - saved.retired, "")
     yield from _diff_if_changed(
-        f"retired seats of {name}", str(saved.retired), str(own.retired), retire
+        f"retired seats of {name}", str(saved.retired), str(current.retired), retire
     )
-    target, before = (tuple(sorted((seats.target or {}).items())) for seats in (saved, own))
+    target, before = (tuple(sorted((seats.target or {}).items())) for seats in (saved, current))
     what = f"distribution of {name}"
     if unknown := [server for server, _ in target if server not in state.voters]:
         yield _SettingDiff(f"{what}: no server {unknown[0]} is in this pool", None)
-    elif saved.own_target or own.own_target:
+    elif saved.own_target or current.own_target:
         new, old = format_distribution(target), format_distribution(before)
         yield from _diff_if_changed(what, new, old, SetDistribution(name, target))
-    for server in sorted(saved.limits.keys() | own.limits.keys()):
+    for server in sorted(saved.limits.keys() | current.limits.keys()):
         what = f"borrowing of {name} at {server}" if server else f"borrowing of {name}"
-        limits, had = (seats.limits.get(server, BorrowingLimits()) for seats in (saved, own))
+        limits, had = (seats.limits.get(server, BorrowingLimits()) for seats in (saved, current))
         if server and server not in state.servers:
             yield _SettingDiff(f"{what}: no such server is in this pool", None)
         else:
@@ -201,9 +201,11 @@ def _diff_feature_settings(
             yield from _diff_if_changed(what, _format_limits(limits), _format_limits(had), command)
 
 
-def _diff_if_changed(what: str, new: str, old: str, command: Command) -> Iterator[_SettingDiff]:
+def _diff_if_changed(
+    description: str, new: str, old: str, command: Command
+) -> Iterator[_SettingDiff]:
     if new != old:
-        yield _SettingDiff(f"{what}: {new or 'none'} (was: {old or 'none'})", command)
+        yield _SettingDiff(f"{description}: {new or 'none'} (was: {old or 'none'})", command)
 
 
 def _describe_public_access(state: PoolState) -> str:

@@ -33,19 +33,19 @@ from licraft.server.sites.messages import certificate_text
 class SiteHandlers:
     """The administrator's changes to sites, at the parent and at the site."""
 
-    def __init__(self, context: ServerContext, changes: AdminChangeHandlers) -> None:
+    def __init__(self, context: ServerContext, change_handlers: AdminChangeHandlers) -> None:
         self._context = context
-        self._changes = changes
+        self._change_handlers = change_handlers
 
     async def add(self, name: str, settings: SiteSettings) -> SiteFile | Problem:
         """Add a site, or give a revoked one a new credential. Only its public half is stored."""
         limits, credential = _read_limits(settings), secrets.token_hex(32)
         if isinstance(limits, Problem):
             return limits
-        why = f"there is a site {name} already: to replace its credential, revoke that first"
+        reason = f"there is a site {name} already: to replace its credential, revoke that first"
         if self._context.state.uplink is not None:
-            why = "this pool is a site itself, and cannot have sites: add it at the parent"
-        done = await self._commit(name, AddSite(name, PoolKey(credential).public, limits), why)
+            reason = "this pool is a site itself, and cannot have sites: add it at the parent"
+        done = await self._commit(name, AddSite(name, PoolKey(credential).public, limits), reason)
         if isinstance(done, Problem):
             return done
         state = self._context.state
@@ -65,21 +65,23 @@ class SiteHandlers:
 
     async def write_off(self, name: str, request: SiteWriteOff) -> SiteChange | Problem:
         """Free a site's seats at once, although it could go on using them until its lease ends."""
-        why = f"the vendor forbids write-offs, so the seats of {name} come back when its lease ends"
+        reason = (
+            f"the vendor forbids write-offs, so the seats of {name} come back when its lease ends"
+        )
         if self._context.state.is_restore_pending:
-            why = "the pool is being restored: write off the site when the license is installed"
-        done = await self._commit(name, WriteOffSite(name, request.earlier), why)
+            reason = "the pool is being restored: write off the site when the license is installed"
+        done = await self._commit(name, WriteOffSite(name, request.earlier), reason)
         if isinstance(done, SiteChange) and name in self._context.state.sites:
             done.protected = _list_protected(self._context.state, name, earlier=request.earlier)
         return done
 
     async def remove(self, name: str) -> SiteChange | Problem:
         """Forget a site that holds no seats."""
-        why = (
+        reason = (
             f"the site {name} may still hold seats: run `licraft site leave` there, or set its cap "
             "to 0, and wait until it has returned them. If it is lost, write it off"
         )
-        return await self._commit(name, RemoveSite(name), why)
+        return await self._commit(name, RemoveSite(name), reason)
 
     async def join(self, file: SiteFile) -> SiteChange | Problem:
         """Make this pool the site in `file`, or change how it reaches its parent."""
@@ -94,15 +96,15 @@ class SiteHandlers:
         connection = ParentConnection(
             file.site, file.parent, file.parent_key, certificate, urls, file.ca, file.proxy
         )
-        why = "this pool has a license, a policy or sites of its own: a site must be a new pool"
+        reason = "this pool has a license, a policy or sites of its own: a site must be a new pool"
         if state.uplink is not None:
             old = state.uplink.connection
-            why = f"this pool is already the site {old.site} of {old.parent}: "
+            reason = f"this pool is already the site {old.site} of {old.parent}: "
             if state.site_membership.is_leaving:
                 held = format_truncated_list(list_held_features(state))
-                why += f"try again when its seats of {held} are checked in (`licraft holders`)"
+                reason += f"try again when its seats of {held} are checked in (`licraft holders`)"
             else:
-                why += "to change its name or parent, first run `licraft site leave`"
+                reason += "to change its name or parent, first run `licraft site leave`"
         if state.version >= LeaveParent.SINCE:
             command = JoinParent(connection, file.replace, int(self._context.clock.wall()))
         elif file.replace:
@@ -110,25 +112,29 @@ class SiteHandlers:
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         else:
             command = JoinParent(connection)
-        return await self._commit(file.site, command, why)
+        return await self._commit(file.site, command, reason)
 
     async def leave(self) -> SiteChange | Problem:
         """Stop granting seats at this site, and return them as their holders finish."""
-        uplink, why = self._context.state.uplink, "this pool is not a site, so it has no parent"
+        uplink, reason = self._context.state.uplink, "this pool is not a site, so it has no parent"
         if uplink is None:
-            return Problem(409, DenialCode.INVALID_REQUEST, why)
-        return await self._commit(uplink.connection.site, LeaveParent(), why)
+            return Problem(409, DenialCode.INVALID_REQUEST, reason)
+        return await self._commit(uplink.connection.site, LeaveParent(), reason)
 
     async def _commit(self, name: str, command: Command, refusal: str) -> SiteChange | Problem:
         state = self._context.state
-        older = [server.name for server in state.servers.values() if server.knows < command.SINCE]
+        older = [
+            server.name
+            for server in state.servers.values()
+            if server.max_state_version < command.SINCE
+        ]
         if older and state.version < command.SINCE:
             detail = (
                 "sites need this release of licraft on every server of the pool: first upgrade "
                 f"and start {', '.join(older)}"
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
-        outcome = await self._changes.commit(command)
+        outcome = await self._change_handlers.commit(command)
         if isinstance(outcome, Problem):
             return outcome
         state = self._context.state

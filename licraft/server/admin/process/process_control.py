@@ -80,18 +80,18 @@ class ProcessControl:
     """Handlers that read the log of any server in the pool, and reload, restart or stop it."""
 
     def __init__(
-        self, context: ServerContext, lease: ServerLease, changes: AdminChangeHandlers
+        self, context: ServerContext, lease: ServerLease, change_handlers: AdminChangeHandlers
     ) -> None:
         self._context = context
         self._lease = lease
-        self._changes = changes
+        self._change_handlers = change_handlers
         self._lock = asyncio.Lock()
         self._ending_until_s = float("-inf")
-        self.process: LogBufferAndSignalSender | None = None
+        self.log_and_signals: LogBufferAndSignalSender | None = None
         """This server's process, or None if the server does not run in a process of its own."""
         self.files: ReloadableFiles | None = None
         """This server's configuration files, or None while the server is starting."""
-        context.peers.register(SERVICE_RPC, lambda _, asked: self._run_local_action(asked))
+        context.peers.register(SERVICE_RPC, lambda _, action: self._run_local_action(action))
         context.peers.register(RELOAD_RPC, lambda *_: self._reload_files())
         context.peers.register(CHECK_RESTART_RPC, lambda *_: self._check_restart_would_succeed())
 
@@ -123,7 +123,7 @@ class ProcessControl:
         context = self._context
         REQUESTER.set(AdminRequester(f"changed files of {setting}", context.name))
         while not context.state.is_formed or context.state.version >= SignalServer.SINCE:
-            outcome = await self._changes.commit(SignalServer(context.name, "reload"))
+            outcome = await self._change_handlers.commit(SignalServer(context.name, "reload"))
             if not isinstance(outcome, Problem) or outcome.code == DenialCode.OUTCOME_UNKNOWN:
                 return
             await asyncio.sleep(_AUDIT_RETRY_S)
@@ -170,7 +170,7 @@ class ProcessControl:
                 return Problem(409, DenialCode.INVALID_REQUEST, detail, field="server")
         if not anyway and (refusal := await self._check_quorum_without_server(server, order)):
             return refusal
-        outcome = await self._changes.commit(SignalServer(server, order))
+        outcome = await self._change_handlers.commit(SignalServer(server, order))
         return outcome if isinstance(outcome, Problem) else None
 
     def _supports_reload_rpc(self, server: str) -> bool:
@@ -193,19 +193,23 @@ class ProcessControl:
         # its token.
         return await asyncio.shield(self.files.reload())
 
-    def _run_local_action(self, asked: str) -> _ProcessStatus:
-        process, now_s = self.process, self._context.now()
-        orders = process.supported_actions() if process else []
-        if process and asked in orders:
-            log.warning("an administrator requested that %s %s", self._context.name, asked)
-            if asked != "reload":
+    def _run_local_action(self, action: str) -> _ProcessStatus:
+        log_and_signals, now_s = self.log_and_signals, self._context.now()
+        orders = log_and_signals.supported_actions() if log_and_signals else []
+        if log_and_signals and action in orders:
+            log.warning("an administrator requested that %s %s", self._context.name, action)
+            if action != "reload":
                 self._ending_until_s = now_s + _STOP_GRACE_S
-            asyncio.get_running_loop().call_later(_SIGNAL_DELAY_S, process.send_signal, asked)
+            asyncio.get_running_loop().call_later(
+                _SIGNAL_DELAY_S, log_and_signals.send_signal, action
+            )
         stays = self._lease.is_valid() and not (
             now_s < self._ending_until_s or self._lease.stopping
         )
         return _ProcessStatus(
-            stays, orders, process.recent_log_lines() if process and asked == "log" else []
+            stays,
+            orders,
+            log_and_signals.recent_log_lines() if log_and_signals and action == "log" else [],
         )
 
     async def _check_quorum_without_server(self, server: str, order: str) -> Problem | None:
@@ -231,9 +235,9 @@ class ProcessControl:
         return not isinstance(told, Problem) and told.stays
 
     async def _request_process_status(
-        self, server: str, asked: str = ""
+        self, server: str, action: str = ""
     ) -> _ProcessStatus | Problem:
-        return await self._send_rpc(server, SERVICE_RPC, asked, _ASK_S)
+        return await self._send_rpc(server, SERVICE_RPC, action, _ASK_S)
 
     async def _send_rpc(
         self, server: str, rpc: Rpc[_Request, _T], request: _Request, timeout_s: float

@@ -19,14 +19,14 @@ from licraft.server.license.expiry import format_truncated_list
 
 @dataclass(frozen=True, slots=True)
 class UnitsWanted:
-    """A request for `needed` units, whose leveled `group` holds `held` already, if it has one."""
+    """A request for `needed` units, whose leveled `group`, if any, already holds `group_units`."""
 
     client: ClientIdentity
     product: str
     needed: int
     may_overtake: bool
     group: str
-    held: int
+    group_units: int
 
     @property
     def requester(self) -> str:
@@ -37,9 +37,11 @@ class UnitsWanted:
     def text(self) -> str:
         """A clause that says what the requester holds and waits for."""
         purpose = f" for {self.product}" if self.product else ""
-        if not self.held:
+        if not self.group_units:
             return f"{self.requester} is first in the queue and waits for {self.needed}{purpose}"
-        return f"{self.requester} holds {self.held} and waits for {self.needed} more{purpose}"
+        return (
+            f"{self.requester} holds {self.group_units} and waits for {self.needed} more{purpose}"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,19 +70,19 @@ class Deadlock:
 def find_deadlock(feature: str, in_service: int, queue: Iterable[UnitsWanted]) -> Deadlock | None:
     """Return the requests of a queue that block each other, or None if all can be served."""
     # A request that would not fit into an otherwise empty pool does not wait for anybody else.
-    requests = [each for each in queue if each.held + each.needed <= in_service]
-    holding = {each.group: each.held for each in requests if each.held}
+    requests = [each for each in queue if each.group_units + each.needed <= in_service]
+    holding = {each.group: each.group_units for each in requests if each.group_units}
     obtainable = in_service - sum(holding.values())
     overtaking = sorted((each for each in requests if each.may_overtake), key=lambda e: -e.needed)
     for first in requests:
-        if first.held and first.group not in holding:
+        if first.group_units and first.group not in holding:
             continue  # Its group has finished.
         while overtaking and overtaking[-1].needed <= obtainable:
             obtainable += holding.pop(overtaking.pop().group, 0)
         if first.needed > obtainable:
-            stuck = {first.group if first.held else "": first}
+            stuck = {first.group if first.group_units else "": first}
             for each in requests:
-                if each.held and each.group in holding:
+                if each.group_units and each.group in holding:
                     stuck.setdefault(each.group, each)
             return Deadlock(feature, list(stuck.values()), max(0, obtainable))
         obtainable += holding.pop(first.group, 0)

@@ -66,13 +66,13 @@ class CheckoutDryRun:
         context: ServerContext,
         lease: ServerLease,
         grants: GrantManager,
-        reports: LedgerSync,
-        answers: ResponseBuilder,
+        ledger_sync: LedgerSync,
+        responses: ResponseBuilder,
         views: PoolViews,
         queue: PoolQueue,
-        rights: QuotaClaimer,
+        quota_claimer: QuotaClaimer,
         admission: AdmissionController,
-        obtaining: SeatAcquirer,
+        acquirer: SeatAcquirer,
         holders: LargestHolders,
         other_pools: RemoteSeatEstimator,
     ) -> None:
@@ -81,13 +81,13 @@ class CheckoutDryRun:
         self._context = context
         self._lease = lease
         self._grants = grants
-        self._reports = reports
-        self._answers = answers
+        self._ledger_sync = ledger_sync
+        self._responses = responses
         self._views = views
         self._queue = queue
-        self._standings = obtaining.evaluator
-        self._remote = obtaining.remote
-        self._rights = rights
+        self._wait_evaluator = acquirer.wait_evaluator
+        self._remote_seats = acquirer.remote_seats
+        self._quota_claimer = quota_claimer
         self._admission = admission
 
     async def check(
@@ -108,24 +108,27 @@ class CheckoutDryRun:
         A server that currently cannot grant seats also rejects the dry run, so that the client
         tries another server.
         """
-        if (refusal := self._answers.check_can_grant()) is not None:
+        if (refusal := self._responses.check_can_grant()) is not None:
             return refusal
         client = ClientInfo(id, user, host, app=app, project=project, display=display)
         request = CheckoutRequest(feature, count, version=version or None, client=client)
         if options:
             request.options = options.split("\n")
-        ways, shares = self._admission.pricing.list_alternatives(request), self._rights.shares
-        check = await self._simulate(request, ways, client)
+        alternatives, claim_cache = (
+            self._admission.pricing.list_alternatives(request),
+            self._quota_claimer.claim_cache,
+        )
+        check = await self._simulate(request, alternatives, client)
         if isinstance(check, Check) and check.reason == DenialCode.NO_SEATS:
             # A real checkout would recall the units that busy servers keep for ended programs.
-            keys = shares.group_counters(way.feature for way in ways)
+            keys = claim_cache.group_counters(seat_request.feature for seat_request in alternatives)
             if keys:
-                await shares.recall(keys)
-                check = await self._simulate(request, ways, client)
+                await claim_cache.recall(keys)
+                check = await self._simulate(request, alternatives, client)
         if isinstance(check, Check):
             check.contact = self._context.state.contact_for(feature)
             check.sites = len(self._context.state.sites) or UNSET
-            if (unit := self._answers.unit_of(feature)) != SEAT:
+            if (unit := self._responses.unit_of(feature)) != SEAT:
                 check.unit = unit
             counted = check.paid.feature if check.paid else feature
             if (uplink := self._context.state.uplink) is not None:
@@ -139,31 +142,35 @@ class CheckoutDryRun:
         return check
 
     async def _simulate(
-        self, asked: CheckoutRequest, ways: list[SeatRequest], client: ClientInfo
+        self, client_request: CheckoutRequest, alternatives: list[SeatRequest], client: ClientInfo
     ) -> Check | Problem:
-        if any(way.product is not None for way in ways):
-            return await self._compare_alternatives(asked, ways, client)
-        return await self._simulate_checkout(ways[0], client)
+        if any(seat_request.product is not None for seat_request in alternatives):
+            return await self._compare_alternatives(client_request, alternatives, client)
+        return await self._simulate_checkout(alternatives[0], client)
 
     async def _compare_alternatives(
-        self, asked: CheckoutRequest, ways: list[SeatRequest], client: ClientInfo
+        self, client_request: CheckoutRequest, alternatives: list[SeatRequest], client: ClientInfo
     ) -> Check | Problem:
         """Simulate each way to pay for a product, and report the one that a checkout would take."""
         checks, quotes = [], []
-        for way in ways:
-            if way.is_leveled:  # A lingering member of its group may change its cost.
-                await self._remote.find_lingering_ids(way)
-            request = self._admission.update_price(way, client_fields(client), DEFAULT_OPTIONS)
+        for seat_request in alternatives:
+            if seat_request.is_leveled:  # A lingering member of its group may change its cost.
+                await self._remote_seats.find_lingering_ids(seat_request)
+            request = self._admission.update_price(
+                seat_request, client_fields(client), DEFAULT_OPTIONS
+            )
             if isinstance(request, Problem):
-                return _denied_result(request_own_seats(asked), request)
+                return _denied_result(request_own_seats(client_request), request)
             check = await self._simulate_checkout(request, client)
             if isinstance(check, Problem):
                 return check
-            quote = Quote(request.feature, request.count, asked.count, check.granted, check.unused)
+            quote = Quote(
+                request.feature, request.count, client_request.count, check.granted, check.unused
+            )
             quote.reason, quote.detail = check.reason, check.summary or check.detail
             quote.uncounted = check.uncounted
             if request.price is not None:
-                quote.price = request.price.price.units_for(asked.count) or 0
+                quote.price = request.price.price.units_for(client_request.count) or 0
                 quote.leveled = request.member is not None
                 quote.unused = await self._count_obtainable_units(request, client)
                 check.unused = self._count_affordable_seats(request, client, quote.unused)
@@ -175,11 +182,15 @@ class CheckoutDryRun:
             quotes.append(quote)
         chosen = min(checks, key=_rank_outcome)
         if chosen.paid and chosen.reason == DenialCode.NO_SEATS:
-            holder = await self._holders.describe(ways[checks.index(chosen)])
+            holder = await self._holders.describe(alternatives[checks.index(chosen)])
             chosen.detail += f"; {holder}" if holder else ""
         unused = max(check.unused for check in checks)
         return replace(
-            chosen, feature=asked.feature, count=asked.count, unused=unused, alternatives=quotes
+            chosen,
+            feature=client_request.feature,
+            count=client_request.count,
+            unused=unused,
+            alternatives=quotes,
         )
 
     def _is_unlimited(self, feature: str) -> bool:
@@ -192,7 +203,9 @@ class CheckoutDryRun:
         if seats is None or seats.status is not CodeStatus.VALID:
             return 0
         others = await self._query_peer_seats(request.feature)
-        waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
+        waiter = self._grants.wait_queue.create_waiter(
+            "", client_fields(client), BorrowReason.REQUEST
+        )
         own = self._max_grantable_seats(waiter, request, seats, others)
         return own + self._count_seats_in_other_pools(request)
 
@@ -202,7 +215,7 @@ class CheckoutDryRun:
         may_ask = self._can_commit_borrow() and not is_waited_for
         return self._other_pools.count_for(request) if may_ask else 0
 
-    def _add_seats_in_other_pools(self, request: SeatRequest, way: GrantPlan, own: int) -> int:
+    def _add_seats_in_other_pools(self, request: SeatRequest, plan: GrantPlan, own: int) -> int:
         """Return the `own` seats plus those from other pools, as far as the policy allows."""
         remote = self._count_seats_in_other_pools(request)
         if not remote or self._is_unlimited(request.feature):
@@ -210,23 +223,23 @@ class CheckoutDryRun:
 
         def is_refused(count: int) -> bool:
             asked = replace(request, count=count)
-            denial = way.demand and self._rights.predict_denial(asked, way.demand)
+            denial = plan.demand and self._quota_claimer.predict_denial(asked, plan.demand)
             return bool(denial and denial.code != DenialCode.NO_SEATS)
 
-        most = min(own + remote, max(request.count, MAX_COUNT))
-        return max(own, bisect_left(range(1, most + 1), True, key=is_refused))
+        limit = min(own + remote, max(request.count, MAX_COUNT))
+        return max(own, bisect_left(range(1, limit + 1), True, key=is_refused))
 
     def _count_affordable_seats(self, request: SeatRequest, client: ClientInfo, units: int) -> int:
         """Return the most seats that one checkout could get; of a product, at a request's price."""
         key, who = request.price.key if request.price else "", client_fields(client)
         pricing = self._admission.pricing
-        waiter = self._grants.waiting.create_waiter("", who, BorrowReason.REQUEST)
+        waiter = self._grants.wait_queue.create_waiter("", who, BorrowReason.REQUEST)
 
         def is_denied(count: int) -> bool:
-            asked = replace(request.asked, count=count)
-            paid = request_own_seats(asked)
+            client_request = replace(request.client_request, count=count)
+            paid = request_own_seats(client_request)
             if request.price is not None:
-                found = pricing.find_request(asked, request.feature, key, may_level=True)
+                found = pricing.find_request(client_request, request.feature, key, may_level=True)
                 if found is None or found.price is None or found.price.key != key:
                     return True
                 paid = found
@@ -237,7 +250,9 @@ class CheckoutDryRun:
                 return True
             if any(self._is_held_up(waiter, each) for each in list_needed_seats([(paid, plan)])):
                 return True
-            return bool(plan.demand and self._standings.check_quotas(waiter, paid, plan).blocker)
+            return bool(
+                plan.demand and self._wait_evaluator.check_quotas(waiter, paid, plan).blocker
+            )
 
         return bisect_left(range(1, MAX_COUNT + 1), True, key=is_denied)
 
@@ -247,63 +262,67 @@ class CheckoutDryRun:
         if seats is None:
             return _denied_result(request, self._explain_missing_feature(request))
         who = client_fields(client)
-        way = self._admission.admit(request, who)
-        if isinstance(way, GrantPlan) and way.offers:
-            shared = await self._remote.dry_run_offers(request, who, way.offers)
-            way = shared or self._admission.admit(request, who)
-        if isinstance(way, Problem):
-            return _denied_result(request, way)
-        if not way.needs_seats:
-            return await self._simulate_seat_reuse(request, client, way, seats)
-        waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
-        is_blocked, refusal = await self._is_blocked_by_quota(waiter, request, way), None
+        plan = self._admission.admit(request, who)
+        if isinstance(plan, GrantPlan) and plan.offers:
+            shared = await self._remote_seats.dry_run_offers(request, who, plan.offers)
+            plan = shared or self._admission.admit(request, who)
+        if isinstance(plan, Problem):
+            return _denied_result(request, plan)
+        if not plan.needs_seats:
+            return await self._simulate_seat_reuse(request, client, plan, seats)
+        waiter = self._grants.wait_queue.create_waiter(
+            "", client_fields(client), BorrowReason.REQUEST
+        )
+        is_blocked, refusal = await self._is_blocked_by_quota(waiter, request, plan), None
         can_fit = request.count <= self._admission.count_obtainable_seats(request.feature)
-        if way.demand is not None and is_blocked and can_fit:
-            refusal = self._standings.quotas.find_denial(request, way)
+        if plan.demand is not None and is_blocked and can_fit:
+            refusal = self._wait_evaluator.quota_checker.find_denial(request, plan)
         if refusal is not None and refusal.code != DenialCode.NO_SEATS:
             return _denied_result(request, refusal)
-        (needed,) = list_needed_seats([(request, way)])
+        (needed,) = list_needed_seats([(request, plan)])
         others = await self._poll_peer_seats_until_stable(seats, needed.count)
         seats = self._context.state.table.features.get(request.feature, seats)
-        check = self._simulate_search(waiter, request, way, seats, others, is_blocked=is_blocked)
+        check = self._simulate_search(waiter, request, plan, seats, others, is_blocked=is_blocked)
         if isinstance(check, Problem) or check.granted:
             return check
         use = self._list_use(request.feature, others)
         return await self._explain_shortage(waiter, request, seats, use, check, refusal)
 
-    def _list_use(self, feature: str, others: dict[str, LendableSeats]) -> dict[str, int]:
+    def _list_use(self, feature: str, peer_seats: dict[str, LendableSeats]) -> dict[str, int]:
         own = self._grants.ledger.in_use.get(feature, 0)
-        return {self._context.name: own, **{name: each.in_use for name, each in others.items()}}
+        return {self._context.name: own, **{name: each.in_use for name, each in peer_seats.items()}}
 
     def _simulate_search(
         self,
         waiter: Waiter,
         request: SeatRequest,
-        way: GrantPlan,
+        plan: GrantPlan,
         seats: FeatureSeats,
-        others: dict[str, LendableSeats],
+        peer_seats: dict[str, LendableSeats],
         *,
         is_blocked: bool,
     ) -> Check | Problem:
         """Count the seats that a request could get from this server, its peers and other pools."""
         feature, count = request.feature, request.count
-        (needed,) = list_needed_seats([(request, way)])
+        (needed,) = list_needed_seats([(request, plan)])
         if self._would_borrow_seats(seats, needed.count) and not self._can_commit_borrow():
             detail = (
                 f"{self._context.name} cannot reach a majority of the pool, so it cannot "
                 "borrow seats"
             )
-            return self._answers.failover_error(DenialCode.NO_QUORUM, detail)
-        local = count - needed.count + self._max_grantable_seats(waiter, needed, seats, others)
+            return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
+        local = count - needed.count + self._max_grantable_seats(waiter, needed, seats, peer_seats)
         if seats.is_unlimited:  # Report the most that a checkout can ask for.
             local = min(local, max(count, MAX_COUNT))
-        if way.demand is not None:
-            most = min(local, count - 1) if is_blocked else local
-            local = self._rights.max_claimable_seats(request, way.demand, most, way.takeover)
-            local = self._leave_quota_for_waiters(waiter, request, way, local)
-        unused = self._add_seats_in_other_pools(request, way, local)
-        servers = [self._grants.lendable_seats(feature), *others.values()]
-        counts = self._views.counter.count(seats, self._list_use(feature, others))
+        if plan.demand is not None:
+            limit = min(local, count - 1) if is_blocked else local
+            local = self._quota_claimer.max_claimable_seats(
+                request, plan.demand, limit, plan.takeover
+            )
+            local = self._leave_quota_for_waiters(waiter, request, plan, local)
+        unused = self._add_seats_in_other_pools(request, plan, local)
+        servers = [self._grants.lendable_seats(feature), *peer_seats.values()]
+        counts = self._views.seat_counter.count(seats, self._list_use(feature, peer_seats))
         return Check(
             feature,
             count,
@@ -318,49 +337,49 @@ class CheckoutDryRun:
         )
 
     def _leave_quota_for_waiters(
-        self, waiter: Waiter, request: SeatRequest, way: GrantPlan, most: int
+        self, waiter: Waiter, request: SeatRequest, plan: GrantPlan, limit: int
     ) -> int:
-        """Return the most seats, up to `most`, that earlier requests for a quota leave over."""
+        """Return the most seats, up to `limit`, that earlier requests for a quota leave over."""
 
         def is_blocked(count: int) -> bool:
             resized = replace(request, count=count)
-            return self._standings.check_quotas(waiter, resized, way).blocker is not None
+            return self._wait_evaluator.check_quotas(waiter, resized, plan).blocker is not None
 
-        if most <= request.count or not is_blocked(most):
-            return most
-        return request.count + bisect_left(range(request.count + 1, most), True, key=is_blocked)
+        if limit <= request.count or not is_blocked(limit):
+            return limit
+        return request.count + bisect_left(range(request.count + 1, limit), True, key=is_blocked)
 
     async def _explain_shortage(
         self,
         waiter: Waiter,
         request: SeatRequest,
         seats: FeatureSeats,
-        use: dict[str, int],
-        found: Check,
+        in_use_by_server: dict[str, int],
+        result: Check,
         refusal: Problem | None,
     ) -> Check:
-        """Add the cause, the queue position and the holders to a search that `found` too few."""
+        """Add the cause, the queue position and the holders to a search that found too few."""
         feature = request.feature
         held_back = await self._queue.list_blocked_request_keys(feature)
-        denied = refusal or self._rights.denials.shortages.explain(
+        denied = refusal or self._quota_claimer.denials.shortages.explain(
             request,
             seats,
-            use,
-            is_waited_for=found.waiting > len(held_back),
+            in_use_by_server,
+            is_waited_for=result.waiting > len(held_back),
             away=self._describe_away_seats(seats),
         )
         check = _denied_result(request, denied)
-        check.unused, check.waiting = found.unused, found.waiting
-        if found.elsewhere and refusal is None:  # The seats that sites would return count too.
-            rest = replace(denied, in_use=check.in_use - found.elsewhere)
+        check.unused, check.waiting = result.unused, result.waiting
+        if result.elsewhere and refusal is None:  # The seats that sites would return count too.
+            rest = replace(denied, in_use=check.in_use - result.elsewhere)
             check.help = _denied_result(request, rest).help
         if refusal is None:
-            check.in_use = found.in_use
-        own_turn, _, _ = self._standings.queue_order(waiter, request)
+            check.in_use = result.in_use
+        own_turn, _, _ = self._wait_evaluator.queue_order(waiter, request)
         check.place = await self._queue.get_queue_position(feature, own_turn)
         check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
         check.usual = self._queue.median_wait_s(feature)
-        held = request.asked.feature if check.cause == PRODUCT_CAP else feature
+        held = request.client_request.feature if check.cause == PRODUCT_CAP else feature
         holders = await self._views.list_checkouts(held, None, None, limit=MAX_HOLDERS)
         if isinstance(holders, AuthorizationList):
             check.holders = holders.authorizations
@@ -370,9 +389,9 @@ class CheckoutDryRun:
         """Return the denial for a feature that has no seats: no price fits, or it is unknown."""
         feature, state = request.feature, self._context.state
         if self._admission.pricing.is_product(feature):
-            return self._admission.pricing.explain_denial(request.asked)
-        unknown = self._answers.unknown_feature_error(feature, state)
-        names = chain(state.table.features, self._views.products.names)
+            return self._admission.pricing.explain_denial(request.client_request)
+        unknown = self._responses.unknown_feature_error(feature, state)
+        names = chain(state.table.features, self._views.product_views.names)
         if near := _suggest_feature_names(feature, names):
             unknown.detail = f"no feature {feature!r} in this pool; perhaps you mean {near}"
         return unknown
@@ -380,14 +399,16 @@ class CheckoutDryRun:
     async def _is_blocked_by_quota(
         self, waiter: Waiter, request: SeatRequest, plan: GrantPlan
     ) -> bool:
-        """Return whether a quota blocks a request, after recalling shares as a checkout would."""
-        if self._standings.check_quotas(waiter, request, plan).blocker is None:
+        """Return whether a quota blocks a request, after recalling cached claims."""
+        if self._wait_evaluator.check_quotas(waiter, request, plan).blocker is None:
             return False
-        await self._rights.shares.recall(self._rights.shares.shared_counters(plan.demand))
-        return self._standings.check_quotas(waiter, request, plan).blocker is not None
+        await self._quota_claimer.claim_cache.recall(
+            self._quota_claimer.claim_cache.cached_counters(plan.demand)
+        )
+        return self._wait_evaluator.check_quotas(waiter, request, plan).blocker is not None
 
     async def _simulate_seat_reuse(
-        self, request: SeatRequest, client: ClientInfo, way: GrantPlan, seats: FeatureSeats
+        self, request: SeatRequest, client: ClientInfo, plan: GrantPlan, seats: FeatureSeats
     ) -> Check:
         """Return the dry-run result for a checkout that would reuse the user's existing seat.
 
@@ -395,11 +416,13 @@ class CheckoutDryRun:
         holder after a checkin). A product that costs no further units needs neither.
         """
         feature, count = request.feature, request.count
-        waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
-        if await self._is_blocked_by_quota(waiter, request, way):
-            refusal = self._standings.quotas.find_denial(request, way)
+        waiter = self._grants.wait_queue.create_waiter(
+            "", client_fields(client), BorrowReason.REQUEST
+        )
+        if await self._is_blocked_by_quota(waiter, request, plan):
+            refusal = self._wait_evaluator.quota_checker.find_denial(request, plan)
             return _denied_result(request, refusal or deny_for_earlier_requests(request))
-        counts = self._views.counter.count(seats)
+        counts = self._views.seat_counter.count(seats)
         check = Check(
             feature,
             count,
@@ -410,8 +433,8 @@ class CheckoutDryRun:
             taken=counts.taken,
             in_service=seats.shown_in_service,
         )
-        if way.checkout is not None:
-            check.reuses = "shared" if way.kind is GrantKind.SHARE else "lingering"
+        if plan.checkout is not None:
+            check.reuses = "shared" if plan.kind is GrantKind.SHARE else "lingering"
         if request.price is None:  # The caller does this for a product.
             unused = await self._count_obtainable_units(request, client)
             check.unused = max(count, self._count_affordable_seats(request, client, unused))
@@ -440,7 +463,7 @@ class CheckoutDryRun:
                 places != (seats.free, seats.allocations)
                 or queue.is_searching_for_seats
                 or queue.set_aside
-                or queue.kept_seats
+                or queue.placeholder_seats
                 or any(other.moving for other in others.values())
             )
             elects = self._would_borrow_seats(seats, count) and not self._can_commit_borrow()
@@ -456,7 +479,10 @@ class CheckoutDryRun:
         connected = self._context.raft_status().connected
         asked = [name for name in names if name in connected]
         answers = await asyncio.gather(
-            *(self._reports.fetch_lendable_seats(name, feature, _PEER_TIMEOUT_S) for name in asked)
+            *(
+                self._ledger_sync.fetch_lendable_seats(name, feature, _PEER_TIMEOUT_S)
+                for name in asked
+            )
         )
         known = dict(zip(asked, answers, strict=True))
         there = self._context.state.servers  # A server may have left the pool during the await.
@@ -485,12 +511,12 @@ class CheckoutDryRun:
         waiter: Waiter,
         request: SeatRequest,
         seats: FeatureSeats,
-        others: dict[str, LendableSeats],
+        peer_seats: dict[str, LendableSeats],
     ) -> int:
         """Return the most seats that this server could grant now, including by borrowing."""
         queue = self._grants.queue(seats.feature)
         own = self._grants.grantable_seats(queue)
-        order = self._standings.queue_order(waiter, request)
+        order = self._wait_evaluator.queue_order(waiter, request)
         if queue.has_request_ahead(waiter.entry, order):
             if self._is_held_up(waiter, request):
                 return 0
@@ -507,7 +533,7 @@ class CheckoutDryRun:
         state = self._context.state
         available = [name for name in state.reclaimable_servers() if name != self._context.name]
         lent = sum(map(seats.lendable_seats, available))
-        for name, other in others.items():
+        for name, other in peer_seats.items():
             if name not in available:
                 goes_first = (order[0], self._context.name) < (other.queue_key, name)
                 lent += other.lendable + (other.collected if goes_first else 0)
@@ -516,9 +542,9 @@ class CheckoutDryRun:
     def _is_held_up(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether a request would have to wait for an earlier one on this server."""
         queue = self._grants.queue(request.feature)
-        order = self._standings.queue_order(waiter, request)
+        order = self._wait_evaluator.queue_order(waiter, request)
         is_behind = queue.has_request_ahead(waiter.entry, order)
-        return is_behind and self._standings.is_short_of_seats(waiter, request)
+        return is_behind and self._wait_evaluator.is_short_of_seats(waiter, request)
 
     def _would_borrow_seats(self, seats: FeatureSeats, count: int) -> bool:
         """Return whether this server would borrow from its peers to grant `count` seats."""
@@ -550,9 +576,9 @@ class CheckoutDryRun:
         state, feature, said = self._context.state, seats.feature, []
         for purpose, how in ((HoldPurpose.BOOKING, "booked"), (HoldPurpose.OFFLINE, "offline")):
             found = [
-                kept
-                for kept in state.kept.values()
-                if (kept.feature, kept.purpose) == (feature, purpose) and kept.idle_count
+                holding
+                for holding in state.pool_held.values()
+                if (holding.feature, holding.purpose) == (feature, purpose) and holding.idle_count
             ]
             if found:
                 count, first = (
@@ -560,13 +586,13 @@ class CheckoutDryRun:
                     min(found, key=lambda k: k.until_s),
                 )
                 whose = first.client.user or "somebody"
-                if purpose is HoldPurpose.BOOKING and first.about:
-                    whose = f"job {first.about}"
+                if purpose is HoldPurpose.BOOKING and first.held_for:
+                    whose = f"job {first.held_for}"
                 time = format_timestamp(first.until_s)[:16].replace("T", " ")
                 until = f"until {time} UTC for {whose}"
-                most = until if len(found) == 1 else f"the first of them {until}"
-                said.append(f"{format_count(count, 'is', 'are')} {how} {most}")
-        if leased := self._views.counter.count(seats).at_sites:
+                until_text = until if len(found) == 1 else f"the first of them {until}"
+                said.append(f"{format_count(count, 'is', 'are')} {how} {until_text}")
+        if leased := self._views.seat_counter.count(seats).at_sites:
             names = _name_sites(state, feature)
             said.append(f"{format_count(leased, 'is', 'are')} leased to sites{names}")
         return " and ".join(said)

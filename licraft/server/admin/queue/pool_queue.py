@@ -87,10 +87,13 @@ class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     def list_products(self) -> dict[str, QueuedRequest]:
         """Return the request as it appears under each product that it would accept."""
         found = {self.product.feature: self} if self.product else {}
-        for way in self.other_ways:
-            if way.product and way.product.feature not in found:
-                found[way.product.feature] = msgspec.structs.replace(
-                    self, count=way.count, reason=way.reason, product=way.product
+        for alternative in self.other_ways:
+            if alternative.product and alternative.product.feature not in found:
+                found[alternative.product.feature] = msgspec.structs.replace(
+                    self,
+                    count=alternative.count,
+                    reason=alternative.reason,
+                    product=alternative.product,
                 )
         return found
 
@@ -120,8 +123,8 @@ QUEUE_RPC = Rpc(
 class _QueueSnapshot:
     """The waiting requests of the whole pool at one moment, indexed for fast lookup."""
 
-    def __init__(self, rows: list[QueuedRequest], silent: list[str]) -> None:
-        self.silent = silent
+    def __init__(self, rows: list[QueuedRequest], unreachable_servers: list[str]) -> None:
+        self.unreachable_servers = unreachable_servers
         """The servers that did not report their waiting requests."""
         rows.sort(key=attrgetter("feature", "turn", "server", "began_s"))
         self._rows = rows
@@ -138,12 +141,12 @@ class _QueueSnapshot:
             competing = (row.began_s for row in queue if row.reason not in NON_COMPETING_REASONS)
             self.oldest_s[name] = min(competing, default=inf)
 
-    def count_competing_ahead(self, feature: str, place: int) -> int:
+    def count_competing_ahead(self, feature: str, position: int) -> int:
         """Return how many of the requests ahead of a queue position are waiting only for seats.
 
         Requests that something else holds back, such as a policy limit, are not counted.
         """
-        return place - 1 - bisect_left(self.non_competing_positions[feature], place)
+        return position - 1 - bisect_left(self.non_competing_positions[feature], position)
 
     def find_requests(self, feature: str) -> list[tuple[int, QueuedRequest]]:
         """Return the requests for a feature or product, with their queue positions."""
@@ -168,7 +171,7 @@ class _QueueSnapshot:
 
     def find_deadlocks(self, state: PoolState) -> list[Deadlock]:
         """Return the requests that wait for the units of waiting groups, for each feature."""
-        groups = state.rights.groups
+        groups = state.quotas.groups
         waiting = {row.group for row in self._rows} & groups.keys()
         # The units of lingering checkouts become free by themselves.
         held = {
@@ -178,16 +181,16 @@ class _QueueSnapshot:
         }
         # A request with alternatives may yet be served in another way. Earlier releases list them
         # as `ID`, `ID/1` and so on.
-        ways: dict[str, set[tuple[str, str]]] = {}
+        alternatives: dict[str, set[tuple[str, str]]] = {}
         for row in self._rows if held else ():
-            ways.setdefault(row.who.partition("/")[0], set()).add((row.feature, row.group))
+            alternatives.setdefault(row.who.partition("/")[0], set()).add((row.feature, row.group))
         found = []
         for feature in sorted({groups[name].feature for name in held}):
             queue = (
                 _to_units_wanted(row, held.get(row.group, 0))
                 for row in self.queues.get(feature, ())
                 if row.reason not in NON_COMPETING_REASONS
-                and len(ways[row.who.partition("/")[0]]) == 1
+                and len(alternatives[row.who.partition("/")[0]]) == 1
             )
             seats = state.table.features[feature]
             found.append(find_deadlock(feature, seats.deployed - seats.excess_seats, queue))
@@ -235,18 +238,18 @@ class PoolQueue:
         context: ServerContext,
         grants: GrantManager,
         events: EventStream,
-        changes: AdminChangeHandlers,
-        products: ProductViews,
+        change_handlers: AdminChangeHandlers,
+        product_views: ProductViews,
     ) -> None:
-        self._products = products
-        self._deadlock_check = IntervalTimer(_DEADLOCK_CHECK_S)
+        self._product_views = product_views
+        self._deadlock_timer = IntervalTimer(_DEADLOCK_CHECK_S)
         self._suspected: set[str] = set()
         self._deadlocks: list[Deadlock] = []
         self._context = context
         self._grants = grants
-        self._changes = changes
+        self._change_handlers = change_handlers
         self._events = events
-        self._asked_s, self._fresh_s = float("-inf"), _FRESH_S
+        self._queried_s, self._fresh_s = float("-inf"), _FRESH_S
         self._fetch_task: asyncio.Task[_QueueSnapshot] | None = None
         self._stats = QueueStats(events)
         context.peers.register(QUEUE_RPC, lambda *_: self._list_local_requests())
@@ -260,7 +263,7 @@ class PoolQueue:
         of that ID, which this list shows.
         """
         listing = await self._cached_snapshot()
-        paid_with = self._products.list_counted_features(feature)
+        paid_with = self._product_views.list_counted_features(feature)
         if id:
             rows = [
                 (place, row.list_products().get(feature, row))
@@ -276,12 +279,12 @@ class PoolQueue:
             rows = list(islice(chain.from_iterable(enumerate(each, 1) for each in queues), limit))
             total = sum(map(len, queues))
         found = [
-            _to_queued_view(one, place, listing.count_competing_ahead(one.feature, place))
-            for place, one in rows[:limit]
+            _to_queued_view(request, place, listing.count_competing_ahead(request.feature, place))
+            for place, request in rows[:limit]
         ]
         now_s = self._context.clock.wall()
         # A product without seats waits as long as its units do.
-        queued = paid_with[0] if self._products.is_without_seats(feature) else feature
+        queued = paid_with[0] if self._product_views.is_without_seats(feature) else feature
         since_s = min(now_s, listing.oldest_s.get(queued, now_s))
         names = {feature: queued} if feature else {f: f for f in self._stats.features_with_waits}
         usual = {name: seconds for name, of in names.items() if (seconds := self.median_wait_s(of))}
@@ -292,7 +295,9 @@ class PoolQueue:
             for each in self._deadlocks
             if feature in ("", each.feature) or each.feature in paid_with
         ]
-        return QueueList(found, total, usual, listing.silent, pace_s, held, deadlocks or UNSET)
+        return QueueList(
+            found, total, usual, listing.unreachable_servers, pace_s, held, deadlocks or UNSET
+        )
 
     async def list_stand_ins(self) -> dict[str, str]:
         """Return the site of each request that waits here on a site's behalf, by its public ID."""
@@ -301,11 +306,11 @@ class PoolQueue:
     def tick(self) -> None:
         """Look for deadlocks from time to time, while leveled groups exist and requests wait."""
         context = self._context
-        if not (context.state.rights.groups or self._suspected):
+        if not (context.state.quotas.groups or self._suspected):
             return
-        if self._deadlock_check.start_if_due(context.now()):
+        if self._deadlock_timer.start_if_due(context.now()):
             is_waiting = any(server.waiting for server in context.state.servers.values())
-            if is_waiting and context.state.rights.groups:
+            if is_waiting and context.state.quotas.groups:
                 context.tasks.start(self._check_for_deadlocks())
             else:
                 self._suspected, self._deadlocks = set(), []
@@ -351,7 +356,8 @@ class PoolQueue:
     async def move_to_front(self, id: str) -> Problem | None:
         """Move a waiting client to the front of the queue. Return None on success."""
         waits = next(
-            (one for _, one in (await self._cached_snapshot()).find_client_requests(id)), None
+            (request for _, request in (await self._cached_snapshot()).find_client_requests(id)),
+            None,
         )
         if waits is None:
             detail = (
@@ -367,8 +373,8 @@ class PoolQueue:
         # Anyone may read the log, so it gets the public ID. Older servers know only the secret ID.
         named = self._context.state.version >= _NAMES_SINCE
         name = hash_client_id(waits.who) if named else waits.who
-        problem = await self._changes.move_to_front_of_queue(name, who)
-        self._asked_s = float("-inf")  # The order has changed, so invalidate the cache.
+        problem = await self._change_handlers.move_to_front_of_queue(name, who)
+        self._queried_s = float("-inf")  # The order has changed, so invalidate the cache.
         return problem
 
     def announce_wait(self, request: Waiter) -> None:
@@ -394,7 +400,9 @@ class PoolQueue:
     async def _list_local_requests(self) -> list[QueuedRequest]:
         ahead_s, name = self._context.clock.wall() - self._context.now(), self._context.name
         waiters = [
-            each for queue in self._grants.waiting.busy_queues() for each in visible_waiters(queue)
+            each
+            for queue in self._grants.wait_queue.busy_queues()
+            for each in visible_waiters(queue)
         ]
         rows: list[QueuedRequest] = []
         for first in range(0, len(waiters), _BATCH_SIZE):
@@ -408,8 +416,8 @@ class PoolQueue:
 
     async def _cached_snapshot(self) -> _QueueSnapshot:
         now = self._context.now()
-        if self._fetch_task is None or now >= self._asked_s + self._fresh_s:
-            self._asked_s = now
+        if self._fetch_task is None or now >= self._queried_s + self._fresh_s:
+            self._queried_s = now
             self._fetch_task = asyncio.get_running_loop().create_task(self._fetch_snapshot())
         return await asyncio.shield(self._fetch_task)
 
@@ -457,30 +465,32 @@ def _to_queued_request(waiter: Waiter, server: str, ahead_s: float) -> QueuedReq
 
 def _list_other_ways(waiter: Waiter) -> tuple[OtherWay, ...]:
     return tuple(
-        OtherWay(way.count, way.wait_reason, way.condition.product)
-        for way in waiter.entry.ways
-        if way is not waiter and way.condition.feature == waiter.condition.feature
+        OtherWay(alternative.count, alternative.wait_reason, alternative.condition.product)
+        for alternative in waiter.entry.alternatives
+        if alternative is not waiter and alternative.condition.feature == waiter.condition.feature
     )
 
 
-def _to_units_wanted(one: QueuedRequest, held: int) -> UnitsWanted:
-    product = one.product.feature if one.product else ""
-    needed = min([one.count, *(way.count for way in one.other_ways)])
-    return UnitsWanted(one.client, product, needed, one.may_overtake, one.group, held)
+def _to_units_wanted(request: QueuedRequest, group_units: int) -> UnitsWanted:
+    product = request.product.feature if request.product else ""
+    needed = min([request.count, *(alternative.count for alternative in request.other_ways)])
+    return UnitsWanted(
+        request.client, product, needed, request.may_overtake, request.group, group_units
+    )
 
 
-def _to_queued_view(one: QueuedRequest, place: int, ahead: int) -> QueuedView:
-    priority, _ = split_queue_key(one.turn)
+def _to_queued_view(request: QueuedRequest, position: int, ahead: int) -> QueuedView:
+    priority, _ = split_queue_key(request.turn)
     return QueuedView(
-        place,
-        hash_client_id(one.who),
-        one.feature,
-        one.count,
-        public_client_info(one.client),
-        one.server,
-        format_timestamp(one.began_s),
+        position,
+        hash_client_id(request.who),
+        request.feature,
+        request.count,
+        public_client_info(request.client),
+        request.server,
+        format_timestamp(request.began_s),
         priority,
-        one.reason,
+        request.reason,
         ahead,
-        product_view(one.product),
+        product_view(request.product),
     )

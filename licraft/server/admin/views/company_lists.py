@@ -36,60 +36,65 @@ def _name_server(site: str, server: str) -> str:
     return f"{site}/{to_safe_line(server[:128])}"
 
 
-def label_checkouts(site: str, found: AuthorizationList) -> AuthorizationList:
+def label_checkouts(site: str, listing: AuthorizationList) -> AuthorizationList:
     """Mark a site's checkouts as its own. Raises ValueError if the list is malformed."""
-    if found.next and not _CURSOR.fullmatch(found.next):
+    if listing.next and not _CURSOR.fullmatch(listing.next):
         raise ValueError("not a cursor")
-    as_of = islice(found.as_of.items(), MAX_SERVERS)
-    found.as_of = {_name_server(site, name): time or None for name, time in as_of}
-    for time in filter(None, found.as_of.values()):
+    as_of = islice(listing.as_of.items(), MAX_SERVERS)
+    listing.as_of = {_name_server(site, name): time or None for name, time in as_of}
+    for time in filter(None, listing.as_of.values()):
         _parse_time(time)
-    for row in found.authorizations:
+    for row in listing.authorizations:
         _parse_time(row.granted_at)
         _parse_time(row.last_heartbeat)
         row.id += SITE_SEPARATOR + site
         row.site, row.server = site, _name_server(site, row.server)
-    return found
+    return listing
 
 
-def label_queue(site: str, found: QueueList) -> QueueList:
+def label_queue(site: str, listing: QueueList) -> QueueList:
     """Mark a site's waiting requests as its own. Raises ValueError if the list is malformed."""
-    found.silent = [_name_server(site, name) for name in found.silent[:MAX_SERVERS]]
-    found.total = max(found.total, len(found.waiting))
-    for row in found.waiting:
+    listing.silent = [_name_server(site, name) for name in listing.silent[:MAX_SERVERS]]
+    listing.total = max(listing.total, len(listing.waiting))
+    for row in listing.waiting:
         _parse_time(row.since)
         row.id += SITE_SEPARATOR + site
         row.site, row.server = site, _name_server(site, row.server)
-    return found
+    return listing
 
 
-def label_ask(site: str, ask: Ask) -> Ask:
+def label_ask(site: str, release_request: Ask) -> Ask:
     """Mark a release request as a site's."""
     suffix = SITE_SEPARATOR + site
-    return replace(ask, id=ask.id + suffix, checkout=ask.checkout + suffix, site=site)
+    return replace(
+        release_request,
+        id=release_request.id + suffix,
+        checkout=release_request.checkout + suffix,
+        site=site,
+    )
 
 
-def label_asks(site: str, found: AskList) -> AskList:
+def label_asks(site: str, listing: AskList) -> AskList:
     """Mark a site's release requests as its own. Raises ValueError if the list is malformed."""
-    for ask in found.asks:
-        _parse_time(ask.time)
-    return AskList([label_ask(site, ask) for ask in found.asks])
+    for release_request in listing.asks:
+        _parse_time(release_request.time)
+    return AskList([label_ask(site, release_request) for release_request in listing.asks])
 
 
 def merge_checkouts(parts: list[AuthorizationList], limit: int, from_s: float) -> AuthorizationList:
     """Return one page of the checkouts of several pools. With a `limit`, the oldest come first."""
-    rows, most = [row for part in parts for row in part.authorizations], limit or LIST_LIMIT
+    rows, maximum = [row for part in parts for row in part.authorizations], limit or LIST_LIMIT
     if limit:
         rows.sort(key=attrgetter("granted_at"))
     # The next page starts at the earliest point from which any pool's checkouts are missing.
     ends_s = [float(part.next) for part in parts if part.next]
-    if len(rows) > most:
-        ends_s.append(_parse_time(rows[most].granted_at))
+    if len(rows) > maximum:
+        ends_s.append(_parse_time(rows[maximum].granted_at))
     next_s = min(ends_s, default=0.0)
     totals = [max(p.total, len(p.authorizations)) for p in parts if p.total is not UNSET]
     return AuthorizationList(
-        rows[:most],
-        len(rows) > most or any(part.truncated for part in parts),
+        rows[:maximum],
+        len(rows) > maximum or any(part.truncated for part in parts),
         {name: time for part in parts for name, time in part.as_of.items()},
         sum(totals) if len(totals) == len(parts) else UNSET,
         repr(next_s) if limit and next_s > from_s else UNSET,
@@ -97,7 +102,7 @@ def merge_checkouts(parts: list[AuthorizationList], limit: int, from_s: float) -
 
 
 def merge_queues(
-    own: QueueList, sites: Mapping[str, QueueList], stand_ins: Mapping[str, str], limit: int
+    own_queue: QueueList, sites: Mapping[str, QueueList], stand_ins: Mapping[str, str], limit: int
 ) -> QueueList:
     """Order the requests of all pools by priority and age, keeping each pool's own order.
 
@@ -105,14 +110,14 @@ def merge_queues(
     It is left out if that site has listed its requests itself.
     """
     queues: dict[str, dict[str, list[QueuedView]]] = {}
-    for pool, part in {"": own, **sites}.items():
+    for pool, part in {"": own_queue, **sites}.items():
         for row in part.waiting:
             queues.setdefault(row.feature, {}).setdefault(pool, []).append(row)
     replaced = {id for id, site in stand_ins.items() if site in sites}
     rows = [row for name in sorted(queues) for row in _merge_feature(queues[name], replaced)]
-    parts = [own, *sites.values()]
+    parts = [own_queue, *sites.values()]
     return replace(
-        own,
+        own_queue,
         waiting=rows[:limit],
         total=len(rows) + sum(part.total - len(part.waiting) for part in parts),
         silent=[name for part in parts for name in part.silent],

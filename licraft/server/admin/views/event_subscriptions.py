@@ -56,10 +56,10 @@ class EventFilter:
     server: str
     redact: EventRedactor
 
-    def encode_event(self, told: StoredEvent) -> bytes:
+    def encode_event(self, stored: StoredEvent) -> bytes:
         """Encode a matching event as JSON, redacted for this subscriber."""
-        event = self.redact(told.event)
-        return told.line if event is told.event else msgspec.json.encode(event)
+        event = self.redact(stored.event)
+        return stored.line if event is stored.event else msgspec.json.encode(event)
 
     def matches(self, whole: PoolEvent) -> bool:
         """Return whether the subscriber should receive an event.
@@ -112,7 +112,7 @@ class EventSubscriptions:
             known = ", ".join(EventKind)
             detail = f"kind: unknown event kind {min(unknown)!r}; the valid kinds are {known}"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="kind")
-        wanted = EventFilter(
+        event_filter = EventFilter(
             kinds,
             parameters.get("feature", ""),
             parameters.get("user", ""),
@@ -127,10 +127,10 @@ class EventSubscriptions:
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="Last-Event-ID")
         latest = int(parameters.get("last", "0"))
         return self._stream_events(
-            wanted, self._find_stream_start(last, wanted, latest), cursor, audience
+            event_filter, self._find_stream_start(last, event_filter, latest), cursor, audience
         )
 
-    def _find_stream_start(self, last: str, wanted: EventFilter, latest: int) -> int:
+    def _find_stream_start(self, last: str, event_filter: EventFilter, latest: int) -> int:
         """Return the sequence number of the event after which a new subscriber's stream starts.
 
         `last` is the position that the subscriber wants to resume from:
@@ -142,16 +142,20 @@ class EventSubscriptions:
         """
         newest_first = reversed(list(self._events.events_after(0)))
         if last:
-            return next((told.number for told in newest_first if told.event.id == last), 0)
-        found = (told.number for told in newest_first if wanted.matches(told.event))
+            return next((stored.number for stored in newest_first if stored.event.id == last), 0)
+        found = (stored.number for stored in newest_first if event_filter.matches(stored.event))
         return min(islice(found, latest), default=self._events.count + 1) - 1
 
-    def _resume_id_line(self, at: int, cursor: StreamCursor) -> bytes:
+    def _resume_id_line(self, position: int, cursor: StreamCursor) -> bytes:
         """Return the SSE `id:` line that lets a subscriber resume on any server.
 
         The result is empty unless the subscriber has caught up with the stream.
         """
-        return b"id: %s\n" % cursor.encoded_position.encode() if at == self._events.count else b""
+        return (
+            b"id: %s\n" % cursor.encoded_position.encode()
+            if position == self._events.count
+            else b""
+        )
 
     def _encode_missed_event(self, count: int) -> bytes:
         """Encode a `missed` event, which tells a subscriber that `count` events were dropped.
@@ -168,28 +172,34 @@ class EventSubscriptions:
         )
 
     async def _stream_events(
-        self, wanted: EventFilter, at: int, cursor: StreamCursor, audience: SubscriberCategory
+        self,
+        event_filter: EventFilter,
+        position: int,
+        cursor: StreamCursor,
+        audience: SubscriberCategory,
     ) -> AsyncIterator[bytes]:
         self._watchers[audience] += 1
         try:
-            yield b"retry: 1000\n%s\n" % self._resume_id_line(at, cursor)
+            yield b"retry: 1000\n%s\n" % self._resume_id_line(position, cursor)
             quiet_s = 0.0
             while not self._stopping():
                 parts = []
-                if at and (missed := self._events.oldest_sequence_number - at - 1) > 0:
+                if position and (missed := self._events.oldest_sequence_number - position - 1) > 0:
                     parts.append(b"event: missed\ndata: %s\n\n" % self._encode_missed_event(missed))
-                news = list(islice(self._events.events_after(at), _EVENTS_PER_POLL))
-                at = news[-1].number if news else at
+                news = list(islice(self._events.events_after(position), _EVENTS_PER_POLL))
+                position = news[-1].number if news else position
                 told = [
-                    one for one in news if wanted.matches(one.event) and not cursor.has_seen(one)
+                    one
+                    for one in news
+                    if event_filter.matches(one.event) and not cursor.has_seen(one)
                 ]
                 for one in told:
                     # The `id:` line follows the event, so a subscriber that has the ID also has the
                     # event.
-                    place = self._resume_id_line(at, cursor) if one is told[-1] else b""
+                    place = self._resume_id_line(position, cursor) if one is told[-1] else b""
                     kind = one.event.kind.encode()
                     parts.append(
-                        b"event: %s\ndata: %s\n%s\n" % (kind, wanted.encode_event(one), place)
+                        b"event: %s\ndata: %s\n%s\n" % (kind, event_filter.encode_event(one), place)
                     )
                 if parts:
                     quiet_s = 0.0

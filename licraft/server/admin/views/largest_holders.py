@@ -40,9 +40,9 @@ class _Search:
 class LargestHolders:
     """A cache of the largest checkout, offline checkout, booking or lease of each feature."""
 
-    def __init__(self, context: ServerContext, ledgers: LedgerSync) -> None:
+    def __init__(self, context: ServerContext, ledger_sync: LedgerSync) -> None:
         self._context = context
-        self._ledgers = ledgers
+        self._ledger_sync = ledger_sync
         self._searches: dict[str, _Search] = {}
 
     async def describe(self, request: SeatRequest) -> str:
@@ -63,35 +63,35 @@ class LargestHolders:
     async def _find_largest(self, feature: str) -> str:
         state = self._context.state
         queries = [LargestCheckoutQuery(name, feature) for name in state.servers]
-        tasks = [asyncio.create_task(self._ledgers.query_checkouts(each)) for each in queries]
+        tasks = [asyncio.create_task(self._ledger_sync.query_checkouts(each)) for each in queries]
         try:
             await asyncio.wait(tasks, timeout=_TIMEOUT_S)
             answers = [task.result() for task in tasks if task.done() and not task.exception()]
         finally:
             for task in tasks:
                 task.cancel()
-        found = [(each, "") for answer in answers for each in answer.checkouts]
-        held = (each for each in state.kept.values() if each.feature == feature)
-        if (kept := max(held, key=lambda each: each.count, default=None)) is not None:
-            found.append((_to_checkout(kept), _HOW_HELD[kept.purpose]))
+        found = [(each, "") for response in answers for each in response.checkouts]
+        held = (each for each in state.pool_held.values() if each.feature == feature)
+        if (retained := max(held, key=lambda each: each.count, default=None)) is not None:
+            found.append((_to_checkout(retained), _HOW_HELD[retained.purpose]))
         if not any(each.count for each, _ in found):
             return ""
         return self._describe_holder(*max(found, key=lambda each: rank_by_size(each[0])))
 
-    def _describe_holder(self, held: ReportedCheckout, how: str) -> str:
-        who = held.client.user or held.client.host or "somebody"
+    def _describe_holder(self, checkout: ReportedCheckout, how: str) -> str:
+        who = checkout.client.user or checkout.client.host or "somebody"
         if how == _LEASED:
-            return f"{who} has {held.count}{how}"
-        product = f" for {held.product.feature}" if held.product else ""
-        since = format_known_time(held.granted_at_s)
+            return f"{who} has {checkout.count}{how}"
+        product = f" for {checkout.product.feature}" if checkout.product else ""
+        since = format_known_time(checkout.granted_at_s)
         if since is None:
-            return f"{who} has {held.count}{how}{product}"
+            return f"{who} has {checkout.count}{how}{product}"
         now = format_timestamp(self._context.clock.wall())
         day = "" if since[:10] == now[:10] else f"{since[:10]} "
-        return f"{who} has held {held.count}{how}{product} since {day}{since[11:16]} UTC"
+        return f"{who} has held {checkout.count}{how}{product} since {day}{since[11:16]} UTC"
 
 
-def _to_checkout(kept: PoolHeldSeats) -> ReportedCheckout:
+def _to_checkout(holding: PoolHeldSeats) -> ReportedCheckout:
     return ReportedCheckout(
-        "", kept.feature, kept.count, kept.client, kept.since_s, 0, kept.product
+        "", holding.feature, holding.count, holding.client, holding.since_s, 0, holding.product
     )

@@ -86,24 +86,24 @@ class PoolViews:
         context: ServerContext,
         lease: ServerLease,
         grants: GrantManager,
-        reports: LedgerSync,
-        keeper: LicenseManager,
-        answers: ResponseBuilder,
-        trouble: HealthChecks,
-        counter: SeatCounter,
-        products: ProductViews,
-        leased: LeasedSeats,
+        ledger_sync: LedgerSync,
+        license_manager: LicenseManager,
+        responses: ResponseBuilder,
+        health_checks: HealthChecks,
+        seat_counter: SeatCounter,
+        product_views: ProductViews,
+        leased_seats: LeasedSeats,
     ) -> None:
-        self.products = products
+        self.product_views = product_views
         self._context = context
         self._lease = lease
         self._grants = grants
-        self._reports = reports
-        self._keeper = keeper
-        self._answers = answers
-        self._trouble = trouble
-        self.counter = counter
-        self._leased = leased
+        self._ledger_sync = ledger_sync
+        self._license_manager = license_manager
+        self._responses = responses
+        self._health_checks = health_checks
+        self.seat_counter = seat_counter
+        self._leased_seats = leased_seats
 
     async def wait_for_index(self, index: int) -> Problem | None:
         """Wait until this server has applied the Raft log up to `index`.
@@ -117,13 +117,13 @@ class PoolViews:
             f"{context.name} has applied the log up to index {context.state.index}, but not yet up "
             f"to {index}"
         )
-        return self._answers.failover_error(DenialCode.NO_QUORUM, detail)
+        return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
 
     def readiness(self) -> Readiness:
         """Report whether this server can grant seats and, if not, why."""
         lease = self._lease
         return Readiness(
-            lease.may_grant(), lease.state_name(), self._trouble.describe_local_state()
+            lease.may_grant(), lease.state_name(), self._health_checks.describe_local_state()
         )
 
     def pool_status(self) -> PoolView:
@@ -133,7 +133,7 @@ class PoolViews:
         in_touch = status.leader == status.server or status.leader in status.connected
         leader = status.leader if in_touch else None
         servers = self._build_server_views(leader, status.connected)
-        trouble, advice = self._trouble.current_alerts(), self._trouble.current_advice()
+        alerts, advice = self._health_checks.current_alerts(), self._health_checks.current_advice()
         return PoolView(
             pool=state.pool or self._context.config.pool,
             server=self._context.name,
@@ -144,7 +144,7 @@ class PoolViews:
             priority=[place.name for place in priority_list(state, leader)],
             servers=servers,
             license=LicenseView(state.license.sequence, state.license.sha256),
-            trouble=[line.text for line in trouble],
+            trouble=[line.text for line in alerts],
             version=__version__,
             pool_key=state.pool_key,
             clock=format_timestamp(state.time_s) if state.clock_s else "",
@@ -156,7 +156,7 @@ class PoolViews:
             contacts={feature: text for feature, text in state.contacts.items() if feature},
             public=state.public,
             public_names=state.public_names,
-            concerns=trouble + advice,
+            concerns=alerts + advice,
             removed=dict(Counter(state.past_names)),
             instances=[
                 PoolInstanceView(
@@ -199,7 +199,7 @@ class PoolViews:
                 generation=server.generation,
                 witness=server.witness,
                 uncounted=not server.drained and any(seats.is_unlimited for seats in unlimited),
-                version=self._trouble.gossip.find_version(server.name),
+                version=self._health_checks.gossip.find_version(server.name),
             )
             for server in state.servers.values()
         ]
@@ -209,9 +209,9 @@ class PoolViews:
 
         Reported use may be out of date, so a drained server is empty only when it has no seats.
         """
-        used, least = self._grants.in_use(server.name) if features else {}, int(server.drained)
+        used, minimum = self._grants.in_use(server.name) if features else {}, int(server.drained)
         return sum(
-            min(seats.allocations.get(server.name, 0), max(used.get(seats.feature, 0), least))
+            min(seats.allocations.get(server.name, 0), max(used.get(seats.feature, 0), minimum))
             for seats in features
         )
 
@@ -242,21 +242,21 @@ class PoolViews:
 
     def get_feature(self, name: str) -> FeatureView | Problem:
         """Return one feature or product, or a 404 `unknown_feature` error."""
-        if self.products.is_without_seats(name):
-            return self.products.build_feature_view(name)
+        if self.product_views.is_without_seats(name):
+            return self.product_views.build_feature_view(name)
         seats = self._context.state.table.features.get(name)
         if seats is None or seats.is_removed:
-            return self._answers.unknown_feature_error(name, self._context.state)
+            return self._responses.unknown_feature_error(name, self._context.state)
         return self._build_feature_view(seats)
 
     def list_rules(self, name: str) -> RuleList | Problem:
         """Return the policy rules that apply to a feature, or a 404 `unknown_feature` error."""
-        is_product = self.products.is_without_seats(name)
-        counted = self.products.list_counted_features(name)[0] if is_product else name
+        is_product = self.product_views.is_without_seats(name)
+        counted = self.product_views.list_counted_features(name)[0] if is_product else name
         seats = self._context.state.table.features.get(counted)
         if not is_product and (seats is None or seats.is_removed):
-            return self._answers.unknown_feature_error(name, self._context.state)
-        return self.counter.list_rules(name, seats)
+            return self._responses.unknown_feature_error(name, self._context.state)
+        return self.seat_counter.list_rules(name, seats)
 
     def _build_feature_view(self, seats: FeatureSeats) -> FeatureView:
         """Build the API response that describes one feature and its seats.
@@ -264,19 +264,19 @@ class PoolViews:
         In the response, `waiting`, `denied` and `borrowing.sources` cover only this server.
         """
         state, use = self._context.state, list_use(self._grants, seats)
-        counts = self.counter.count(seats, use)
+        counts = self.seat_counter.count(seats, use)
         queue = self._grants.queues.get(seats.feature)
         servers = {
             name: _build_allocation_view(seats, server, use[name])
             for name, server in state.servers.items()
         }
-        waits = pool_wait_counts(state, self._context.name, seats.feature, self._grants.waiting)
+        waits = pool_wait_counts(state, self._context.name, seats.feature, self._grants.wait_queue)
         by_reason = {reason: requests for reason, (requests, _) in sorted(waits.items())}
         limits, last_day = (
             seats.borrowing_limits_at(""),
-            self._keeper.expiry.last_licensed_day(seats),
+            self._license_manager.expiry.last_licensed_day(seats),
         )
-        products = self.products.list_products(seats.feature)
+        products = self.product_views.list_products(seats.feature)
         pool_held = counts.away + counts.leveled
         deployed = seats.free + pool_held + sum(view.allocated for view in servers.values())
         return FeatureView(
@@ -292,7 +292,7 @@ class PoolViews:
             starts=_format_date(seats.starts),
             expires=_format_date(last_day),
             status=CodeStatus.EXPIRED
-            if self.counter.has_lease_ended(seats.feature)
+            if self.seat_counter.has_lease_ended(seats.feature)
             else seats.status,
             borrowing=BorrowingView(
                 enabled=seats.is_borrowing_enabled(""),
@@ -304,7 +304,7 @@ class PoolViews:
                 cap=limits.cap,
             ),
             servers=servers,
-            over=self._leased.count_lasting_excess(seats),
+            over=self._leased_seats.count_lasting_excess(seats),
             to_give=sum(view.to_give for view in servers.values()),
             missing=sum(
                 max(0, (view.target or 0) - view.allocated + view.retiring)
@@ -328,11 +328,15 @@ class PoolViews:
             at_sites=counts.at_sites if state.sites else UNSET,
             in_use_at_sites=counts.in_use_at_sites if state.sites else UNSET,
             withheld=seats.shown_withheld if state.sites else UNSET,
-            leasable=self._leased.most_seats(seats.feature) if state.uplink else UNSET,
-            obtainable=self._leased.count_obtainable(seats.feature) if state.uplink else UNSET,
+            leasable=self._leased_seats.max_leasable_seats(seats.feature)
+            if state.uplink
+            else UNSET,
+            obtainable=self._leased_seats.count_obtainable(seats.feature)
+            if state.uplink
+            else UNSET,
             leveled=seats.leveled if products else UNSET,
             products=products or UNSET,
-            prices=self.products.list_prices(seats.feature) or UNSET,
+            prices=self.product_views.list_prices(seats.feature) or UNSET,
             counts=counts,
         )
 
@@ -343,7 +347,7 @@ class PoolViews:
 
     def _build_option_views(self, feature: str) -> list[OptionSeatsView]:
         """List a feature's seats by their options, if its license codes differ in those."""
-        terms, state = self._keeper.terms, self._context.state
+        terms, state = self._license_manager.terms, self._context.state
         if state.version < COUNTING_MIN_VERSION or feature not in terms.different_options:
             return []
         views: dict[str, OptionSeatsView] = {}
@@ -353,7 +357,7 @@ class PoolViews:
             found.seats += group.seats
             if found.seats >= UNCOUNTED_SEATS:
                 found.seats, found.uncounted = UNCOUNTED_SEATS, True
-        for key, count in state.rights.terms.get(feature, {}).items():
+        for key, count in state.quotas.terms.get(feature, {}).items():
             if (view := views.get(parse_terms(key).options)) is not None:
                 view.in_use += count
         return list(views.values())
@@ -366,7 +370,7 @@ class PoolViews:
         for place, (version, count) in enumerate(versions if len(versions) > 1 else ()):
             there = sum(number for _, number in versions[place:])
             used = (
-                self._context.state.rights.count_newer_version_seats(seats.feature, versions, place)
+                self._context.state.quotas.count_newer_version_seats(seats.feature, versions, place)
                 if place
                 else 0
             )
@@ -379,19 +383,19 @@ class PoolViews:
         """Describe a current or upcoming problem with a feature's license, or return None."""
         if seats.status is not CodeStatus.VALID:
             return explain_license_status(seats)
-        if self.counter.has_lease_ended(seats.feature):
+        if self.seat_counter.has_lease_ended(seats.feature):
             return "the site's lease has ended, and its parent pool has not renewed it"
         if seats.is_ending_unlimited:
             return UNCOUNTED_HAS_ENDED
-        if excess := self._leased.count_lasting_excess(seats):
+        if excess := self._leased_seats.count_lasting_excess(seats):
             return f"over by {excess}: the excess is retired as seats are checked in"
-        soon = self._keeper.expiry.upcoming_expiry(seats.feature)
-        if soon is None:
+        expiry = self._license_manager.expiry.upcoming_expiry(seats.feature)
+        if expiry is None:
             return None
-        unit = self._keeper.terms.unit_of(seats.feature)
-        ending = format_count(soon.seats, f"{unit} expires", f"{unit}s expire")
-        what = "uncounted license expires" if soon.is_uncounted else ending
-        return f"{what} at the end of {soon.day} (UTC)"
+        unit = self._license_manager.terms.unit_of(seats.feature)
+        ending = format_count(expiry.seats, f"{unit} expires", f"{unit}s expire")
+        what = "uncounted license expires" if expiry.is_uncounted else ending
+        return f"{what} at the end of {expiry.day} (UTC)"
 
     def _list_open_borrows(self, seats: FeatureSeats) -> list[OpenBorrow]:
         """List the servers' unfinished requests to borrow seats of a feature, oldest first."""
@@ -403,11 +407,11 @@ class PoolViews:
                 id=borrow.id,
                 server=borrow.server,
                 reason=borrow.reason,
-                want=borrow.want,
+                want=borrow.wanted_seats,
                 need=borrow.need,
                 source=_current_borrow_source(borrow, leader),
-                asked=list(borrow.asked),
-                got={source.value: count for source, count in borrow.got.items()},
+                asked=list(borrow.asked_lenders),
+                got={source.value: count for source, count in borrow.received.items()},
             )
             for borrow in sorted(seats.pending.values(), key=lambda b: (b.since, b.server))
         ]
@@ -435,22 +439,22 @@ class PoolViews:
             detail = f"no server {server} in this pool; it has {', '.join(known)}"
             return Problem(404, DenialCode.NOT_FOUND, detail, field="server")
         names = [server] if server else list(known)
-        most, sought = limit or LIST_LIMIT, normalize_nfc(search).casefold()
-        wanted = CheckoutQuery(
-            "", feature or "", user or "", sought, limit=most, silent_s=silent_s, from_s=from_s
+        maximum, sought = limit or LIST_LIMIT, normalize_nfc(search).casefold()
+        query = CheckoutQuery(
+            "", feature or "", user or "", sought, limit=maximum, silent_s=silent_s, from_s=from_s
         )
         parts = await asyncio.gather(
-            *(self._reports.query_checkouts(replace(wanted, server=name)) for name in names)
+            *(self._ledger_sync.query_checkouts(replace(query, server=name)) for name in names)
         )
         lines: list[tuple[float, str, ReportedCheckout]] = []
         for name, part in zip(names, parts, strict=True):
             lines += [
-                (each.granted_at_s, name, each) for each in await _filter_checkouts(part, wanted)
+                (each.granted_at_s, name, each) for each in await _filter_checkouts(part, query)
             ]
         if limit:
             lines.sort(key=itemgetter(0))
-        listed = lines[:most]
-        truncated = len(lines) > most or any(part.truncated for part in parts)
+        listed = lines[:maximum]
+        truncated = len(lines) > maximum or any(part.truncated for part in parts)
         # Each server has sent its oldest checkouts, so none older than the last listed is missing.
         goes_on = truncated and 0 < limit == len(listed) and listed[-1][0] > from_s
         left_out = [part.total - len(part.checkouts) for part in parts if part.truncated]
@@ -484,7 +488,7 @@ class PoolViews:
 
         If no file is installed, the response has the sequence number 0.
         """
-        state, refused = self._context.state, self._keeper.conflict
+        state, refused = self._context.state, self._license_manager.conflict
         statuses = license_code_statuses(
             state.license, state.pool, state.pool_day, state.pool_key, state.version
         )
@@ -553,34 +557,38 @@ def _format_date(day: date | None) -> str | None:
 
 
 async def _filter_checkouts(
-    part: CheckoutQueryResult, wanted: CheckoutQuery
+    part: CheckoutQueryResult, query: CheckoutQuery
 ) -> list[ReportedCheckout]:
     """Apply a query's filters to its result, because servers of older releases do not."""
     found: list[ReportedCheckout] = []
     for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
         found += [
-            line
-            for line in part.checkouts[start : start + _LINES_AT_ONCE]
-            if wanted.matches_client(line.client)
-            and (not wanted.silent_s or line.heard_at_s <= (part.as_of_s or 0) - wanted.silent_s)
-            and line.granted_at_s >= wanted.from_s
+            checkout
+            for checkout in part.checkouts[start : start + _LINES_AT_ONCE]
+            if query.matches_client(checkout.client)
+            and (not query.silent_s or checkout.heard_at_s <= (part.as_of_s or 0) - query.silent_s)
+            and checkout.granted_at_s >= query.from_s
         ]
         await asyncio.sleep(0)  # Yield so that checkouts are not delayed.
     return found
 
 
 def _build_checkout_view(
-    server: str, line: ReportedCheckout, state: PoolState
+    server: str, checkout: ReportedCheckout, state: PoolState
 ) -> AuthorizationView:
     # A server that is down does not report that a group's charge has been split differently.
-    claim = state.rights.held.get(line.id) if line.product and line.product.is_leveled else None
+    claim = (
+        state.quotas.claims.get(checkout.id)
+        if checkout.product and checkout.product.is_leveled
+        else None
+    )
     return AuthorizationView(
-        id=line.id,
-        feature=line.feature,
-        count=line.count if claim is None else claim.count,
-        client=public_client_info(line.client),
+        id=checkout.id,
+        feature=checkout.feature,
+        count=checkout.count if claim is None else claim.count,
+        client=public_client_info(checkout.client),
         server=server,
-        granted_at=format_timestamp(line.granted_at_s),
-        last_heartbeat=format_timestamp(line.heard_at_s),
-        product=product_view(line.product) or UNSET,
+        granted_at=format_timestamp(checkout.granted_at_s),
+        last_heartbeat=format_timestamp(checkout.heard_at_s),
+        product=product_view(checkout.product) or UNSET,
     )

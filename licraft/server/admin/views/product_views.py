@@ -42,27 +42,27 @@ class ProductViews:
         self,
         context: ServerContext,
         grants: GrantManager,
-        licenses: LicenseManager,
-        leased: LeasedSeats,
-        counter: SeatCounter,
+        license_manager: LicenseManager,
+        leased_seats: LeasedSeats,
+        seat_counter: SeatCounter,
     ) -> None:
-        self._counter = counter
-        self._leased = leased
+        self._seat_counter = seat_counter
+        self._leased_seats = leased_seats
         self._context = context
         self._grants = grants
-        self._licenses = licenses
+        self._license_manager = license_manager
         self._held_by_pool = memoize_by(
             lambda: _add_up(self._iter_pool_held_use()), key=lambda: context.state.index
         )
         self._breakdown = memoize_by(
             self._build_breakdown,
-            key=lambda: (context.state.index, grants.ledger.product_changes, licenses.terms),
+            key=lambda: (context.state.index, grants.ledger.product_changes, license_manager.terms),
         )
 
     @property
     def names(self) -> Iterable[str]:
         """The products that have a price code, whether valid or not."""
-        return self._licenses.terms.price_statuses
+        return self._license_manager.terms.price_statuses
 
     def is_without_seats(self, name: str) -> bool:
         """Return whether `name` is a product that the list of features leaves out."""
@@ -71,7 +71,7 @@ class ProductViews:
 
     def list_counted_features(self, product: str) -> list[str]:
         """Return the features that a product is paid with, in the order of use."""
-        terms = self._licenses.terms
+        terms = self._license_manager.terms
         if product not in terms.price_statuses:
             return []
         codes = terms.prices.get(product) or terms.price_statuses[product][:1]
@@ -87,9 +87,13 @@ class ProductViews:
 
     def build_feature_view(self, product: str) -> FeatureView:
         """Describe a product that has no seats of its own as if it were a feature."""
-        state, terms, prices = self._context.state, self._licenses.terms, self.list_prices(product)
+        state, terms, prices = (
+            self._context.state,
+            self._license_manager.terms,
+            self.list_prices(product),
+        )
         code, status = terms.price_statuses[product]
-        in_use, most, more = sum(each.in_use for each in prices), 0, 0
+        in_use, maximum, more = sum(each.in_use for each in prices), 0, 0
         is_unlimited, available = False, 0
         for licensed, view in zip(terms.licensed_prices(product), prices, strict=False):
             price, seats = licensed.price, state.table.features.get(view.paid_with)
@@ -99,16 +103,16 @@ class ProductViews:
                 unused, free = self._count_spendable_units(seats)
                 units, cap = seats.entitled, price.cap or MAX_COUNT
                 if state.uplink is not None:
-                    units = max(units, self._leased.most_seats(seats.feature))
+                    units = max(units, self._leased_seats.max_leasable_seats(seats.feature))
                 is_unlimited |= seats.is_unlimited and price.cap is None
-                most = max(most, min(cap, _count_seats_for(price, units)))
+                maximum = max(maximum, min(cap, _count_seats_for(price, units)))
                 more = max(more, min(cap - view.in_use, _count_seats_for(price, unused)))
                 available = max(available, min(cap - view.in_use, _count_seats_for(price, free)))
         is_valid = status is CodeStatus.VALID
         return FeatureView(
             feature=product,
             version=code.version,
-            entitled=max(most, in_use + more),
+            entitled=max(maximum, in_use + more),
             deployed=in_use + more,
             free=in_use + more,
             in_use=in_use,
@@ -134,14 +138,14 @@ class ProductViews:
 
     def _count_spendable_units(self, seats: FeatureSeats) -> tuple[int, int]:
         """Return the units that somebody could spend now, and those that anyone could."""
-        counts, is_site = self._counter.count(seats), self._context.state.uplink is not None
-        at_parent = self._leased.count_obtainable(seats.feature) if is_site else 0
+        counts, is_site = self._seat_counter.count(seats), self._context.state.uplink is not None
+        at_parent = self._leased_seats.count_obtainable(seats.feature) if is_site else 0
         if counts.available is None:
             return seats.deployed - counts.taken, seats.deployed - counts.taken
         return counts.reachable + at_parent, counts.available + at_parent
 
     def _build_breakdown(self) -> _Breakdown:
-        terms, found = self._licenses.terms, _Breakdown()
+        terms, found = self._license_manager.terms, _Breakdown()
         by_terms: dict[tuple[str, str], ProductView] = {}
         for product, (code, status) in terms.price_statuses.items():
             for each in terms.licensed_prices(product):
@@ -168,24 +172,24 @@ class ProductViews:
 
     def _iter_pool_held_use(self) -> Iterator[ProductUse]:
         state = self._context.state
-        for kept in state.kept.values():
-            if (product := kept.product) is not None and not kept.written_off:
+        for holding in state.pool_held.values():
+            if (product := holding.product) is not None and not holding.written_off:
                 yield ProductUse(
-                    kept.feature, product.feature, product.terms, product.seats, kept.count
+                    holding.feature, product.feature, product.terms, product.seats, holding.count
                 )
-            for step in kept.lent.values() if product is None else ():
+            for step in holding.lent.values() if product is None else ():
                 if (spent := step.product) is not None:  # It spends booked units.
                     yield ProductUse(
-                        kept.feature, spent.feature, spent.terms, spent.seats, step.count
+                        holding.feature, spent.feature, spent.terms, spent.seats, step.count
                     )
-        for name, group in state.rights.groups.items():
-            for id, member in state.rights.list_members(name).items():
-                units = state.rights.held[id].count
-                seats = 0 if member.is_share else member.seats
+        for name, group in state.quotas.groups.items():
+            for id, member in state.quotas.list_members(name).items():
+                units = state.quotas.claims[id].count
+                seats = 0 if member.is_cached else member.seats
                 yield ProductUse(group.feature, member.feature, member.terms, seats, units)
 
     def _iter_server_use(self) -> Iterator[ProductUse]:
-        yield from self._grants.ledger.list_product_use(self._context.state.kept)
+        yield from self._grants.ledger.list_product_use(self._context.state.pool_held)
         for name, server in self._context.state.servers.items():
             if name == self._context.name or not server.products:
                 continue
@@ -233,12 +237,12 @@ def _merge_prices(prices: list[ProductView]) -> ProductView:
     )
 
 
-def _outlasts(one: LicenseCode, other: LicenseCode) -> bool:
-    return other.expires is not None and (one.expires is None or one.expires > other.expires)
+def _outlasts(first: LicenseCode, other: LicenseCode) -> bool:
+    return other.expires is not None and (first.expires is None or first.expires > other.expires)
 
 
 def _count_seats_for(price: Price, units: int) -> int:
     """Return the most seats that one checkout could get for `units`, without leveling."""
     if price.steps:
-        return max((most for most, cost in price.steps if cost <= units), default=0)
+        return max((maximum for maximum, cost in price.steps if cost <= units), default=0)
     return units // price.per_seat if price.per_seat else MAX_COUNT

@@ -11,7 +11,7 @@ from licraft.core.counting.seat_counting import (
 )
 from licraft.core.seat_counts import SeatCounts
 from licraft.core.seats.allocation_table import FeatureSeats
-from licraft.core.seats.quota import share_counter
+from licraft.core.seats.quota import cached_counter
 from licraft.schema.policies import RuleList, RuleView
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
@@ -33,16 +33,16 @@ class SeatCounter:
         self,
         context: ServerContext,
         grants: GrantManager,
-        rules: PolicyEvaluator,
-        licenses: LicenseManager,
-        leased: LeasedSeats,
+        policy_evaluator: PolicyEvaluator,
+        license_manager: LicenseManager,
+        leased_seats: LeasedSeats,
         lingering: Mapping[str, int],
     ) -> None:
         self._context = context
         self._grants = grants
-        self._rules = rules
-        self._licenses = licenses
-        self._leased = leased
+        self._policy_evaluator = policy_evaluator
+        self._license_manager = license_manager
+        self._leased_seats = leased_seats
         self._lingering = lingering
         self._pool_held = memoize_by(
             lambda: sum_pool_held_seats(context.state), key=lambda: context.state.index
@@ -50,23 +50,23 @@ class SeatCounter:
 
     def count(self, seats: FeatureSeats, use: Mapping[str, int] | None = None) -> SeatCounts:
         """Count a feature's seats. Pass the `use` at each server if it is known already."""
-        state, me, feature = self._context.state, self._context.name, seats.feature
+        state, own_name, feature = self._context.state, self._context.name, seats.feature
         use = list_use(self._grants, seats) if use is None else use
         lingering = sum(
             min(
                 use.get(name, 0),
-                (self._lingering if name == me else server.lingering).get(feature, 0),
+                (self._lingering if name == own_name else server.lingering).get(feature, 0),
             )
             for name, server in state.servers.items()
         )
-        waiting = pool_wait_counts(state, me, feature, self._grants.waiting)
+        waiting = pool_wait_counts(state, own_name, feature, self._grants.wait_queue)
         return count_seats(
             state,
             seats,
             use,
             self._pool_held(),
-            unit=self._licenses.terms.unit_of(feature),
-            reservations=self._rules.active_reservations(feature),
+            unit=self._license_manager.terms.unit_of(feature),
+            reservations=self._policy_evaluator.active_reservations(feature),
             lingering=lingering,
             wanted=waiting.get(WaitReason.SEATS, (0, 0))[1],
             has_lease=not self.has_lease_ended(feature),
@@ -74,12 +74,14 @@ class SeatCounter:
 
     def has_lease_ended(self, feature: str) -> bool:
         """Return whether this pool is a site whose lease of a feature has ended."""
-        return self._context.state.uplink is not None and self._leased.seconds_left(feature) == 0
+        return (
+            self._context.state.uplink is not None and self._leased_seats.seconds_left(feature) == 0
+        )
 
     def _split_reserved(self, seats: FeatureSeats) -> dict[str, int]:
         use, reserved = (
             list_use(self._grants, seats),
-            self._rules.active_reservations(seats.feature),
+            self._policy_evaluator.active_reservations(seats.feature),
         )
         return split_reserved_seats(self._context.state, seats, use, reserved)
 
@@ -88,7 +90,7 @@ class SeatCounter:
 
         For a product without seats, `seats` are its units, in which its reservations are counted.
         """
-        policy, counts = self._rules.policy, self._context.state.rights.counts
+        policy, counts = self._policy_evaluator.policy, self._context.state.quotas.counts
         found = policy.rules_for(feature)
         idle = self._split_reserved(seats) if seats else {}
         views = []
@@ -99,7 +101,7 @@ class SeatCounter:
                 key = own if own in idle else f"{seats.feature}/{key}"
             together = rule.verb == "limit" and not (rule.each or rule.each_host)
             counted = rule.verb == "reserve" or together
-            held = counts.get(key, 0) - counts.get(share_counter(key), 0) if counted else None
+            held = counts.get(key, 0) - counts.get(cached_counter(key), 0) if counted else None
             # In a policy from before state version 5, rules on one line share a counter.
             unused = idle.pop(key, 0) if rule.verb == "reserve" else 0
             views.append(RuleView(rule.line, str(rule), rule.people, held, unused))

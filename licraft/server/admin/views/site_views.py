@@ -46,17 +46,17 @@ class SiteViews:
     def __init__(
         self,
         context: ServerContext,
-        counter: SeatCounter,
-        rules: PolicyEvaluator,
-        leased: LeasedSeats,
+        seat_counter: SeatCounter,
+        policy_evaluator: PolicyEvaluator,
+        leased_seats: LeasedSeats,
     ) -> None:
         self._context = context
-        self._counter = counter
-        self._rules = rules
-        self._leased = leased
+        self._seat_counter = seat_counter
+        self._policy_evaluator = policy_evaluator
+        self._leased_seats = leased_seats
         self._restricting_rules = memoize_by(
-            lambda: list_restricting_rules(rules.policy)[:MAX_RULES_LISTED],
-            key=lambda: rules.policy,
+            lambda: list_restricting_rules(policy_evaluator.policy)[:MAX_RULES_LISTED],
+            key=lambda: policy_evaluator.policy,
         )
         self._refused_features = memoize_by(
             lambda: _find_refused_features(context.state),
@@ -91,11 +91,15 @@ class SiteViews:
 
     async def get_site_with_exceptions(self, name: str) -> SiteView | Problem:
         """Return one site with the lines that `licraft site add` prints, or a 404 error."""
-        await self._rules.wait_until_loaded()
+        await self._policy_evaluator.wait_until_loaded()
         state, view = self._context.state, self.get_site(name)
         if isinstance(view, SiteView):
             view.exceptions = await asyncio.to_thread(
-                announce_existing_site, state, self._rules.policy, name, state.sites[name].limits
+                announce_existing_site,
+                state,
+                self._policy_evaluator.policy,
+                name,
+                state.sites[name].limits,
             )
         return view
 
@@ -109,7 +113,7 @@ class SiteViews:
         return ParentView(
             site=link.site,
             parent=link.parent,
-            state=find_parent_state(self._leased),
+            state=find_parent_state(self._leased_seats),
             last_contact=format_known_time(uplink.accepted_at_s) if uplink.accepted else None,
             error=uplink.error,
             urls=[_without_user_info(url) for url in link.urls],
@@ -123,7 +127,11 @@ class SiteViews:
         )
 
     def _list_leased_features(self) -> list[SiteFeatureView]:
-        state, uplink, age_s = self._context.state, self._leased.uplink, self._leased.clock.age_s()
+        state, uplink, age_s = (
+            self._context.state,
+            self._leased_seats.uplink,
+            self._leased_seats.clock.age_s(),
+        )
         views = []
         for name, seats in sorted(state.table.features.items()):
             if not seats.deployed and name not in uplink.catalog.limits:
@@ -131,8 +139,8 @@ class SiteViews:
             view = _build_feature_view(name, uplink.catalog.limits)
             view.uncounted = seats.is_unlimited
             view.leased = 0 if seats.has_unlimited_seats else seats.deployed
-            view.in_use = self._counter.count(seats).taken
-            found, lease = self._leased.features().get(name), uplink.leases.get(name)
+            view.in_use = self._seat_counter.count(seats).taken
+            found, lease = self._leased_seats.features().get(name), uplink.leases.get(name)
             if found and lease and len(found.classes) > 1:
                 leased = (each for each in found.classes if each.id in lease.kept)
                 view.classes = [_build_class_view(c.code, lease.kept[c.id]) for c in leased]

@@ -49,19 +49,19 @@ class UsageHistory:
         grants: GrantManager,
         denials: DenialTracker,
         clock: Clock,
-        counter: SeatCounter,
+        seat_counter: SeatCounter,
     ) -> None:
         self._server = server
         self._replicated = replicated
         self._grants = grants
         self._denials = denials
         self._clock = clock
-        self._counter = counter
+        self._seat_counter = seat_counter
         self._begin_s = clock.wall()
         self._due_s = clock.now() + STEP_S
         self._count = 0
-        self._short: _SamplesByFeature = {}
-        self._long: _SamplesByFeature = {}
+        self._short_term: _SamplesByFeature = {}
+        self._long_term: _SamplesByFeature = {}
         # Any existing denials were loaded from the usage log and predate this process.
         self._last_denial: PoolEvent | None = denials.recent[-1] if denials.recent else None
         self._denied: Counter[str] = Counter()
@@ -85,12 +85,12 @@ class UsageHistory:
     def recent_history(self, hours: float) -> History:
         """Return the last `hours` of history, at the finest resolution that covers that period."""
         if hours * 3600 <= STEPS * STEP_S:
-            steps, step_s, known = self._short, STEP_S, self._count
+            steps, step_s, known = self._short_term, STEP_S, self._count
         else:
             begun = self._count % STEPS_PER_LONG_STEP
             steps = {
-                name: self._long.get(name, array("I")) + _merge_samples(numbers, begun)
-                for name, numbers in self._short.items()
+                name: self._long_term.get(name, array("I")) + _merge_samples(numbers, begun)
+                for name, numbers in self._short_term.items()
             }
             step_s, known = STEP_S * STEPS_PER_LONG_STEP, -(-self._count // STEPS_PER_LONG_STEP)
         length = min(known, int(hours * 3600 / step_s))
@@ -127,17 +127,17 @@ class UsageHistory:
         if is_long:
             self._shortages.append(set())
         for number, seats in enumerate(features, 1):
-            name, counts = seats.feature, self._counter.count(seats)
+            name, counts = seats.feature, self._seat_counter.count(seats)
             step = [
                 counts.in_use,
                 counts.total or 0,
                 self._count_seats_waited_for(seats),
                 denied[name],
             ]
-            short[name] = _append_sample(self._short.get(name), step, STEPS)
+            short[name] = _append_sample(self._short_term.get(name), step, STEPS)
             if is_long:
                 merged = _merge_samples(short[name], STEPS_PER_LONG_STEP)
-                long[name] = _append_sample(self._long.get(name), merged, LONG_STEPS)
+                long[name] = _append_sample(self._long_term.get(name), merged, LONG_STEPS)
                 day = _to_feature_history(long[name], len(long[name]) // _VALUES_PER_SAMPLE)
                 if seats.overdraft or any(day.waiting) or any(day.denied):
                     advice.analyze_feature(
@@ -151,9 +151,9 @@ class UsageHistory:
                     )
             if number % _BATCH_SIZE == 0:
                 yield
-        self._short = short
+        self._short_term = short
         if is_long:
-            self._long, self.advice = long, advice.build_advice()
+            self._long_term, self.advice = long, advice.build_advice()
 
     def _count_seats_waited_for(self, seats: FeatureSeats) -> int:
         """Return the number of seats that queued requests are waiting for in the whole pool.
@@ -162,17 +162,17 @@ class UsageHistory:
         servers are trying to borrow from each other is therefore used as a lower bound.
         """
         state = self._replicated.state
-        counts = pool_wait_counts(state, self._server, seats.feature, self._grants.waiting)
+        counts = pool_wait_counts(state, self._server, seats.feature, self._grants.wait_queue)
         return max(wanted_seats(counts), sum(borrow.need for borrow in seats.pending.values()))
 
 
 def _append_sample(
-    numbers: array[int] | None, more: array[int] | list[int], most: int
+    numbers: array[int] | None, more: array[int] | list[int], maximum: int
 ) -> array[int]:
-    """Append a sample to a series and return the series, trimmed to the last `most` samples."""
+    """Append a sample to a series and return the series, trimmed to the last `maximum` samples."""
     numbers = array("I") if numbers is None else numbers
     numbers.extend(more)
-    del numbers[: -most * _VALUES_PER_SAMPLE]
+    del numbers[: -maximum * _VALUES_PER_SAMPLE]
     return numbers
 
 

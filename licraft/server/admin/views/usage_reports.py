@@ -28,9 +28,9 @@ from licraft.core.counting.site_seats import list_site_seats
 from licraft.core.licenses.license import UNCOUNTED_SEATS
 from licraft.errors import ProposalError
 from licraft.licensing.statements import sign_statement
-from licraft.reports.log_events import CurrentCheckouts
-from licraft.reports.log_summary import SINGLE_THREADED_NUMPY
-from licraft.reports.periods import EARLIEST_DATE, default_first_day
+from licraft.reports.log.log_events import CurrentCheckouts
+from licraft.reports.log.log_summary import SINGLE_THREADED_NUMPY
+from licraft.reports.model.periods import EARLIEST_DATE, default_first_day
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.events import EventKind
 from licraft.schema.named_users import NamedUserCounts
@@ -108,7 +108,7 @@ class _CachedReport:
     """A usage report that is queued, being computed, or cached."""
 
     task: asyncio.Task[ReportResult]
-    kept_until_s: float = float("inf")
+    expires_s: float = float("inf")
 
 
 class _ReportProcess:
@@ -272,8 +272,8 @@ class UsageReportService:
 
     async def list_held_checkouts(self) -> CurrentCheckouts | None:
         """Return the pool's open checkouts, or None if they cannot all be listed."""
-        listed = await self._list_checkouts()
-        return collect_held_checkouts(listed, self._offline().seats) if listed else None
+        listing = await self._list_checkouts()
+        return collect_held_checkouts(listing, self._offline().seats) if listing else None
 
     def tick(self) -> None:
         """Start to bring the summaries of the usage log up to date, if that is due."""
@@ -305,12 +305,12 @@ class UsageReportService:
             if child.is_killed:
                 return
             if status:
-                why = last[:200].decode(errors="replace") or f"status {status}"
-                log.error("cannot summarize the usage log, so reports are slower: %s", why)
+                reason = last[:200].decode(errors="replace") or f"status {status}"
+                log.error("cannot summarize the usage log, so reports are slower: %s", reason)
             left = await asyncio.to_thread(_list_unsummarized, directories)
             self._failed_files.update(set(backlog).intersection(left))
-        except OSError as fault:
-            log.info("cannot summarize the usage log, will retry: %s", fault)
+        except OSError as error:
+            log.info("cannot summarize the usage log, will retry: %s", error)
 
     def _tidy_and_list_backlog(self, directories: list[Path]) -> list[Path]:
         """Delete orphaned summaries, and return the log files to summarize now, newest first."""
@@ -322,18 +322,18 @@ class UsageReportService:
         is_large = size >= MIN_BACKLOG_BYTES or len(backlog) >= MIN_BACKLOG_FILES
         return backlog if is_large and not is_disk_nearly_full(self._directory) else []
 
-    def _record_license_event(self, told: StoredEvent) -> None:
-        if told.event.kind is EventKind.LICENSE:
-            self._licenses.append(told.line)
+    def _record_license_event(self, stored: StoredEvent) -> None:
+        if stored.event.kind is EventKind.LICENSE:
+            self._licenses.append(stored.line)
 
     def _pending_tasks(self) -> list[asyncio.Task[ReportResult]]:
         return [report.task for report in self._reports.values() if not report.task.done()]
 
     def _evict_cached_reports(self) -> None:
         """Drop expired reports from the cache, and the oldest reports if there are too many."""
-        kept = [key for key, report in self._reports.items() if report.task.done()]
-        for key in kept:
-            if key in kept[:-MOST_KEPT] or self._reports[key].kept_until_s <= self._context.now():
+        retained = [key for key, report in self._reports.items() if report.task.done()]
+        for key in retained:
+            if key in retained[:-MOST_KEPT] or self._reports[key].expires_s <= self._context.now():
                 del self._reports[key]
 
     async def _compute_report(self, key: _ReportKey) -> ReportResult:
@@ -355,13 +355,13 @@ class UsageReportService:
                 return self._log_failure_and_build_error(
                     f"it takes over {REPORT_TIMEOUT_S / 60:g} minutes{hint}"
                 )
-            except OSError as fault:
+            except OSError as error:
                 return self._log_failure_and_build_error(
-                    f"the report process could not be started: {fault.strerror}"
+                    f"the report process could not be started: {error.strerror}"
                 )
             finally:
                 child.kill()
-                self._reports[key].kept_until_s = self._context.now() + KEPT_S
+                self._reports[key].expires_s = self._context.now() + KEPT_S
         if status == EXIT_OUT_OF_MEMORY:
             return self._log_failure_and_build_error(f"it needs too much memory{hint}")
         if status < 0:
@@ -372,7 +372,7 @@ class UsageReportService:
             return self._log_failure_and_build_error(
                 last[:200].decode(errors="replace") or f"status {status}"
             )
-        self._reports[key].kept_until_s += min(3600, KEPT_TIMES * (self._context.now() - begun_s))
+        self._reports[key].expires_s += min(3600, KEPT_TIMES * (self._context.now() - begun_s))
         if isinstance(request, _StatementRequest) and isinstance(job, StatementJob):
             return self._sign_statement(request, job, msgspec.json.decode(last, type=MonthlyUsage))
         return msgspec.Raw(last)
@@ -385,7 +385,7 @@ class UsageReportService:
         return None
 
     async def _build_statement_job(self, request: _StatementRequest) -> StatementJob:
-        context, listed = self._context, await self._list_checkouts()
+        context, listing = self._context, await self._list_checkouts()
         await self._usage_log.flush()
         state, reachable = context.state, {context.name, *context.raft_status().connected}
         return StatementJob(
@@ -394,7 +394,7 @@ class UsageReportService:
             str(self._directory),
             context.clock.wall(),
             {seats.feature: seats.entitled for seats in state.table.features.values()},
-            listed,
+            listing,
             self._offline().seats,
             [name for name in state.voters if name not in reachable],
             [(each.backup_s, each.restored_s) for each in state.instances if each.restored_s],
@@ -428,7 +428,7 @@ class UsageReportService:
 
     async def _build_report_job(self, days: ReportDateRange) -> ReportJob:
         context, now_s = self._context, self._context.clock.wall()
-        listed = await self._list_checkouts()
+        listing = await self._list_checkouts()
         with suppress(TimeoutError):  # A report can do without a log that is stuck.
             await asyncio.wait_for(self._usage_log.flush(), RESPONSE_WAIT_S)
         state = context.state
@@ -442,7 +442,7 @@ class UsageReportService:
             now_s,
             {seats.feature: seats.shown_in_service for seats in features},
             {seats.feature: seats.entitled for seats in features},
-            listed,
+            listing,
             self._offline().seats,
             list(self._licenses),
             self._usage_log.problem_notes,
@@ -457,10 +457,10 @@ class UsageReportService:
             ),
         )
 
-    def _log_failure_and_build_error(self, why: str) -> Problem:
-        log.error("cannot compute a usage report: %s", why)
+    def _log_failure_and_build_error(self, reason: str) -> Problem:
+        log.error("cannot compute a usage report: %s", reason)
         return Problem(
-            500, DenialCode.INTERNAL, f"{self._context.name} cannot compute the report: {why}"
+            500, DenialCode.INTERNAL, f"{self._context.name} cannot compute the report: {reason}"
         )
 
 

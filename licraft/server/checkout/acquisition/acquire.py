@@ -79,38 +79,45 @@ class SeatAcquirer:
         admission: AdmissionController,
         responses: ResponseBuilder,
         denials: DenialTracker,
-        rules: PolicyEvaluator,
-        claimer: QuotaClaimer,
-        steps: JobStepManager,
-        modes: SeatModes,
-        remote: RemoteSeatBroker,
-        demand: DemandPublisher,
+        policy_evaluator: PolicyEvaluator,
+        quota_claimer: QuotaClaimer,
+        job_steps: JobStepManager,
+        seat_modes: SeatModes,
+        remote_seats: RemoteSeatBroker,
+        demand_publisher: DemandPublisher,
         announce: Callable[[Waiter], None],
     ) -> None:
         """Create the acquirer; `announce` emits the event that a request has begun to wait."""
         self._context = context
         self._announce = announce
-        self._demand = demand
+        self._demand_publisher = demand_publisher
         self._grants = grants
-        self._waiting = grants.waiting
+        self._wait_queue = grants.wait_queue
         self._borrower = borrower
         self._admission = admission
         self._responses = responses
         self._denials = denials
-        self._rules = rules
-        self._claimer = claimer
-        self._steps = steps
+        self._policy_evaluator = policy_evaluator
+        self._quota_claimer = quota_claimer
+        self._job_steps = job_steps
         self._undelivered = UndeliveredSteps(grants)
-        self._modes = modes
-        self.remote = remote
-        self.evaluator = WaitEvaluator(
-            context, grants, admission, responses, rules, steps, modes, claimer
+        self._seat_modes = seat_modes
+        self.remote_seats = remote_seats
+        self.wait_evaluator = WaitEvaluator(
+            context,
+            grants,
+            admission,
+            responses,
+            policy_evaluator,
+            job_steps,
+            seat_modes,
+            quota_claimer,
         )
         self._publishers = (
-            TablePublisher(context, grants.waiting.quota_waiters),
-            TablePublisher(context, modes.offers),
+            TablePublisher(context, grants.wait_queue.quota_waiters),
+            TablePublisher(context, seat_modes.offers),
         )
-        self._policy_generation = rules.cache_generation
+        self._policy_generation = policy_evaluator.cache_generation
         self._running: dict[tuple[str, str], list[AcquireAttempt]] = {}
         """The attempts that a retry can withdraw, by checkout ID and client ID."""
 
@@ -120,13 +127,13 @@ class SeatAcquirer:
         Two tables are published: the requests that wait on quotas here, and the shared or lingering
         seats that this server offers for reuse.
         """
-        if self._rules.cache_generation != self._policy_generation:
-            self._policy_generation = self._rules.cache_generation
-            self._waiting.reevaluate_all()
-        self._waiting.tick()
+        if self._policy_evaluator.cache_generation != self._policy_generation:
+            self._policy_generation = self._policy_evaluator.cache_generation
+            self._wait_queue.reevaluate_all()
+        self._wait_queue.tick()
         for publisher in self._publishers:
             publisher.tick(self._grants.incarnation)
-        self._demand.tick()
+        self._demand_publisher.tick()
 
     def record_arrival(self, request: AcquireRequest) -> AcquireRequest:
         """Return a request that counts as arriving now, however much later it joins the queue."""
@@ -158,10 +165,10 @@ class SeatAcquirer:
 
     async def _is_denial_final(self, attempt: AcquireAttempt, denied: Denied) -> bool:
         """Return False, and prepare another pass, if other pools or a second look may help."""
-        is_step = bool(denied.request.booking and self._steps.find_booked_entry(denied.request))
+        is_step = bool(denied.request.booking and self._job_steps.find_booked_entry(denied.request))
         # Other pools cannot enlarge a booking, but may have the version or edition for its step.
         needs_code = attempt.has_waited and attempt.waiter.condition.reason != WaitReason.BOOKING
-        if (needs_code or not is_step) and self._demand.hold_for_other_pools(
+        if (needs_code or not is_step) and self._demand_publisher.hold_for_other_pools(
             attempt, denied.request, denied.problem
         ):
             return False
@@ -183,17 +190,17 @@ class SeatAcquirer:
         if not (seats.leveled or member):
             return False
         attempt.has_caught_up, before = True, seats.leveled
-        await self._claimer.catch_up()
-        if keys := self._claimer.shares.group_counters([seats.feature]):
-            await self._claimer.shares.recall(keys)
+        await self._quota_claimer.catch_up()
+        if keys := self._quota_claimer.claim_cache.group_counters([seats.feature]):
+            await self._quota_claimer.claim_cache.recall(keys)
         if member is None or seats.leveled < before:
             return seats.leveled < before
 
         def is_cheaper() -> bool:
-            return self._context.state.rights.cost_of_joining(member) < request.count
+            return self._context.state.quotas.cost_of_joining(member) < request.count
 
         used = sum(self._grants.in_use(name).get(seats.feature, 0) for name in state.servers)
-        if request.count <= seats.deployed - seats.commuters - used:
+        if request.count <= seats.deployed - seats.pool_held - used:
             # Another member may have got these units first, and be about to commit its claim.
             await self._context.wait_until(is_cheaper, _JOIN_TIMEOUT_S)
         return is_cheaper()
@@ -208,7 +215,7 @@ class SeatAcquirer:
         for attempt in attempts:
             attempt.withdrawal = attempt.withdrawal or asyncio.Event()
             withdrawals.append(attempt.withdrawal)
-            self._waiting.wake(attempt.waiter)
+            self._wait_queue.wake(attempt.waiter)
         for withdrawal in withdrawals:
             await withdrawal.wait()
         return max((self._context.now() - each.waiter.began_s for each in attempts), default=0.0)
@@ -222,8 +229,8 @@ class SeatAcquirer:
         if not acquire_request.is_failover:
             key = waiter.entry.id, acquire_request.client.id
             self._running.setdefault(key, []).append(attempt)
-        if self._demand.is_enabled:
-            self._demand.attempts[attempt] = None
+        if self._demand_publisher.is_enabled:
+            self._demand_publisher.attempts[attempt] = None
         return attempt
 
     def _find_queue_position(self, request: AcquireRequest) -> Waiter:
@@ -233,13 +240,15 @@ class SeatAcquirer:
         seats, waited_s = dict[str, int](), 0.0
         for part in request.parts:
             seats[part.feature] = seats.get(part.feature, 0) + part.count
-            if part.asked.waited:
-                waited_s = max(waited_s, self._denials.record_wait(strip_generated_id(part.asked)))
-        if held := self._waiting.resume_held_position(id, request.rank, client, seats, entry):
+            if part.client_request.waited:
+                waited_s = max(
+                    waited_s, self._denials.record_wait(strip_generated_id(part.client_request))
+                )
+        if held := self._wait_queue.resume_held_position(id, request.rank, client, seats, entry):
             return held
         if entry is not None:
             return Waiter(entry, request.rank)
-        waiter = self._waiting.create_waiter(id, client, request.reason, waited_s, request.since)
+        waiter = self._wait_queue.create_waiter(id, client, request.reason, waited_s, request.since)
         if request.arrived_s is not None:
             waiter.entry.tried_s = waiter.began_s - request.arrived_s
         return waiter
@@ -247,7 +256,7 @@ class SeatAcquirer:
     def _end_attempt(self, attempt: AcquireAttempt) -> None:
         """Take a request out of the queue, and let the next one proceed."""
         waiter, acquire_request = attempt.waiter, attempt.acquire_request
-        self._demand.attempts.pop(attempt, None)
+        self._demand_publisher.attempts.pop(attempt, None)
         if not acquire_request.is_failover:
             key = waiter.entry.id, acquire_request.client.id
             self._running[key].remove(attempt)
@@ -256,11 +265,11 @@ class SeatAcquirer:
         if attempt.withdrawal is not None:
             attempt.withdrawal.set()
         if (denied := attempt.denial) is not None:
-            self._waiting.dequeue_or_hold_position(waiter)
+            self._wait_queue.dequeue_or_hold_position(waiter)
             if denied.problem.code == DenialCode.NO_SEATS and acquire_request.is_counted:
                 self._grants.queue(denied.request.feature).denied += 1
         else:
-            self._waiting.dequeue(waiter)
+            self._wait_queue.dequeue(waiter)
         if waiter.condition.feature:
             self._grants.serve_queue(self._grants.queue(waiter.condition.feature))
 
@@ -273,16 +282,16 @@ class SeatAcquirer:
             done = await self._run_pass(attempt)
         finally:
             attempt.release_set_aside_seats()
-            self._claimer.unpin_claims(attempt.pinned_claim_ids)
+            self._quota_claimer.unpin_claims(attempt.pinned_claim_ids)
             for group in attempt.offered_groups:
-                self._modes.offers.stop_expecting_seat(group)
+                self._seat_modes.offers.stop_expecting_seat(group)
             if not isinstance(done, Granted):
-                self.remote.release_shares(attempt.remote_shares.values())
+                self.remote_seats.leave_shared_seats(attempt.remote_shared_seats.values())
                 for id in attempt.booked_ids.values():
                     self._undelivered.abandon(id)
         if attempt.claimed_ids and not isinstance(done, Granted):
             await self._wait_for_release(attempt.claimed_ids)
-        attempt.pinned_claim_ids, attempt.remote_shares, attempt.replaced_ids = [], {}, {}
+        attempt.pinned_claim_ids, attempt.remote_shared_seats, attempt.replaced_ids = [], {}, {}
         attempt.claimed_ids, attempt.booked_ids, attempt.offered_groups = set(), {}, set()
         return done
 
@@ -290,45 +299,48 @@ class SeatAcquirer:
         """Wait until the claims of a failed pass have ended, or the next pass would count them."""
 
         def is_released() -> bool:
-            held, ledger = self._context.state.rights.held, self._grants.ledger
-            return all(id not in held or ledger.get(id) is not None for id in ids)
+            claims, ledger = self._context.state.quotas.claims, self._grants.ledger
+            return all(id not in claims or ledger.get(id) is not None for id in ids)
 
         await self._context.wait_until(is_released, _RELEASE_TIMEOUT_S)
 
     async def _run_pass(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Try once to acquire all seats of a request, or wait for whatever is missing."""
-        await self._rules.wait_until_loaded()
-        attempt.ldap_generation = self._rules.ldap_generation
+        await self._policy_evaluator.wait_until_loaded()
+        attempt.ldap_generation = self._policy_evaluator.ldap_generation
         if attempt.is_final_check and (setback := await self._try_offers_first(attempt)):
             return setback
-        plans = self.evaluator.plan_all(attempt)
+        plans = self.wait_evaluator.plan_all(attempt)
         may_wait = self._context.now() < attempt.timeouts.deadline_s
         if isinstance(plans, Denied):
-            opening = self.evaluator.evaluate(attempt) if may_wait else None
+            opening = self.wait_evaluator.evaluate(attempt) if may_wait else None
             return plans if opening is None else await self._wait_then_grant(attempt, opening)
         if setback := await self._check_quotas(attempt, plans, may_wait=may_wait):
             return setback
-        needed, condition = list_needed_seats(plans), self.evaluator.wait_condition(attempt, plans)
+        needed, condition = (
+            list_needed_seats(plans),
+            self.wait_evaluator.wait_condition(attempt, plans),
+        )
         if condition and (condition.blocker is not None or self._is_short(attempt, needed)):
             return await self._wait_then_grant(attempt, condition)
         if needed or not attempt.is_final_check:
-            self._waiting.pause_waiting(attempt.waiter)
+            self._wait_queue.pause_waiting(attempt.waiter)
         attempt.set_aside(needed)
         return await self._commit_prerequisites_then_grant(attempt, plans)
 
     def _is_short(self, attempt: AcquireAttempt, needed: Sequence[SeatRequest]) -> bool:
-        return any(self.evaluator.is_short_of_seats(attempt.waiter, each) for each in needed)
+        return any(self.wait_evaluator.is_short_of_seats(attempt.waiter, each) for each in needed)
 
     async def _try_offers_first(self, attempt: AcquireAttempt) -> Setback | None:
         """Find out which of several parts can reuse a seat, so that the right one is denied."""
         if len(attempt.acquire_request.parts) == 1:
             return None
-        plans = self.evaluator.plan_all(attempt)
+        plans = self.wait_evaluator.plan_all(attempt)
         if isinstance(plans, Denied):
             return None
         for request, plan in plans:
             if plan.kind is GrantKind.TRY_OFFERS and (
-                setback := await self.remote.try_offers(attempt, request, plan.offers)
+                setback := await self.remote_seats.try_offers(attempt, request, plan.offers)
             ):
                 return setback
         return None
@@ -341,12 +353,12 @@ class SeatAcquirer:
             return RETRY
         if self._is_waiting_futile(attempt, condition):
             return self._deny_part(attempt, condition.feature, DenialCode.NO_SEATS)
-        if not self._waiting.enqueue(attempt.waiter, condition, attempt.timeouts):
+        if not self._wait_queue.enqueue(attempt.waiter, condition, attempt.timeouts):
             return self._deny_part(attempt, condition.feature, DenialCode.OVERLOADED)
         code = await self._start_waiting(attempt)
         if code and code is not DenialCode.NO_QUORUM:  # For that, the next pass finds the cause.
             return self._deny_part(attempt, attempt.waiter.condition.feature, code)
-        plans = self.evaluator.plan_all(attempt)
+        plans = self.wait_evaluator.plan_all(attempt)
         if isinstance(plans, Denied):
             return RETRY
         needed = list_needed_seats(plans)
@@ -359,7 +371,7 @@ class SeatAcquirer:
         attempt.exhausted_feature = feature
         parts = list(attempt.acquire_request.parts)
         if any(part.booking or part.product is not None for part in parts):
-            plans = self.evaluator.plan_all(attempt)
+            plans = self.wait_evaluator.plan_all(attempt)
             parts = ([] if isinstance(plans, Denied) else list_needed_seats(plans)) + parts
         request = next((part for part in parts if part.feature == feature), parts[0])
         return Denied(request, self._admission.build_denial(code, request))
@@ -384,11 +396,11 @@ class SeatAcquirer:
         # Announce new shared seats first, so that only one server collects their lingering seats.
         for group in [plan.share_group for _, plan in plans if plan.share_group]:
             attempt.offered_groups.add(group)
-            self._modes.offers.expect_seat(group)
-            if setback := await self.remote.commit_offer(attempt, group):
+            self._seat_modes.offers.expect_seat(group)
+            if setback := await self.remote_seats.commit_offer(attempt, group):
                 return setback
         if any(plan.takeover.ended for _, plan in plans) and (
-            setback := await self.remote.collect_lingering_seats(attempt, plans)
+            setback := await self.remote_seats.collect_lingering_seats(attempt, plans)
         ):
             return setback
         # Join remote shared seats last, because undoing that takes another RPC.
@@ -415,7 +427,7 @@ class SeatAcquirer:
         self, attempt: AcquireAttempt, plans: GrantPlans, planned: list[tuple[int, ...]]
     ) -> Setback | None:
         """Commit the named places for seats that were claimed when the user had `planned`."""
-        claimed = self.evaluator.plan_all(attempt)  # The claims decide the class of a place.
+        claimed = self.wait_evaluator.plan_all(attempt)  # The claims decide the class of a place.
         if not (isinstance(claimed, Denied) or any(plan.new_user for _, plan in claimed)):
             return None
         if self._list_own_classes(attempt, plans) != planned:
@@ -427,7 +439,7 @@ class SeatAcquirer:
         if isinstance(commands, Problem):
             return Denied(next(part for part, plan in claimed if plan.new_user), commands)
         for command in commands:
-            effect = await self._claimer.await_effect(self._context.proposer.submit(command))
+            effect = await self._quota_claimer.await_effect(self._context.proposer.submit(command))
             if effect is not CommandEffect.DONE:
                 return Denied(plans[0][0], effect) if isinstance(effect, Problem) else RETRY
         return None
@@ -449,7 +461,7 @@ class SeatAcquirer:
         """Look for seats for a request that has just been queued, and return its decision."""
         waiter, attempt.recount_since_s = attempt.waiter, None
         context = copy_context()  # Rules that match on address need `CLIENT_ADDRESS`.
-        waiter.evaluate = partial(context.run, self.evaluator.evaluate, attempt)
+        waiter.evaluate = partial(context.run, self.wait_evaluator.evaluate, attempt)
         waiter.set_aside = partial(context.run, self._set_aside_all_seats, attempt)
         if not attempt.has_waited:
             attempt.has_waited = True
@@ -469,7 +481,7 @@ class SeatAcquirer:
                 queue.denied = max(0, queue.denied - 1)
         elif self._context.now() < attempt.timeouts.deadline_s:
             for part in acquire_request.parts:
-                self._denials.record_wait(strip_generated_id(part.asked))
+                self._denials.record_wait(strip_generated_id(part.client_request))
             if acquire_request.is_counted:
                 self._announce(waiter)
 
@@ -489,7 +501,7 @@ class SeatAcquirer:
             or not (queue.ready and is_exhausted)
         ):
             return False
-        order = self._waiting.sort_key_for(attempt.waiter, condition.priority)
+        order = self._wait_queue.sort_key_for(attempt.waiter, condition.priority)
         return queue.has_request_ahead(attempt.waiter.entry, order)
 
     def _set_aside_all_seats(self, attempt: AcquireAttempt) -> None:
@@ -497,7 +509,7 @@ class SeatAcquirer:
 
         This runs when the request's turn in the queue comes. No other request can take held seats.
         """
-        plans = self.evaluator.plan_all(attempt)
+        plans = self.wait_evaluator.plan_all(attempt)
         needed = [] if isinstance(plans, Denied) else list_needed_seats(plans)
         if not self._is_short(attempt, needed):
             attempt.set_aside(needed)
@@ -507,26 +519,29 @@ class SeatAcquirer:
     async def _check_quotas(
         self, attempt: AcquireAttempt, plans: GrantPlans, *, may_wait: bool
     ) -> Setback | None:
-        """Recall the shares that block a request, and deny it if it is blocked and cannot wait."""
-        if not attempt.has_recalled_shares and (keys := self._find_blocking_shares(attempt, plans)):
+        """Recall the cached claims that block a request. If it cannot wait, it may be denied."""
+        if not attempt.has_recalled_claims and (
+            keys := self._find_blocking_cached_claims(attempt, plans)
+        ):
             if not (may_wait or attempt.timeouts.resumes):
-                attempt.has_recalled_shares = True
-                self._waiting.pause_waiting(attempt.waiter)
-                await self._claimer.shares.recall(keys)
+                attempt.has_recalled_claims = True
+                self._wait_queue.pause_waiting(attempt.waiter)
+                await self._quota_claimer.claim_cache.recall(keys)
                 return RETRY
-            self._claimer.shares.start_recall(keys)  # It waits in the queue, to keep its position.
+            # It waits in the queue, to keep its position.
+            self._quota_claimer.claim_cache.start_recall(keys)
         if not may_wait:
             for request, plan in plans:
                 if setback := await self._check_quotas_at_deadline(attempt, request, plan):
                     return setback
         return None
 
-    def _find_blocking_shares(self, attempt: AcquireAttempt, plans: GrantPlans) -> list[str]:
-        """Return the quota counters that include shares, for each part that a quota blocks."""
+    def _find_blocking_cached_claims(self, attempt: AcquireAttempt, plans: GrantPlans) -> list[str]:
+        """Return the quota counters that include cached claims, for each blocked part."""
         keys: list[str] = []
         for request, plan in plans:
-            shared = self._claimer.shares.shared_counters(plan.demand)
-            if shared and self.evaluator.check_quotas(attempt.waiter, request, plan).blocker:
+            shared = self._quota_claimer.claim_cache.cached_counters(plan.demand)
+            if shared and self.wait_evaluator.check_quotas(attempt.waiter, request, plan).blocker:
                 keys += shared
         return keys
 
@@ -534,10 +549,10 @@ class SeatAcquirer:
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> Setback | None:
         """Decide whether quotas still block a request that may not wait any longer."""
-        quota_check = self.evaluator.check_quotas(attempt.waiter, request, plan)
+        quota_check = self.wait_evaluator.check_quotas(attempt.waiter, request, plan)
         if quota_check.blocker is None:
             return None
-        denial = self.evaluator.quotas.find_denial(request, plan)
+        denial = self.wait_evaluator.quota_checker.find_denial(request, plan)
         is_under_way = denial is None or plan.kind is GrantKind.BOOKED
         if (
             is_under_way
@@ -553,7 +568,7 @@ class SeatAcquirer:
             or attempt.was_rejected
             or plan.demand is None
         )
-        if is_informed or self.evaluator.has_earlier_quota_waiter(
+        if is_informed or self.wait_evaluator.has_earlier_quota_waiter(
             attempt.waiter, request, quota_check
         ):
             return Denied(request, denial)
@@ -561,7 +576,7 @@ class SeatAcquirer:
         # and let the state machine decide. A leveled claim cannot be made without its seats.
         if request.is_leveled or plan.earlier or plan.takeover.ended:
             attempt.was_rejected = True
-            await self._claimer.catch_up()
+            await self._quota_claimer.catch_up()
             return RETRY
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
@@ -579,9 +594,11 @@ class SeatAcquirer:
         * Takes seats from the job's booking.
         """
         if plan.kind is GrantKind.TRY_OFFERS:
-            is_joined = request.asked.feature in attempt.remote_shares
+            is_joined = request.client_request.feature in attempt.remote_shared_seats
             return (
-                None if is_joined else await self.remote.try_offers(attempt, request, plan.offers)
+                None
+                if is_joined
+                else await self.remote_seats.try_offers(attempt, request, plan.offers)
             )
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
@@ -592,7 +609,7 @@ class SeatAcquirer:
         id, client = request.id, attempt.acquire_request.client
         if plan.kind is GrantKind.BOOKED:
             effect = await self._undelivered.commit(
-                id, self._steps.take_booked_seats(request, client)
+                id, self._job_steps.take_booked_seats(request, client)
             )
         elif plan.demand is None or id in attempt.claimed_ids:
             return None
@@ -604,19 +621,19 @@ class SeatAcquirer:
             old_ids = attempt.replaced_ids[id] = plan.takeover.claim_ids
             ids = [id, *old_ids]
             attempt.pinned_claim_ids += ids
-            self._claimer.pin_claims(ids)
-            may_share = plan.share_demand(attempt.acquire_request.options) is not None
-            effect = await self._claimer.commit_claim(
-                request, plan.demand, old_ids, may_share=may_share
+            self._quota_claimer.pin_claims(ids)
+            may_share = plan.cacheable_demand(attempt.acquire_request.options) is not None
+            effect = await self._quota_claimer.commit_claim(
+                request, plan.demand, old_ids, may_cache=may_share
             )
-            if id in self._context.state.kept and plan.demand.terms is not None:
+            if id in self._context.state.pool_held and plan.demand.terms is not None:
                 # A retry has taken the seats offline, so no server can get a claim with this ID.
                 return Denied(request, self._responses.duplicate_id_error())
         if isinstance(effect, Problem):
             return Denied(request, effect)
         if effect is CommandEffect.DONE:
             if plan.kind is GrantKind.BOOKED:
-                attempt.booked_ids[request.asked.feature] = id
+                attempt.booked_ids[request.client_request.feature] = id
             else:
                 attempt.claimed_ids.add(id)
             return None
@@ -646,7 +663,7 @@ class SeatAcquirer:
         attempt.recount_since_s, attempt.was_rejected = None, True
         if now < attempt.timeouts.blocked_s and not attempt.is_final_check:
             return RETRY
-        denial = self.evaluator.quotas.find_denial(request, plan)
+        denial = self.wait_evaluator.quota_checker.find_denial(request, plan)
         return Denied(request, denial or self._build_changed_quotas_error())
 
     # -- granting ---------------------------------------------------------------------------
@@ -659,22 +676,25 @@ class SeatAcquirer:
             self._undelivered.mark_delivered(checkout.id)
             return response
         if state.policy.number:
-            after_s = self._modes.idle_timeouts.timeout_s(checkout, request.client)
+            after_s = self._seat_modes.idle_timeouts.timeout_s(checkout, request.client)
             response.idle_after = UNSET if after_s is None else after_s
-            left_s = self._modes.time_limits.seconds_left_at_grant(checkout)
+            left_s = self._seat_modes.time_limits.seconds_left_at_grant(checkout)
             if left_s is not None:
                 response.ends_in = round(max(0.0, left_s), 3)
-                response.heartbeat = self._modes.time_limits.heartbeat_interval_s(left_s)
+                response.heartbeat = self._seat_modes.time_limits.heartbeat_interval_s(left_s)
         response.server = acquired.server or response.server
         return response
 
     def _grant_all_features(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Grant every feature, unless the state changed after seats were held for the request."""
-        if self._rules.loading is not None:
+        if self._policy_evaluator.loading is not None:
             return RETRY
-        if attempt.claimed_ids and attempt.ldap_generation != self._rules.ldap_generation:
+        if (
+            attempt.claimed_ids
+            and attempt.ldap_generation != self._policy_evaluator.ldap_generation
+        ):
             return RETRY  # The quota claims may be for groups that the user has since left.
-        plans = self.evaluator.plan_all(attempt)
+        plans = self.wait_evaluator.plan_all(attempt)
         if isinstance(plans, Denied):
             return RETRY if plans.problem.opens else plans
         if not all(_is_ready_to_grant(attempt, plan) for _, plan in plans):
@@ -685,9 +705,11 @@ class SeatAcquirer:
             return RETRY
         for old in [old for _, plan in plans for old in plan.takeover.ended]:
             attempt.take_over(old)
-            self._modes.lingering.withdraw(old.id)
-            self._claimer.release_stale_claims([old.id])
-        return Granted([self._grant_one_feature(attempt, request, way) for request, way in plans])
+            self._seat_modes.lingering.withdraw(old.id)
+            self._quota_claimer.release_stale_claims([old.id])
+        return Granted(
+            [self._grant_one_feature(attempt, request, part_plan) for request, part_plan in plans]
+        )
 
     def _can_take_over(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
@@ -708,15 +730,15 @@ class SeatAcquirer:
             request.id,
         )
         if kind is GrantKind.TRY_OFFERS:
-            return attempt.remote_shares[request.feature]
+            return attempt.remote_shared_seats[request.feature]
         if kind is GrantKind.SHARE and checkout is not None:
-            join = self.remote.build_join_request(request, acquire_request)
-            return AcquiredCheckout(request, self._modes.sharing.join(checkout, join), kind)
+            join = self.remote_seats.build_join_request(request, acquire_request)
+            return AcquiredCheckout(request, self._seat_modes.sharing.join(checkout, join), kind)
         details, sharing = (
             self._admission.build_token_details(
                 request, acquire_request.term, acquire_request.options, id
             ),
-            self._modes.sharing,
+            self._seat_modes.sharing,
         )
         if checkout is None or plan.takeover.ended:
             now = self._context.now()
@@ -728,7 +750,7 @@ class SeatAcquirer:
             return AcquiredCheckout(
                 request,
                 checkout,
-                GrantKind.BOOKED if request.asked.feature in attempt.booked_ids else kind,
+                GrantKind.BOOKED if request.client_request.feature in attempt.booked_ids else kind,
             )
         if details is not None and details.sharer is not None:
             sharing.start_sharing(checkout, request.client)

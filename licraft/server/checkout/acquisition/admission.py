@@ -62,24 +62,24 @@ class AdmissionController:
         replicated: ReplicatedState,
         grants: GrantManager,
         responses: ResponseBuilder,
-        rules: PolicyEvaluator,
-        claimer: QuotaClaimer,
-        modes: SeatModes,
-        steps: JobStepManager,
-        licenses: LicenseManager,
-        codes: CodeSelector,
+        policy_evaluator: PolicyEvaluator,
+        quota_claimer: QuotaClaimer,
+        seat_modes: SeatModes,
+        job_steps: JobStepManager,
+        license_manager: LicenseManager,
+        code_selector: CodeSelector,
         pricing: Pricing,
     ) -> None:
         self.pricing = pricing
-        self._licenses = licenses
-        self.codes = codes
+        self._license_manager = license_manager
+        self.code_selector = code_selector
         self._replicated = replicated
         self._grants = grants
         self._responses = responses
-        self._rules = rules
-        self._claimer = claimer
-        self._modes = modes
-        self._steps = steps
+        self._policy_evaluator = policy_evaluator
+        self._quota_claimer = quota_claimer
+        self._seat_modes = seat_modes
+        self._job_steps = job_steps
 
     def admit(
         self,
@@ -97,11 +97,11 @@ class AdmissionController:
         `id` is the checkout ID, if the client sent one. `claim_id` names a quota claim that may
         already be committed for this request.
         """
-        return self.admit_body(request.asked, request, client, id, options, claim_id)
+        return self.admit_body(request.client_request, request, client, id, options, claim_id)
 
     def admit_body(
         self,
-        asked: CheckoutRequest,
+        client_request: CheckoutRequest,
         request: SeatRequest | None,
         client: ClientIdentity,
         id: str,
@@ -109,24 +109,26 @@ class AdmissionController:
         claim_id: str = "",
     ) -> GrantPlan | Problem:
         """Do the same as `admit`, but let the fast path omit the `request` for own seats."""
-        feature = asked.feature if request is None else request.feature
-        plan = self._plan_grant(asked, request, client, id, options, claim_id)
+        feature = client_request.feature if request is None else request.feature
+        plan = self._plan_grant(client_request, request, client, id, options, claim_id)
         state, site = self._replicated.state, self._responses.site
         if site is not None and state.site_membership.is_leaving:
             held = GrantKind.ALREADY_GRANTED, GrantKind.BOOKED
             if not (isinstance(plan, GrantPlan) and plan.kind in held):
-                return site.closed_site_error(asked.feature)
+                return site.closed_site_error(client_request.feature)
         if site is not None and isinstance(plan, GrantPlan):
             # The client would reject a seat without a proof, which the parent may be able to give.
-            may_refer = asked.nonce and not (options.is_reacquiring or asked.booking)
-            referral = site.explain_missing_feature(asked.feature) if may_refer else None
-            if referral is not None and not self.pricing.can_prove(asked):
+            may_refer = client_request.nonce and not (
+                options.is_reacquiring or client_request.booking
+            )
+            referral = site.explain_missing_feature(client_request.feature) if may_refer else None
+            if referral is not None and not self.pricing.can_prove(client_request):
                 return referral
             return (
                 site.check_can_grant(feature, None if request is None else request.product) or plan
             )
         if feature in state.named_users and isinstance(plan, GrantPlan):
-            request = request or request_own_seats(asked)
+            request = request or request_own_seats(client_request)
             return self._require_place(request, client.user, plan, options, claim_id)
         return plan
 
@@ -139,16 +141,19 @@ class AdmissionController:
         claim_id: str,
     ) -> GrantPlan | Problem:
         """Apply a feature's list of named users to an admitted request."""
-        state, wanted = self._replicated.state, options.code_filter or filter_for_request(request)
+        state, code_filter = (
+            self._replicated.state,
+            options.code_filter or filter_for_request(request),
+        )
         is_booking = not options.may_share and options.code_filter is None
-        selection = None if is_booking else self.codes.select(request.feature, wanted)
+        selection = None if is_booking else self.code_selector.select(request.feature, code_filter)
         if plan.checkout is not None and plan.kind in (GrantKind.SHARE, GrantKind.ALREADY_GRANTED):
             claim_id = plan.checkout.id
         place = find_place(state, request.feature, user, selection, claim_id)
         if isinstance(place, Problem):
             return place
         # An offline checkout takes its place in the command that takes its seats offline.
-        is_later = wanted.offline_s and state.version >= TakePlaces.SINCE
+        is_later = code_filter.offline_s and state.version >= TakePlaces.SINCE
         if place is None or is_later or not is_first_use(state, place):
             return plan
         return replace(plan, new_user=place)
@@ -158,68 +163,79 @@ class AdmissionController:
     ) -> GrantPlan | Problem:
         """Admit a step. The policy has admitted its booking, but not a product of booked units."""
         plan, booked = (
-            self._steps.admit(request, entry, client),
-            self._replicated.state.kept.get(entry),
+            self._job_steps.admit(request, entry, client),
+            self._replicated.state.pool_held.get(entry),
         )
         if isinstance(plan, Problem) or plan.kind is not GrantKind.BOOKED or booked is None:
             return plan
         if request.product is not None and booked.product is None:
-            return self._rules.check_access(request.product.feature, request.client) or plan
-        return (self._check_required_options(request.asked) if request.options else None) or plan
+            return (
+                self._policy_evaluator.check_access(request.product.feature, request.client) or plan
+            )
+        return (
+            self._check_required_options(request.client_request) if request.options else None
+        ) or plan
 
     def _plan_grant(
         self,
-        asked: CheckoutRequest,
+        client_request: CheckoutRequest,
         request: SeatRequest | None,
         client: ClientIdentity,
         id: str,
         options: AdmissionOptions,
         claim_id: str,
     ) -> GrantPlan | Problem:
-        feature, product = asked.feature, ""
+        feature, product = client_request.feature, ""
         if request is not None and request.product is not None:
             feature, product = request.feature, request.product.feature
         seats = self._replicated.state.table.features.get(feature)
         if seats is None and self.pricing.is_product(feature):
-            return self.pricing.explain_denial(asked)
-        if product and not self._licenses.is_verified(product):
+            return self.pricing.explain_denial(client_request)
+        if product and not self._license_manager.is_verified(product):
             summary = "this server cannot verify its price code"
             return build_feature_denial(403, DenialCode.NOT_LICENSED, product, summary)
-        step = (request or request_own_seats(asked)) if asked.booking else None
-        if step is not None and (entry := self._steps.find_booked_entry(step)):
+        step = (request or request_own_seats(client_request)) if client_request.booking else None
+        if step is not None and (entry := self._job_steps.find_booked_entry(step)):
             return self._admit_job_step(step, entry, client)
         if seats is None:
             return self._responses.unknown_feature_error(feature, self._replicated.state)
-        if (denial := self._check_license(asked, seats, product)) is not None:
+        if (denial := self._check_license(client_request, seats, product)) is not None:
             return denial
-        if id and (repeated := self._plan_repeated(asked, client, id, options)) is not None:
+        if (
+            id
+            and (repeated := self._plan_repeated(client_request, client, id, options)) is not None
+        ):
             return repeated
-        profile = self._modes.find_profile(feature)
+        profile = self._seat_modes.find_profile(feature)
         has_rules = profile.has_rules or bool(product)
-        if has_rules and (denial := self._check_policy(asked, feature, product, options)):
+        if has_rules and (denial := self._check_policy(client_request, feature, product, options)):
             return denial
-        if not profile.has_modes and self._is_plain(asked, request, seats, options):
+        if not profile.has_modes and self._is_plain(client_request, request, seats, options):
             if not has_rules:
                 return FAST_PATH_PLAN
-            return self._plan_plain(asked, request, feature, product, claim_id)
+            return self._plan_plain(client_request, request, feature, product, claim_id)
         return self._build_grant_plan(
-            request or request_own_seats(asked), client, seats, options, claim_id
+            request or request_own_seats(client_request), client, seats, options, claim_id
         )
 
     def _check_license(
-        self, asked: CheckoutRequest, seats: FeatureSeats, product: str
+        self, client_request: CheckoutRequest, seats: FeatureSeats, product: str
     ) -> Problem | None:
         """Return a denial unless a code has the version and options."""
-        denial = self._responses.check_license(seats, None if product else asked.version)
-        if denial is None and asked.options and not product:
-            return self._check_required_options(asked)
+        denial = self._responses.check_license(seats, None if product else client_request.version)
+        if denial is None and client_request.options and not product:
+            return self._check_required_options(client_request)
         return denial
 
     def _plan_repeated(
-        self, asked: CheckoutRequest, client: ClientIdentity, id: str, options: AdmissionOptions
+        self,
+        client_request: CheckoutRequest,
+        client: ClientIdentity,
+        id: str,
+        options: AdmissionOptions,
     ) -> GrantPlan | Problem | None:
         """Answer a request whose ID is in use, by itself or another. Return None if it is new."""
-        grants, sharing, lost = self._grants, self._modes.sharing, options.lost
+        grants, sharing, lost = self._grants, self._seat_modes.sharing, options.lost
         is_taken = grants.ledger.get(id) is not None or grants.has_moved_away(id)
         may_be_sharer = sharing.sharers and (
             lost is not None
@@ -230,7 +246,7 @@ class AdmissionController:
             return None
         if lost is not None and (lost.sharer is not None or id in sharing.sharers):
             id = mark_of(lost).request  # All clients of the lost seat have its ID.
-        known = sharing.find_repeated(id, asked.feature, asked.count, client)
+        known = sharing.find_repeated(id, client_request.feature, client_request.count, client)
         if known is not None:
             return GrantPlan(GrantKind.ALREADY_GRANTED, known)
         if lost is None and sharing.has_left_seat(id, client):
@@ -238,18 +254,20 @@ class AdmissionController:
         return self._responses.duplicate_id_error() if is_taken else None
 
     def _check_policy(
-        self, asked: CheckoutRequest, feature: str, product: str, options: AdmissionOptions
+        self, client_request: CheckoutRequest, feature: str, product: str, options: AdmissionOptions
     ) -> Problem | None:
         if not self._replicated.state.policy.number or options.is_reacquiring:
             return None
         at_s = options.policy_time_s
         if product:
-            return self._rules.check_product_access(feature, product, asked.client, at_s)
-        return self._rules.check_access(feature, asked.client, at_s)
+            return self._policy_evaluator.check_product_access(
+                feature, product, client_request.client, at_s
+            )
+        return self._policy_evaluator.check_access(feature, client_request.client, at_s)
 
     def _is_plain(
         self,
-        asked: CheckoutRequest,
+        client_request: CheckoutRequest,
         request: SeatRequest | None,
         seats: FeatureSeats,
         options: AdmissionOptions,
@@ -258,24 +276,25 @@ class AdmissionController:
         if options.instead_of or options.code_filter is not None:
             return False
         if request is None or request.product is None:
-            return not self._has_license_quota(asked, seats)
+            return not self._has_license_quota(client_request, seats)
         return not (
             self._has_license_quota(request, seats) or self._has_product_quota(request, seats)
         )
 
     def _plan_plain(
         self,
-        asked: CheckoutRequest,
+        client_request: CheckoutRequest,
         request: SeatRequest | None,
         feature: str,
         product: str,
         claim_id: str,
     ) -> GrantPlan:
-        if not self._replicated.state.rights.policy:
+        if not self._replicated.state.quotas.policy:
             return FAST_PATH_PLAN
-        demand = self._rules.quota_demand(feature, asked.client, product)
+        demand = self._policy_evaluator.quota_demand(feature, client_request.client, product)
         if demand is None or (
-            claim_id and self._claimer.has_claim(claim_id, (request or asked).count, demand)
+            claim_id
+            and self._quota_claimer.has_claim(claim_id, (request or client_request).count, demand)
         ):
             return FAST_PATH_PLAN
         return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
@@ -286,11 +305,11 @@ class AdmissionController:
             self._replicated.state.table.features[feature].deployed,
             self._responses.site,
         )
-        return deployed if site is None else max(deployed, site.most_seats(feature))
+        return deployed if site is None else max(deployed, site.max_leasable_seats(feature))
 
     def _check_required_options(self, request: CheckoutRequest) -> Problem | None:
         """Return a denial if no license code has the options that the request names."""
-        if self.codes.select_for_request(request).groups:
+        if self.code_selector.select_for_request(request).groups:
             return None
         version = f" for version {request.version}" if request.version else ""
         summary = f"no license code{version} has {' and '.join(request.options or ())}"
@@ -305,8 +324,8 @@ class AdmissionController:
         if len(seats.versions) > 1:
             return True
         if request.nonce:
-            return self.codes.select_for_request(request).needs_claim
-        return seats.feature in self._licenses.terms.different_options
+            return self.code_selector.select_for_request(request).needs_claim
+        return seats.feature in self._license_manager.terms.different_options
 
     def _has_product_quota(self, request: SeatRequest, seats: FeatureSeats) -> bool:
         """Return whether a request for a product needs more than its units, or needs none."""
@@ -315,9 +334,10 @@ class AdmissionController:
         product = request.product
         if product.group or not request.count or product.feature in seats.capped_products:
             return True
-        has_policy = bool(self._replicated.state.rights.policy)
+        has_policy = bool(self._replicated.state.quotas.policy)
         return (
-            has_policy and self._rules.product_demand(product.feature, request.client) is not None
+            has_policy
+            and self._policy_evaluator.product_demand(product.feature, request.client) is not None
         )
 
     def update_price(
@@ -334,16 +354,16 @@ class AdmissionController:
         new = self.pricing.update(request, may_level=options.may_share)
         if isinstance(new, Problem) or new.member is None:
             return new
-        if self._claimer.has_joined(new):
+        if self._quota_claimer.has_joined(new):
             return structs.replace(new, count=0)
         members = [
             each.member
             for each in earlier
             if each.member is not None
             and each.member.group == new.member.group
-            and not self._claimer.has_joined(each)
+            and not self._quota_claimer.has_joined(each)
         ]
-        old = self._modes.takeovers.find_predecessor(new, client, options)
+        old = self._seat_modes.takeovers.find_predecessor(new, client, options)
         return self.pricing.with_group_cost(new, old.id if old else "", members)
 
     def _build_grant_plan(
@@ -355,7 +375,7 @@ class AdmissionController:
         claim_id: str,
     ) -> GrantPlan:
         """Decide how a request gets seats if it may share or reuse some, or needs a quota."""
-        sharing = self._modes.sharing
+        sharing = self._seat_modes.sharing
         may_share = options.may_share and request.product is None
         if not (may_share and sharing.sharing_attributes(request.feature, request.client)):
             return self._plan_own_seats(request, client, seats, options, claim_id)
@@ -384,12 +404,12 @@ class AdmissionController:
         claim_id: str,
     ) -> GrantPlan:
         """Plan a checkout of its own for a request, from unused seats or those that it replaces."""
-        modes, demand = self._modes, self._find_demand(request, seats, options, claim_id)
-        takeover = modes.takeovers.plan(request, client, options, demand)
+        seat_modes, demand = self._seat_modes, self._find_demand(request, seats, options, claim_id)
+        takeover = seat_modes.takeovers.plan(request, client, options, demand)
         if demand is not None and options.instead_of:
-            demand = modes.sharing.claims.credit_leaver(demand, options.instead_of)
-        may_linger = not takeover.is_settled and modes.find_profile(request.feature).has_modes
-        group = modes.lingering.linger_group(request) if may_linger else ""
+            demand = seat_modes.sharing.shared_claims.credit_leaver(demand, options.instead_of)
+        may_linger = not takeover.is_settled and seat_modes.find_profile(request.feature).has_modes
+        group = seat_modes.lingering.linger_group(request) if may_linger else ""
         kind = GrantKind.REPLACE if takeover.ended else GrantKind.TAKE_UNUSED
         return GrantPlan(
             kind if demand is None else GrantKind.CLAIM_QUOTA,
@@ -397,7 +417,7 @@ class AdmissionController:
             demand,
             needs_seats=request.count > takeover.seats,
             groups=(group,) if group else (),
-            offers=tuple(modes.offers.peer_offers(group)) if group else (),
+            offers=tuple(seat_modes.offers.peer_offers(group)) if group else (),
             takeover=takeover,
         )
 
@@ -407,13 +427,13 @@ class AdmissionController:
         """Return the quota claim that a request has yet to commit, if any."""
         if not (
             options.code_filter is not None
-            or self._replicated.state.rights.policy
+            or self._replicated.state.quotas.policy
             or request.product is not None
             or self._has_license_quota(request, seats)
         ):
             return None
-        wanted = options.code_filter or filter_for_request(request)
-        return self._claimer.required_claim(request, wanted, claim_id)
+        code_filter = options.code_filter or filter_for_request(request)
+        return self._quota_claimer.required_claim(request, code_filter, claim_id)
 
     def build_token_details(
         self,
@@ -428,36 +448,44 @@ class AdmissionController:
         time limit inherited from a checkout that this request replaces, and `claim_id` names the
         request's quota claim, if it has one.
         """
-        feature, wanted, product = request.feature, options.code_filter, request.product
-        wants_proof = bool(request.nonce) if wanted is None else wanted.vendors is not None
+        feature, code_filter, product = request.feature, options.code_filter, request.product
+        wants_proof = (
+            bool(request.nonce) if code_filter is None else code_filter.vendors is not None
+        )
         key, is_proved = "", False
         if (lost := options.lost) is not None:
-            key, is_proved = self.codes.terms_of(claim_id, lost), lost.is_proved
-        elif wants_proof or feature in self._licenses.terms.different_options:
-            key, is_proved = self._select_terms(request, wanted, claim_id)
+            key, is_proved = self.code_selector.terms_of(claim_id, lost), lost.is_proved
+        elif wants_proof or feature in self._license_manager.terms.different_options:
+            key, is_proved = self._select_terms(request, code_filter, claim_id)
         seats = self._replicated.state.table.features[feature]
         mark = None
-        if self._modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
-            term = self._modes.time_limits.term_for_request(request, term, options.instead_of)
-            mark = self._modes.sharing.make_mark(request, lost, key) if options.may_share else None
+        if self._seat_modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
+            term = self._seat_modes.time_limits.term_for_request(request, term, options.instead_of)
+            mark = (
+                self._seat_modes.sharing.make_mark(request, lost, key)
+                if options.may_share
+                else None
+            )
         elif not key and len(seats.versions) < 2 and product is None:
             return None
         who = request.client or ANONYMOUS_CLIENT
         project, display, needs = who.project or "", who.display or "", request.version or None
-        if seats.uncounted is not None and not (needs or product or lost):
+        if seats.recount_version is not None and not (needs or product or lost):
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
         return TokenDetails(project, display, needs, term, key, is_proved, product, mark)
 
     def _select_terms(
-        self, request: SeatRequest, wanted: CodeFilter | None, claim_id: str
+        self, request: SeatRequest, code_filter: CodeFilter | None, claim_id: str
     ) -> tuple[str, bool]:
         """Return the key of a new checkout's license terms, and whether it gets a proof."""
         selection = (
-            self.codes.select_for_request(request if request.product else request.asked)
-            if wanted is None
-            else self.codes.select(request.feature, wanted)
+            self.code_selector.select_for_request(
+                request if request.product else request.client_request
+            )
+            if code_filter is None
+            else self.code_selector.select(request.feature, code_filter)
         )
-        key = (claim_id and self.codes.terms_of(claim_id)) or selection.best_key
+        key = (claim_id and self.code_selector.terms_of(claim_id)) or selection.best_key
         return key, selection.provable is not None
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
@@ -469,5 +497,5 @@ class AdmissionController:
         if code is DenialCode.NO_SEATS and seats.status is not CodeStatus.VALID:
             return self._responses.check_license(seats, None) or Problem(409, code, "")
         if code is DenialCode.NO_SEATS:
-            return self._claimer.denials.shortages.explain_failed_search(request, seats)
+            return self._quota_claimer.denials.shortages.explain_failed_search(request, seats)
         return self._responses.build_denial(code, seats)

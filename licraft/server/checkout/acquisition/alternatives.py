@@ -55,12 +55,14 @@ class AlternativeAcquirer:
         combinations = math.prod(map(len, choices))
         if combinations == 1:
             return await self._acquirer.acquire_all(replace(request, parts=[c[0] for c in choices]))
-        if not (request.since or request.parts[0].asked.waited):
+        if not (request.since or request.parts[0].client_request.waited):
             # Trying the ways takes time, in which later requests must not get ahead.
             request = self._acquirer.record_arrival(request)
         # A request that has waited before must not give up its queue positions.
         is_resumed = (
-            request.wait_s and request.parts[0].asked.waited and combinations <= MAX_QUEUED_WAYS
+            request.wait_s
+            and request.parts[0].client_request.waited
+            and combinations <= MAX_QUEUED_WAYS
         )
         if not is_resumed:
             result = await self._try_in_order(request, choices)
@@ -69,8 +71,8 @@ class AlternativeAcquirer:
         if combinations <= MAX_QUEUED_WAYS:
             return await self._wait_for_first(request, list(product(*choices)))
         ranks = range(min(MAX_QUEUED_WAYS, max(map(len, choices))))
-        ways = [tuple(each[min(rank, len(each) - 1)] for each in choices) for rank in ranks]
-        return await self._wait_for_first(request, ways)
+        alternatives = [tuple(each[min(rank, len(each) - 1)] for each in choices) for rank in ranks]
+        return await self._wait_for_first(request, alternatives)
 
     def _drop_hopeless(
         self, request: AcquireRequest, choices: Sequence[SeatRequest]
@@ -84,8 +86,10 @@ class AlternativeAcquirer:
         )
         admitted, possible = [], []
         for choice in choices:
-            asked = choice.asked
-            if known and is_same_request(known, asked.feature, asked.count, request.client):
+            client_request = choice.client_request
+            if known and is_same_request(
+                known, client_request.feature, client_request.count, request.client
+            ):
                 return [choice]  # The request is a repetition.
             plan = self._admission.admit(choice, request.client, "", request.options)
             if not isinstance(plan, Problem) or plan.opens:
@@ -117,9 +121,9 @@ class AlternativeAcquirer:
         return denied
 
     async def _wait_for_first(
-        self, request: AcquireRequest, ways: Sequence[Sequence[SeatRequest]]
+        self, request: AcquireRequest, alternatives: Sequence[Sequence[SeatRequest]]
     ) -> Granted | Denied:
-        """Wait in all `ways` at once."""
+        """Wait in all `alternatives` at once."""
         race = Race()
         tasks = [
             asyncio.ensure_future(
@@ -127,7 +131,7 @@ class AlternativeAcquirer:
                     replace(request, parts=parts, race=race, rank=rank, is_counted=not rank)
                 )
             )
-            for rank, parts in enumerate(ways)
+            for rank, parts in enumerate(alternatives)
         ]
         denials: dict[int, Denied] = {}
         try:
@@ -147,10 +151,11 @@ class AlternativeAcquirer:
             for task in tasks:
                 task.cancel()
             if race.entry is not None and len(denials) < len(tasks):
-                for way in list(race.entry.ways):  # A way that has timed out holds its position.
-                    self._grants.waiting.dequeue(way)
+                # A way that has timed out holds its position.
+                for alternative in list(race.entry.alternatives):
+                    self._grants.wait_queue.dequeue(alternative)
         found = [denied for _, denied in sorted(denials.items())]
-        return _combine_denials(found, len(ways[0]))
+        return _combine_denials(found, len(alternatives[0]))
 
 
 def _list_successors(
@@ -161,7 +166,11 @@ def _list_successors(
     Each has the next choice for the denied part, or for another part that takes the same seats.
     """
     parts = [each[rank] for each, rank in zip(choices, ranks, strict=True)]
-    own = [n for n, part in enumerate(parts) if part.asked.feature == denied.asked.feature]
+    own = [
+        n
+        for n, part in enumerate(parts)
+        if part.client_request.feature == denied.client_request.feature
+    ]
     rivals = [n for n, part in enumerate(parts) if part.feature == denied.feature]
     return [
         (*ranks[:n], ranks[n] + 1, *ranks[n + 1 :])

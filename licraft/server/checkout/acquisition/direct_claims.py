@@ -1,4 +1,4 @@
-"""A shortcut for the limited or leveled checkouts of a busy server that find no share.
+"""A shortcut for the limited or leveled checkouts of a busy server that find no cached claim.
 
 Most of them need nothing but a commit. Their claim is proposed at once, without the bookkeeping of
 the wait queue, which would cost as much as everything else. A request for which this fails
@@ -31,14 +31,14 @@ class DirectClaims:
         grants: GrantManager,
         admission: AdmissionController,
         responses: ResponseBuilder,
-        rules: PolicyEvaluator,
-        claimer: QuotaClaimer,
+        policy_evaluator: PolicyEvaluator,
+        quota_claimer: QuotaClaimer,
     ) -> None:
         self._grants = grants
         self._admission = admission
         self._responses = responses
-        self._rules = rules
-        self._claimer = claimer
+        self._policy_evaluator = policy_evaluator
+        self._quota_claimer = quota_claimer
         self._running: dict[str, asyncio.Event | None] = {}
         """The checkouts whose claims are being committed, with an event if a retry is waiting."""
 
@@ -55,7 +55,7 @@ class DirectClaims:
             or request.count > self._grants.grantable_seats(queue)
             or queue.turns is not None
             or not (
-                self._claimer.shares.has_uncontested_room(request.count, demand)
+                self._quota_claimer.claim_cache.has_uncontested_room(request.count, demand)
                 or _only_joins_group(demand)
             )
         ):
@@ -63,17 +63,20 @@ class DirectClaims:
         if demand.product is not None:
             queue.set_aside += request.count  # `commit_claim` takes these seats over.
         self._running[id] = None
-        self._claimer.pin_claims([id])
+        self._quota_claimer.pin_claims([id])
         try:
-            ldap_generation = self._rules.ldap_generation
-            effect = await self._claimer.commit_claim(request, demand, (), may_share=True)
+            ldap_generation = self._policy_evaluator.ldap_generation
+            effect = await self._quota_claimer.commit_claim(request, demand, (), may_cache=True)
             if isinstance(effect, Problem):
                 return effect
-            if effect is CommandEffect.DONE and ldap_generation == self._rules.ldap_generation:
+            if (
+                effect is CommandEffect.DONE
+                and ldap_generation == self._policy_evaluator.ldap_generation
+            ):
                 return self._grant_if_still_admitted(request, client)
             return None
         finally:
-            self._claimer.unpin_claims([id])
+            self._quota_claimer.unpin_claims([id])
             if (finished := self._running.pop(id)) is not None:
                 finished.set()
 
@@ -86,14 +89,17 @@ class DirectClaims:
     def _admit(
         self, request: SeatRequest, client: ClientIdentity, claim_id: str
     ) -> GrantPlan | None:
-        if self._rules.loading is not None or self._responses.check_can_grant() is not None:
+        if (
+            self._policy_evaluator.loading is not None
+            or self._responses.check_can_grant() is not None
+        ):
             return None
         plan = self._admission.admit(request, client, request.id, DEFAULT_OPTIONS, claim_id)
         return plan if isinstance(plan, GrantPlan) else None
 
     def _find_demand(self, request: SeatRequest, client: ClientIdentity) -> QuotaDemand | None:
         plan = self._admit(request, client, "")
-        return None if plan is None else plan.share_demand(DEFAULT_OPTIONS)
+        return None if plan is None else plan.cacheable_demand(DEFAULT_OPTIONS)
 
     def _grant_if_still_admitted(
         self, request: SeatRequest, client: ClientIdentity

@@ -107,21 +107,21 @@ class RemoteSeatBroker:
         grants: GrantManager,
         mover: CheckoutMover,
         responses: ResponseBuilder,
-        modes: SeatModes,
-        checkins: CheckinProcessor,
-        claimer: QuotaClaimer,
+        seat_modes: SeatModes,
+        checkin_processor: CheckinProcessor,
+        quota_claimer: QuotaClaimer,
     ) -> None:
-        self._claimer = claimer
+        self._quota_claimer = quota_claimer
         self._context = context
         self._lease = lease
         self._grants = grants
         self._mover = mover
         self._responses = responses
-        self._modes = modes
-        self._checkins = checkins
+        self._seat_modes = seat_modes
+        self._checkin_processor = checkin_processor
         context.peers.register(SHARE_RPC, lambda _, join: self._handle_join_seat_request(join))
         context.peers.register(
-            UNDO_JOIN_RPC, lambda _, tokens: modes.sharing.rosters.undo_joins(tokens)
+            UNDO_JOIN_RPC, lambda _, tokens: seat_modes.sharing.rosters.undo_joins(tokens)
         )
 
     # -- checkouts --------------------------------------------------------------------------
@@ -140,8 +140,8 @@ class RemoteSeatBroker:
             OfferSeats(self._context.name, (group,), seen=seen)
         )
         # If the request is canceled, the offer is withdrawn after it commits.
-        self._modes.offers.expect_seat(group)
-        offering.add_done_callback(lambda _: self._modes.offers.stop_expecting_seat(group))
+        self._seat_modes.offers.expect_seat(group)
+        offering.add_done_callback(lambda _: self._seat_modes.offers.stop_expecting_seat(group))
         outcome = await wait_for_outcome(offering)
         effect = outcome.effect if outcome else None
         if effect in (CommandEffect.DONE, CommandEffect.REFUSED):
@@ -168,7 +168,7 @@ class RemoteSeatBroker:
             if reply.shared is not None:
                 kind = GrantKind.ALREADY_GRANTED if reply.is_repeated else GrantKind.SHARE
                 acquired = AcquiredCheckout(request, reply.shared, kind, offer.server)
-                attempt.remote_shares[request.feature] = acquired
+                attempt.remote_shared_seats[request.feature] = acquired
                 return None
             attempt.tried_offers.add(offer)
             if (reply.busy or reply.pending) and self._context.now() < attempt.timeouts.deadline_s:
@@ -185,7 +185,7 @@ class RemoteSeatBroker:
         Units cannot pass directly into or out of a leveled group. If they have to, the seats are
         freed instead, and the request starts over.
         """
-        lingering, ledger = self._modes.lingering, self._grants.ledger
+        lingering, ledger = self._seat_modes.lingering, self._grants.ledger
         seats = [
             (lingering.linger_group(request), old)
             for request, plan in plans
@@ -203,7 +203,7 @@ class RemoteSeatBroker:
         ):
             return None
         lingering.end([old.id for _, old in seats])
-        await self._claimer.catch_up()
+        await self._quota_claimer.catch_up()
         attempt.is_final_check = False
         return RETRY
 
@@ -214,19 +214,22 @@ class RemoteSeatBroker:
         if any(moves):
             await asyncio.wait(filter(None, moves), timeout=_PENDING_TIMEOUT_S)
         for group, fields in tokens:
-            self._modes.lingering.forget_peer_seat(fields.server, group, fields.id)
+            self._seat_modes.lingering.forget_peer_seat(fields.server, group, fields.id)
 
     async def find_lingering_ids(self, request: SeatRequest) -> list[str]:
         """Return the IDs of the seats that linger for a request's client on any server."""
-        client, group = client_fields(request.client), self._modes.lingering.linger_group(request)
-        await self.dry_run_offers(request, client, self._modes.offers.peer_offers(group))
-        seats = self._modes.lingering.list_known(group)
+        client, group = (
+            client_fields(request.client),
+            self._seat_modes.lingering.linger_group(request),
+        )
+        await self.dry_run_offers(request, client, self._seat_modes.offers.peer_offers(group))
+        seats = self._seat_modes.lingering.list_known(group)
         return [seat.id for seat in seats if lingers_for(seat, request.feature, client)]
 
     def _retry_offer(self, attempt: AcquireAttempt, offer: SeatOffer) -> None:
         """Let a waiting request try again to use the peer's seat that `offer` advertises."""
         attempt.tried_offers.discard(offer)
-        self._grants.waiting.reevaluate_seat_groups(offer.group)
+        self._grants.wait_queue.reevaluate_seat_groups(offer.group)
 
     async def dry_run_offers(
         self, request: SeatRequest, client: ClientIdentity, offers: Sequence[SeatOffer]
@@ -246,25 +249,31 @@ class RemoteSeatBroker:
                 return GrantPlan(GrantKind.SHARE, reply.shared)
         return None
 
-    def release_shares(self, shares: Iterable[AcquiredCheckout]) -> None:
+    def leave_shared_seats(self, checkouts: Iterable[AcquiredCheckout]) -> None:
         """Leave the shared seats that a request joined before it failed, in the background."""
         peers = self._context.peers
-        for share in (each for each in shares if each.kind is GrantKind.SHARE):
-            server, token = share.server, share.checkout.token
+        for acquired in (each for each in checkouts if each.kind is GrantKind.SHARE):
+            server, token = acquired.server, acquired.checkout.token
             if server == self._context.name:
-                self._modes.sharing.rosters.undo_joins([token])
+                self._seat_modes.sharing.rosters.undo_joins([token])
             elif peers.supports(server, UNDO_JOIN_RPC):
                 self._context.tasks.start(
                     peers.try_call(server, UNDO_JOIN_RPC, [token], _RPC_TIMEOUT_S)
                 )
             else:
-                self._checkins.forward_in_background({token: decode_trusted_token(token)}, set())
+                self._checkin_processor.forward_in_background(
+                    {token: decode_trusted_token(token)}, set()
+                )
 
-    def build_join_request(self, request: SeatRequest, whole: AcquireRequest) -> JoinRequest:
-        """Return the request to share a seat for one part of `whole`, with its time limit."""
-        join = self._modes.sharing.build_join_request(request, whole.client, whole.options)
-        join.term = self._modes.time_limits.term_for_request(
-            request, whole.term, whole.options.instead_of
+    def build_join_request(
+        self, request: SeatRequest, acquire_request: AcquireRequest
+    ) -> JoinRequest:
+        """Return the request to share a seat for one part of a request, with its time limit."""
+        join = self._seat_modes.sharing.build_join_request(
+            request, acquire_request.client, acquire_request.options
+        )
+        join.term = self._seat_modes.time_limits.term_for_request(
+            request, acquire_request.term, acquire_request.options.instead_of
         )
         return join
 
@@ -278,7 +287,7 @@ class RemoteSeatBroker:
         Return None if the client keeps its current seat. The duplicate seat is left to expire,
         because the client will keep using it if the response is lost.
         """
-        sharing, fields = self._modes.sharing, decode_trusted_token(token)
+        sharing, fields = self._seat_modes.sharing, decode_trusted_token(token)
         who = sharing.original_client_info(fields)
         request = request_own_seats(CheckoutRequest(checkout.feature, checkout.count, client=who))
         client = fields.client._replace(id=who.id or fields.client.id)
@@ -307,7 +316,7 @@ class RemoteSeatBroker:
         seats = reply.all_lingering or ((reply.lingering,) if reply.lingering else ())
         for seat in seats:
             seat.product = decode_trusted_token(seat.token).product
-        self._modes.lingering.record_peer_seats(server, request.group, seats)
+        self._seat_modes.lingering.record_peer_seats(server, request.group, seats)
         return reply
 
     def _handle_join_seat_request(self, join: JoinRequest) -> _SharedSeatResponse:
@@ -317,21 +326,22 @@ class RemoteSeatBroker:
             return response
         feature = join.feature
         if seats := tuple(
-            with_token(each, each.token) for each in self._modes.lingering.list_local(join.group)
+            with_token(each, each.token)
+            for each in self._seat_modes.lingering.list_local(join.group)
         ):
             own = (each for each in seats if lingers_for(each, feature, join.client))
             first = next((each for each in own if each.count >= join.count), None)
             return _SharedSeatResponse(lingering=first, all_lingering=seats)
         queue = self._grants.queues.get(feature)
         is_searching = queue is not None and (queue.is_searching_for_seats or bool(queue.set_aside))
-        is_wanted = is_searching and self._grants.waiting.has_waiter_in_group(join.group)
+        is_wanted = is_searching and self._grants.wait_queue.has_waiter_in_group(join.group)
         return _SharedSeatResponse(
-            pending=is_wanted or self._modes.offers.is_seat_expected(join.group)
+            pending=is_wanted or self._seat_modes.offers.is_seat_expected(join.group)
         )
 
     def _try_to_share(self, join: JoinRequest) -> _SharedSeatResponse | None:
         """Let a client join a shared seat here. Return None if there is none for it."""
-        sharing, request_id = self._modes.sharing, join.mark.request if join.mark else ""
+        sharing, request_id = self._seat_modes.sharing, join.mark.request if join.mark else ""
         known = sharing.find_repeated(request_id, join.feature, join.count, join.client)
         if known is not None and known.id in sharing.sharers:
             return _SharedSeatResponse(with_token(known, known.token), is_repeated=True)
@@ -342,5 +352,5 @@ class RemoteSeatBroker:
             return _SharedSeatResponse(with_token(found.checkout, ""))
         if found.extension is NO_EXTENSION:
             return _SharedSeatResponse(sharing.join(found.checkout, join))
-        sharing.claims.extend(found.checkout, join, found.extension)
+        sharing.shared_claims.extend(found.checkout, join, found.extension)
         return _SharedSeatResponse(pending=True)

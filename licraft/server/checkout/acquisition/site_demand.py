@@ -78,8 +78,8 @@ class _Need:
 
     waiter: Waiter
     order: QueueOrder
-    least: int
-    most: int
+    min_seats: int
+    max_seats: int
     needs_proof: bool
 
 
@@ -100,12 +100,16 @@ class DemandPublisher:
     """Tracks this server's waiting requests, in a pool that is a site or has sites."""
 
     def __init__(
-        self, context: ServerContext, grants: GrantManager, codes: CodeSelector, leased: LeasedSeats
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        code_selector: CodeSelector,
+        leased_seats: LeasedSeats,
     ) -> None:
         self._context = context
         self._grants = grants
-        self._codes = codes
-        self._leased = leased
+        self._code_selector = code_selector
+        self._leased_seats = leased_seats
         self.attempts: dict[AcquireAttempt, SeatRequest | None] = {}
         """The requests in progress, each with its part that is being held, if there is one."""
         self._held_since: dict[tuple[str, str], float] = {}
@@ -174,10 +178,10 @@ class DemandPublisher:
             return _SCARCE_SEARCH_S if self.is_scarce(feature) else _SEARCH_S
         if feature in self._gates:
             return _SEARCH_S
-        found = self._leased.features().get(feature)
-        if state.uplink.error or found is None or request.count > found.most:
+        found = self._leased_seats.features().get(feature)
+        if state.uplink.error or found is None or request.count > found.max_seats:
             return 0.0
-        if len(found.classes) == 1 and seats.entitled >= found.most:
+        if len(found.classes) == 1 and seats.entitled >= found.max_seats:
             return 0.0
         return _SCARCE_SEARCH_S if feature in state.uplink.scarce else _SEARCH_S
 
@@ -277,12 +281,16 @@ class DemandPublisher:
         if self._gates == before:
             return
         if before.keys() - self._gates.keys():
-            grants.waiting.reevaluate_all()
-            grants.waiting.tick()
+            grants.wait_queue.reevaluate_all()
+            grants.wait_queue.tick()
         for entry, feature, _ in self._needs:
             if entry.ticket_at(self._context.name) in self._gates.get(feature, ()):
-                for way in [way for way in entry.ways if way.wait_list is not None]:
-                    grants.waiting.reevaluate(way)
+                for alternative in [
+                    alternative
+                    for alternative in entry.alternatives
+                    if alternative.wait_list is not None
+                ]:
+                    grants.wait_queue.reevaluate(alternative)
                 grants.serve_queue(grants.queue(feature))
 
     def note_published_demand(self) -> None:
@@ -323,11 +331,13 @@ class DemandPublisher:
         """Return the terms, or for a proof the codes, that would do. Return () if all would."""
         asked = attempt.acquire_request
         part = next((each for each in asked.parts if each.feature == feature), asked.parts[0])
-        found = self._codes.select(feature, asked.options.code_filter or filter_for_request(part))
+        found = self._code_selector.select(
+            feature, asked.options.code_filter or filter_for_request(part)
+        )
         groups = found.groups[:MAX_CANDIDATES]
         if found.provable is not None and found.provable.needs_counting:
             return tuple(name_code(group.code) for group in groups)
-        is_any = len(found.groups) == len(self._codes.select(feature, _ANY_CODE).groups)
+        is_any = len(found.groups) == len(self._code_selector.select(feature, _ANY_CODE).groups)
         return () if is_any else tuple(group.key for group in groups)
 
     def _sum_up_site(self, now: float) -> tuple[SeatDemand, ...]:
@@ -340,8 +350,8 @@ class DemandPublisher:
             SeatDemand(
                 feature,
                 classes,
-                sum(need.most for need in needs),
-                needs[0].least,
+                sum(need.max_seats for need in needs),
+                needs[0].min_seats,
                 state.time_s - int(needs[0].waiter.entry.age_s(now)),
                 in_use.get(feature, 0),
                 self._list_requests(feature, needs, now),
@@ -360,7 +370,7 @@ class DemandPublisher:
         return tuple(
             WaitingRequest(
                 need.waiter.entry.ticket_at(self._context.name),
-                need.least,
+                need.min_seats,
                 max(1, split_queue_key(need.order[0])[0]),
                 need.waiter.condition.may_overtake,
                 int(1000 * need.waiter.entry.age_s(now)),
@@ -379,10 +389,10 @@ class DemandPublisher:
                 count -= self._count_reusable_seats(waiter.condition, classes)
             needs_proof = bool(attempt.acquire_request.parts[0].nonce)
             need = needs.setdefault(key, _Need(waiter, waiter.order, count, count, needs_proof))
-            need.least, need.most = min(need.least, count), max(need.most, count)
+            need.min_seats, need.max_seats = min(need.min_seats, count), max(need.max_seats, count)
         listed = {key[:2] for key in needs}
         for (entry, feature, classes), need in self._needs.items():
-            if entry.ways and (entry, feature) not in listed:
+            if entry.alternatives and (entry, feature) not in listed:
                 is_between_polls = need.waiter.wait_list is not None and need.waiter.decision.done()
                 has_turn = entry.ticket_at(self._context.name) in self._turns.get(feature, ())
                 if is_between_polls or has_turn:
@@ -391,24 +401,24 @@ class DemandPublisher:
 
     def _count_reusable_seats(self, condition: WaitCondition, ids: tuple[str, ...]) -> int:
         """Return how many of the seats that a request takes over may be of the classes `ids`."""
-        found = self._leased.features().get(condition.feature)
-        lease = self._leased.uplink.leases.get(condition.feature)
+        found = self._leased_seats.features().get(condition.feature)
+        lease = self._leased_seats.uplink.leases.get(condition.feature)
         if found is None or lease is None or len(ids) == len(found.classes):
             return condition.taken_over
         others = {each.terms for each in found.classes}
         others -= {each.terms for each in found.classes if each.id in ids}
-        claims = filter(None, map(self._context.state.rights.held.get, condition.taken_ids))
+        claims = filter(None, map(self._context.state.quotas.claims.get, condition.taken_ids))
         unfit = sum(count for claim in claims for terms, count in claim.terms if terms in others)
         return max(0, min(condition.taken_over - unfit, sum(lease.seats.get(id, 0) for id in ids)))
 
     def _list_fitting_classes(self, attempt: AcquireAttempt, feature: str) -> tuple[str, ...]:
         """Return the IDs of the classes of seats that would serve a request, best first."""
-        found, asked = self._leased.features().get(feature), attempt.acquire_request
+        found, asked = self._leased_seats.features().get(feature), attempt.acquire_request
         classes = found.classes if found else ()
         part = next((each for each in asked.parts if each.feature == feature), None)
         if len(classes) < 2 or part is None:
             return tuple(each.id for each in classes)
-        selection = self._codes.select(
+        selection = self._code_selector.select(
             feature, asked.options.code_filter or filter_for_request(part)
         )
         fitting = (
@@ -440,8 +450,8 @@ def name_code(code: LicenseCode) -> str:
 
 
 def _is_for_site(attempt: AcquireAttempt) -> bool:
-    wanted = attempt.acquire_request.options.code_filter
-    return wanted is not None and bool(wanted.terms)
+    code_filter = attempt.acquire_request.options.code_filter
+    return code_filter is not None and bool(code_filter.terms)
 
 
 def _without_time(row: SeatDemand) -> SeatDemand:

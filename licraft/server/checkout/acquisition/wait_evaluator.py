@@ -60,20 +60,22 @@ class WaitEvaluator:
         grants: GrantManager,
         admission: AdmissionController,
         responses: ResponseBuilder,
-        rules: PolicyEvaluator,
-        steps: JobStepManager,
-        modes: SeatModes,
-        claimer: QuotaClaimer,
+        policy_evaluator: PolicyEvaluator,
+        job_steps: JobStepManager,
+        seat_modes: SeatModes,
+        quota_claimer: QuotaClaimer,
     ) -> None:
-        self._claimer = claimer
+        self._quota_claimer = quota_claimer
         self._context = context
         self._grants = grants
         self._admission = admission
         self._responses = responses
-        self._rules = rules
-        self._steps = steps
-        self._modes = modes
-        self.quotas = QuotaChecker(context.replicated, grants.waiting.quota_waiters, steps, claimer)
+        self._policy_evaluator = policy_evaluator
+        self._job_steps = job_steps
+        self._seat_modes = seat_modes
+        self.quota_checker = QuotaChecker(
+            context.replicated, grants.wait_queue.quota_waiters, job_steps, quota_claimer
+        )
 
     def evaluate(self, attempt: AcquireAttempt) -> WaitCondition | None:
         """Return what a checkout request must wait for, such as free seats or opening hours.
@@ -87,7 +89,7 @@ class WaitEvaluator:
         request = plans.request
         if not plans.problem.opens:
             return None
-        blocker = request.asked.feature, "closed"
+        blocker = request.client_request.feature, "closed"
         return WaitCondition(
             request.feature,
             request.count,
@@ -115,14 +117,14 @@ class WaitEvaluator:
         return plans
 
     def _plan_part(
-        self, attempt: AcquireAttempt, request: SeatRequest, earlier: GrantPlans
+        self, attempt: AcquireAttempt, request: SeatRequest, earlier_plans: GrantPlans
     ) -> tuple[SeatRequest, GrantPlan] | Denied:
-        """Price and admit one part of a request, which is granted after the `earlier` parts."""
+        """Price and admit one part of a request, which is granted after `earlier_plans`."""
         client, options = attempt.acquire_request.client, attempt.acquire_request.options
-        if self._modes.lingering.has_seats:
-            options = replace(options, scope=_find_takeover_scope(attempt, request, earlier))
+        if self._seat_modes.lingering.has_seats:
+            options = replace(options, scope=_find_takeover_scope(attempt, request, earlier_plans))
         if request.booking or request.product is not None:
-            others = [each for each, _ in earlier]
+            others = [each for each, _ in earlier_plans]
             priced = self._admission.update_price(request, client, options, others)
             if isinstance(priced, Problem):
                 return Denied(request, priced)
@@ -130,19 +132,19 @@ class WaitEvaluator:
         plan = self._admission.admit(request, client, request.id, options, claim_id=request.id)
         if isinstance(plan, Problem):
             return Denied(request, plan)
-        if request.asked.feature in attempt.remote_shares:
+        if request.client_request.feature in attempt.remote_shared_seats:
             return request, GrantPlan(GrantKind.TRY_OFFERS, new_user=plan.new_user)
         if offers := self._untried_offers(attempt, plan):
             return request, GrantPlan(GrantKind.TRY_OFFERS, offers=offers, new_user=plan.new_user)
-        return self._add_earlier_parts(request, plan, earlier)
+        return self._add_earlier_parts(request, plan, earlier_plans)
 
     def _add_earlier_parts(
-        self, request: SeatRequest, plan: GrantPlan, earlier: GrantPlans
+        self, request: SeatRequest, plan: GrantPlan, earlier_plans: GrantPlans
     ) -> tuple[SeatRequest, GrantPlan] | Denied:
         """Allow for the parts that are paid with the same feature, and deny what can never fit."""
         rivals = [
             each
-            for each in earlier
+            for each in earlier_plans
             if each[0].feature == request.feature and each[1].kind is not GrantKind.TRY_OFFERS
         ]
         if rivals:
@@ -158,23 +160,26 @@ class WaitEvaluator:
 
     def _assign_checkout_id(self, request: SeatRequest, attempt: AcquireAttempt) -> SeatRequest:
         """Return the request with the id that its checkout would get if it were granted now."""
-        if request.asked.booking:  # Whether its booking serves it can change while it waits.
+        # Whether its booking serves it can change while it waits.
+        if request.client_request.booking:
             priced = self._admission.pricing.update(request, may_level=True)
             request = request if isinstance(priced, Problem) else priced
-        id, job, asked = request.id, request.booking, request.asked
+        id, job, client_request = request.id, request.booking, request.client_request
         client, ledger = attempt.acquire_request.client, self._grants.ledger
-        if asked.feature in attempt.booked_ids:
-            return structs.replace(request, id=attempt.booked_ids[asked.feature])
-        if job and self._steps.find_booked_entry(request):
-            id = self._steps.step_checkout_id(job, id)
+        if client_request.feature in attempt.booked_ids:
+            return structs.replace(request, id=attempt.booked_ids[client_request.feature])
+        if job and self._job_steps.find_booked_entry(request):
+            id = self._job_steps.step_checkout_id(job, id)
         elif request.product is not None:
             # Unlike other claims, that for a product cannot be shared with another server.
-            while self._claimer.is_claimed_elsewhere(id) and ledger.get(id) is None:
+            while self._quota_claimer.is_claimed_elsewhere(id) and ledger.get(id) is None:
                 id = client_specific_id(id, client)
-        while self._modes.sharing.has_left_seat(id, client):
+        while self._seat_modes.sharing.has_left_seat(id, client):
             id = client_specific_id(id, client)
         if not has_own_client_id(client):
-            id = self._grants.choose_checkout_id(id, asked.feature, asked.count, client)
+            id = self._grants.choose_checkout_id(
+                id, client_request.feature, client_request.count, client
+            )
         return request if id == request.id else structs.replace(request, id=id)
 
     def _untried_offers(self, attempt: AcquireAttempt, plan: GrantPlan) -> tuple[SeatOffer, ...]:
@@ -204,7 +209,9 @@ class WaitEvaluator:
                 QuotaCheckResult() if is_counted else self.check_quotas(waiter, request, plan)
             )
             if request.product is not None:
-                attempt.track_cap(request.asked.feature, quota_check.is_at_cap, self._context.now())
+                attempt.track_cap(
+                    request.client_request.feature, quota_check.is_at_cap, self._context.now()
+                )
             if quota_check.blocker is not None:
                 whole = _add_up_parts(request, plan)
                 waiting = self._build_wait_condition(attempt, plans, whole, quota_check)
@@ -259,10 +266,10 @@ class WaitEvaluator:
         """Return whether it takes no search to tell that the pool has too few seats for a part."""
         feature, queue = request.feature, self._grants.queue(request.feature)
         seats = self._context.state.table.features[feature]
-        at_most = seats.deployed - seats.commuters - self._grants.ledger.in_use.get(feature, 0)
+        at_most = seats.deployed - seats.pool_held - self._grants.ledger.in_use.get(feature, 0)
         if request.count > at_most:
             return True
-        if queue.kept or not queue.has_request_ahead(
+        if queue.placeholders or not queue.has_request_ahead(
             waiter.entry, self.queue_order(waiter, request)
         ):
             return False
@@ -274,7 +281,7 @@ class WaitEvaluator:
     ) -> QuotaCheckResult:
         """Check the quotas for one feature of a request, given its position in the queue."""
         order, claimed = self.queue_order(waiter, request), waiter.condition.quotas
-        return self.quotas.check(
+        return self.quota_checker.check(
             request, plan, order, claimed, overtakes=self._may_overtake_in_queue(request)
         )
 
@@ -282,14 +289,14 @@ class WaitEvaluator:
         self, waiter: Waiter, request: SeatRequest, quota_check: QuotaCheckResult
     ) -> bool:
         """Return whether an earlier request is waiting on the quota that blocks this one."""
-        return self.quotas.has_earlier_waiter(quota_check, self.queue_order(waiter, request))
+        return self.quota_checker.has_earlier_waiter(quota_check, self.queue_order(waiter, request))
 
     def is_short_of_seats(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether this server has too few seats, or owes them to an earlier request."""
         queue = self._grants.queue(request.feature)
         if self._context.now() < queue.paused_until_s:
             return True
-        if not (queue.ready or queue.kept):
+        if not (queue.ready or queue.placeholders):
             return request.count > self._grants.grantable_seats(queue)
         order = self.queue_order(waiter, request)
         if request.count > self._grants.grantable_seats_at(queue, order):
@@ -299,22 +306,26 @@ class WaitEvaluator:
 
     def queue_order(self, waiter: Waiter, request: SeatRequest) -> QueueOrder:
         """Return the request's sort key in its feature's queue."""
-        return self._grants.waiting.sort_key_for(waiter, self._priority(request))
+        return self._grants.wait_queue.sort_key_for(waiter, self._priority(request))
 
     def _priority(self, request: SeatRequest) -> int:
         if request.priority is not None:
             return request.priority
-        return self._rules.queue_priority(request.feature, request.client, request.product_name)
+        return self._policy_evaluator.queue_priority(
+            request.feature, request.client, request.product_name
+        )
 
     def _may_overtake_in_queue(self, request: SeatRequest) -> bool:
         if request.priority is not None:
             return request.overtakes
-        asked = request.asked
-        return self._rules.may_overtake_in_queue(
+        client_request = request.client_request
+        return self._policy_evaluator.may_overtake_in_queue(
             request.feature, request.count, request.client
         ) or (
             request.product is not None
-            and self._rules.may_overtake_in_queue(asked.feature, asked.count, asked.client)
+            and self._policy_evaluator.may_overtake_in_queue(
+                client_request.feature, client_request.count, client_request.client
+            )
         )
 
     def _build_wait_condition(
@@ -327,7 +338,7 @@ class WaitEvaluator:
         """Build the condition for waiting in the queue of `request`'s feature."""
         if len(plans) > 1 or (quota_check.blocker is not None and _has_several_quotas(plans[0][1])):
             kind = LOCAL_PREFIX + repr([_equivalence_key(*each) for each in plans])
-            ahead = self._grants.waiting.quota_waiters.seats_ahead(
+            ahead = self._grants.wait_queue.quota_waiters.seats_ahead(
                 kind, self.queue_order(attempt.waiter, request)
             )
             if ahead >= _MAX_ACTIVE_IDENTICAL * max(1, *(each.count for each, _ in plans)):
@@ -365,11 +376,11 @@ class WaitEvaluator:
                     features,
                     request.count,
                     filter_for_request(request),
-                    self._modes.matching_attributes(request),
+                    self._seat_modes.matching_attributes(request),
                 ),
             )
-            for request, way in plans
-            for group in way.groups
+            for request, plan in plans
+            for group in plan.groups
         )
 
 
@@ -385,11 +396,11 @@ def list_needed_seats(plans: GrantPlans) -> list[SeatRequest]:
 
 
 def _find_takeover_scope(
-    attempt: AcquireAttempt, request: SeatRequest, earlier: GrantPlans
+    attempt: AcquireAttempt, request: SeatRequest, earlier_plans: GrantPlans
 ) -> TakeoverScope:
     rivals = [
         (part, plan)
-        for part, plan in earlier
+        for part, plan in earlier_plans
         if part.feature == request.feature and (plan.needs_seats or plan.takeover.ended)
     ]
     last = rivals[-1][1].takeover if rivals else NO_TAKEOVER  # It includes the parts before it.
@@ -415,7 +426,7 @@ def _add_requests(earlier: SeatRequest, request: SeatRequest) -> SeatRequest:
     count = earlier.count + request.count
     if request.product is None:
         return structs.replace(request, count=count)
-    parts = (*earlier.includes, earlier.asked)
+    parts = (*earlier.includes, earlier.client_request)
     return structs.replace(request, count=count, includes=parts)
 
 

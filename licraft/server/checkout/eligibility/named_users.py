@@ -42,7 +42,7 @@ def find_place(
         return denial
     if selection is None or not (names.classes and selection.groups):
         return PlaceRequest(feature, user_key(user, state.version))
-    claim = state.rights.held.get(id)
+    claim = state.quotas.claims.get(id)
     keys = [key for key, _ in (claim.terms if claim else ()) if key in selection.by_key]
     keys = keys or _list_usable_terms(names, feature, user, selection)[:1]
     request = _build_request(feature, user, selection, keys)

@@ -21,10 +21,12 @@ from licraft.server.license.code_selection import CodeFilter, CodeSelector
 class PlaceBackfill:
     """Records the places of this server's holders and of offline users, once in a server's life."""
 
-    def __init__(self, context: ServerContext, ledger: CheckoutLedger, codes: CodeSelector) -> None:
+    def __init__(
+        self, context: ServerContext, ledger: CheckoutLedger, code_selector: CodeSelector
+    ) -> None:
         self._context = context
         self._ledger = ledger
-        self._codes = codes
+        self._code_selector = code_selector
         self._has_started = False
 
     def tick(self) -> None:
@@ -42,20 +44,22 @@ class PlaceBackfill:
             await asyncio.sleep(0)
 
     def _iter_batches(self) -> Iterator[list[PlaceRequest | None]]:
-        for id, kept in list(self._context.state.kept.items()):
-            if kept.purpose is HoldPurpose.OFFLINE and not kept.written_off:
-                yield [self._find_missing_place(id, kept.feature, kept.client.user)]
+        for id, holding in list(self._context.state.pool_held.items()):
+            if holding.purpose is HoldPurpose.OFFLINE and not holding.written_off:
+                yield [self._find_missing_place(id, holding.feature, holding.client.user)]
         for part in self._ledger.iter_batches():
             yield [self._find_missing_place(c.id, c.feature, c.client.user) for c in part]
 
     def _find_missing_place(self, id: str, feature: str, user: str) -> PlaceRequest | None:
         state = self._context.state
-        names, claim = state.named_users.get(feature), state.rights.held.get(id)
+        names, claim = state.named_users.get(feature), state.quotas.claims.get(id)
         listed = names.users.get(user_key(user)) if names else None
         if listed is None or listed.used or not listed.first_used_s:
             return None
-        wanted = CodeFilter()
+        code_filter = CodeFilter()
         if claim is not None:
-            wanted = CodeFilter(claim.version or None, vendors=() if claim.proved else None)
-        place = find_place(state, feature, user, self._codes.select(feature, wanted), id)
+            code_filter = CodeFilter(claim.version or None, vendors=() if claim.proved else None)
+        place = find_place(
+            state, feature, user, self._code_selector.select(feature, code_filter), id
+        )
         return place if isinstance(place, PlaceRequest) else None

@@ -191,7 +191,9 @@ class PolicyEvaluator:
     def find_unsupported_rules(self, policy: Policy) -> list[PolicyIssue]:
         """Return an error for each policy rule that a server of an older release would ignore."""
         servers = self._replicated.state.servers
-        versions = {name: server.knows for name, server in servers.items() if server.incarnation}
+        versions = {
+            name: server.max_state_version for name, server in servers.items() if server.incarnation
+        }
         return list(find_unsupported_rules(policy, versions))
 
     def check_access(
@@ -216,9 +218,9 @@ class PolicyEvaluator:
         if cache_key not in self._denial_cache:
             if len(self._denial_cache) >= MAX_CACHED_DECISIONS:
                 self._denial_cache.clear()
-            person = self._make_policy_client(cache_key)
+            policy_client = self._make_policy_client(cache_key)
             self._denial_cache[cache_key] = _evaluate_access(
-                policy, feature, person, self._pool_time()
+                policy, feature, policy_client, self._pool_time()
             )
         return self._denial_cache[cache_key]
 
@@ -233,14 +235,14 @@ class PolicyEvaluator:
         if denial is not None or (denial := self.check_access(feature, client, at_s)) is None:
             return denial
         at = self._pool_time() if at_s is None else to_utc_datetime(at_s)
-        person = self._make_policy_client(_make_cache_key(feature, client))
-        rule = self.current.find_access_rule(feature, person, at)
+        policy_client = self._make_policy_client(_make_cache_key(feature, client))
+        rule = self.current.find_access_rule(feature, policy_client, at)
         return None if self.current.covers(rule, product) else denial
 
     def _make_policy_client(self, key: _CacheKey) -> PolicyClient:
         _, user, host, address, project, app, display = key
-        person = PolicyClient(user, host, address, project or "", app, display or "")
-        return self._ldap.add_groups(person)
+        client = PolicyClient(user, host, address, project or "", app, display or "")
+        return self._ldap.add_groups(client)
 
     def _pool_time(self) -> datetime:
         return to_utc_datetime(self._replicated.state.time_s)
@@ -262,18 +264,21 @@ class PolicyEvaluator:
         if verb not in policy.rule_types:
             return None
         at = self._pool_time() if at_s is None else to_utc_datetime(int(at_s))
-        person = self._make_policy_client(_make_cache_key(feature, client))
-        own = policy.find_first_rule(verb, product, person, at) if product else None
-        return own or policy.find_first_rule(verb, feature, person, at)
+        policy_client = self._make_policy_client(_make_cache_key(feature, client))
+        own = policy.find_first_rule(verb, product, policy_client, at) if product else None
+        return own or policy.find_first_rule(verb, feature, policy_client, at)
 
     def queue_priority(self, feature: str, client: ClientInfo | None, product: str = "") -> int:
         """Return the client's priority in the feature's queue. Lower values are served first."""
         policy = self.policy
         if policy.rule_types.isdisjoint(("priority", "reserve")):
             return DEFAULT_PRIORITY
-        person, at = self._make_policy_client(_make_cache_key(feature, client)), self._pool_time()
-        own = policy.queue_priority(product, person, at) if product else DEFAULT_PRIORITY
-        return policy.queue_priority(feature, person, at) if own == DEFAULT_PRIORITY else own
+        policy_client, at = (
+            self._make_policy_client(_make_cache_key(feature, client)),
+            self._pool_time(),
+        )
+        own = policy.queue_priority(product, policy_client, at) if product else DEFAULT_PRIORITY
+        return policy.queue_priority(feature, policy_client, at) if own == DEFAULT_PRIORITY else own
 
     def may_overtake_in_queue(self, feature: str, count: int, client: ClientInfo | None) -> bool:
         """Return whether a request for `count` seats may be served before larger waiting ones."""
@@ -294,10 +299,15 @@ class PolicyEvaluator:
         if cache_key not in self._demand_cache:
             if len(self._demand_cache) >= MAX_CACHED_DECISIONS:
                 self._demand_cache.clear()
-            person = self._make_policy_client(cache_key)
+            policy_client = self._make_policy_client(cache_key)
             versions = self._count_versions(feature)
             self._demand_cache[cache_key] = policy.quota_demand(
-                feature, person, self._pool_time(), versions, product, self._list_sold(feature)
+                feature,
+                policy_client,
+                self._pool_time(),
+                versions,
+                product,
+                self._list_sold(feature),
             )
         return self._demand_cache[cache_key]
 
@@ -344,9 +354,9 @@ class PolicyEvaluator:
         if cache_key not in self._keys_cache:
             if len(self._keys_cache) >= MAX_CACHED_DECISIONS:
                 self._keys_cache.clear()
-            person = self._make_policy_client(cache_key[0])
+            policy_client = self._make_policy_client(cache_key[0])
             self._keys_cache[cache_key] = self.current.update_quota_keys(
-                feature, person, keys, product, self._list_sold(feature)
+                feature, policy_client, keys, product, self._list_sold(feature)
             )
         found = self._keys_cache[cache_key]
         return None if set(found) == set(keys) else found
@@ -416,14 +426,14 @@ def _make_cache_key(feature: str, client: ClientInfo | None) -> _CacheKey:
 
 
 def _evaluate_access(
-    policy: Policy, feature: str, person: PolicyClient, at: datetime
+    policy: Policy, feature: str, client: PolicyClient, at: datetime
 ) -> Problem | None:
     """Return a denial quoting the deciding rule and its line number, or None if allowed."""
-    rule = policy.find_access_rule(feature, person, at)
+    rule = policy.find_access_rule(feature, client, at)
     if rule is None or rule.is_allow_rule:
         return None
-    whom = person.user or person.host or "this client"
-    opens = policy.next_allowed_time(feature, person, at)
+    whom = client.user or client.host or "this client"
+    opens = policy.next_allowed_time(feature, client, at)
     until = f" until {_format_opening_time(opens, at, policy.zone)}" if opens else ""
     detail = f"closed to {whom}{until} by line {rule.line} of policy {policy.number}"
     detail += f", `{rule}`"
@@ -432,7 +442,7 @@ def _evaluate_access(
     elif (
         not opens
         and rule.subjects.everyone
-        and (named := _find_rule_ignoring_case(policy, feature, person))
+        and (named := _find_rule_ignoring_case(policy, feature, client))
     ):
         detail += (
             f"; line {named.line} allows `{named.people}`, which differs from {whom} only in "
@@ -452,10 +462,10 @@ def _format_opening_time(opens: datetime, at: datetime, zone: tzinfo) -> str:
 
 
 def _find_rule_ignoring_case(
-    policy: Policy, feature: str, person: PolicyClient
+    policy: Policy, feature: str, client: PolicyClient
 ) -> PolicyRule | None:
     """Return an allow rule that would match this user or host if names were case-insensitive."""
-    names = {fold_name(f"={kind} {getattr(person, kind)}") for kind in ("user", "host")}
+    names = {fold_name(f"={kind} {getattr(client, kind)}") for kind in ("user", "host")}
     for rule in policy.rules_for(feature):
         groups = [rule.subjects, *rule.subjects.groups]
         if rule.is_allow_rule and not all(

@@ -49,16 +49,16 @@ class Pricing:
     def __init__(
         self,
         replicated: ReplicatedState,
-        licenses: LicenseManager,
-        signer: ProofSigner,
-        codes: CodeSelector,
+        license_manager: LicenseManager,
+        proof_signer: ProofSigner,
+        code_selector: CodeSelector,
     ) -> None:
         self._replicated = replicated
-        self._licenses = licenses
-        self._signer = signer
-        self._codes = codes
-        self._terms = licenses.terms
-        self._fixed: dict[tuple[str, int], tuple[int, LicensedPrice, Product]] = {}
+        self._license_manager = license_manager
+        self._proof_signer = proof_signer
+        self._code_selector = code_selector
+        self._terms = license_manager.terms
+        self._fixed_prices: dict[tuple[str, int], tuple[int, LicensedPrice, Product]] = {}
         """The units, price and product for each feature and count with one unleveled price."""
 
     @property
@@ -69,120 +69,162 @@ class Pricing:
         """Return whether a request might be served from more than its feature's own seats."""
         if request.booking and self.is_product(request.feature):
             return True  # It may have been booked at a price that has expired.
-        return request.feature in self._licenses.terms.prices or bool(request.alternatives)
+        return request.feature in self._license_manager.terms.prices or bool(request.alternatives)
 
     def list_alternatives(
         self,
         request: CheckoutRequest,
         *,
         may_level: bool = True,
-        wanted: CodeFilter | None = None,
+        code_filter: CodeFilter | None = None,
     ) -> list[SeatRequest]:
         """Return a request for each way to serve `request`, best first. There is at least one.
 
-        `wanted` is what it requires of a license code, if that is more than its body says.
+        `code_filter` is what it requires of a license code, if that is more than its body says.
         """
         if request.alternatives is UNSET:
-            if wanted or request.nonce or request.version or request.options or request.booking:
-                return self._list_payments(request, may_level, wanted)
+            if (
+                code_filter
+                or request.nonce
+                or request.version
+                or request.options
+                or request.booking
+            ):
+                return self._list_payments(request, may_level, code_filter)
             return self._list_with_cache(request, may_level)
         return [
             each
             for feature in dict.fromkeys((request.feature, *request.alternatives))
             for each in self._list_payments(
-                structs.replace(request, feature=feature, alternatives=UNSET), may_level, wanted
+                structs.replace(request, feature=feature, alternatives=UNSET),
+                may_level,
+                code_filter,
             )
         ]
 
-    def _list_with_cache(self, asked: CheckoutRequest, may_level: bool) -> list[SeatRequest]:
+    def _list_with_cache(
+        self, client_request: CheckoutRequest, may_level: bool
+    ) -> list[SeatRequest]:
         """Do the same as `_list_payments` for the most frequent kind of request, but faster."""
-        if self._terms is not self._licenses.terms or len(self._fixed) > _MAX_CACHE_ENTRIES:
-            self._terms, self._fixed = self._licenses.terms, {}
-        key = asked.feature, asked.count
-        if (known := self._fixed.get(key)) is not None:
-            return [_make_request(asked, known[0], known[1], known[2])]
-        found = self._list_payments(asked, may_level, None)
+        if (
+            self._terms is not self._license_manager.terms
+            or len(self._fixed_prices) > _MAX_CACHE_ENTRIES
+        ):
+            self._terms, self._fixed_prices = self._license_manager.terms, {}
+        key = client_request.feature, client_request.count
+        if (known := self._fixed_prices.get(key)) is not None:
+            return [_make_request(client_request, known[0], known[1], known[2])]
+        found = self._list_payments(client_request, may_level, None)
         only = found[0]
         if len(found) == 1 and only.product and only.price and not only.price.price.level:
-            self._fixed[key] = only.count, only.price, only.product
+            self._fixed_prices[key] = only.count, only.price, only.product
         return found
 
     def _list_payments(
-        self, asked: CheckoutRequest, may_level: bool, wanted: CodeFilter | None
+        self, client_request: CheckoutRequest, may_level: bool, code_filter: CodeFilter | None
     ) -> list[SeatRequest]:
         """Return a request for each way to pay: booked seats, own seats and each price."""
-        if asked.booking and (steps := self._list_job_steps(asked)):
+        if client_request.booking and (steps := self._list_job_steps(client_request)):
             return steps
-        steps = self._list_steps_on_units(asked) if asked.booking else []
-        seats = self._state.table.features.get(asked.feature)
+        steps = self._list_steps_on_units(client_request) if client_request.booking else []
+        seats = self._state.table.features.get(client_request.feature)
         has_own = seats is not None and seats.status is CodeStatus.VALID
-        prices, is_proved = self._select_prices(asked, wanted)
-        wanted = wanted or (filter_for_request(asked) if asked.nonce else None)
-        if has_own and wanted is not None and asked.nonce:
+        prices, is_proved = self._select_prices(client_request, code_filter)
+        code_filter = code_filter or (
+            filter_for_request(client_request) if client_request.nonce else None
+        )
+        if has_own and code_filter is not None and client_request.nonce:
             # The client would reject seats without a proof.
-            has_proof = self._codes.select(asked.feature, wanted).provable is not None
+            has_proof = (
+                self._code_selector.select(client_request.feature, code_filter).provable is not None
+            )
             has_own = has_proof or not is_proved
             if has_proof and not is_proved:
                 prices, steps = [], []
-        found: list[SeatRequest] = [request_own_seats(asked)] if has_own or not prices else []
+        found: list[SeatRequest] = (
+            [request_own_seats(client_request)] if has_own or not prices else []
+        )
         for price in prices:
-            found.append(self._build_request(asked, price, may_level))
-        if asked.booking and self._is_booked(asked):
+            found.append(self._build_request(client_request, price, may_level))
+        if client_request.booking and self._is_booked(client_request):
             found[0].booking = UNSET  # Its booking cannot pay for it.
         return sorted(steps + found, key=_rank_by_cost)
 
     def list_choices(self, parts: Sequence[CheckoutRequest]) -> list[list[SeatRequest]]:
         """Return the ways for each of several features. A suite that serves more comes first."""
         choices = [self.list_alternatives(part) for part in parts]
-        users = Counter(way.member.group for ways in choices for way in ways if way.member)
+        users = Counter(
+            seat_request.member.group
+            for alternatives in choices
+            for seat_request in alternatives
+            if seat_request.member
+        )
 
-        def rank(way: SeatRequest) -> tuple[int, int]:
-            return _rank_by_cost(way), -users[way.member.group] if way.member else -1
+        def rank(seat_request: SeatRequest) -> tuple[int, int]:
+            return _rank_by_cost(seat_request), -users[
+                seat_request.member.group
+            ] if seat_request.member else -1
 
-        return [sorted(ways, key=rank) for ways in choices]
+        return [sorted(alternatives, key=rank) for alternatives in choices]
 
     def _select_prices(
-        self, asked: CheckoutRequest, wanted: CodeFilter | None = None
+        self, client_request: CheckoutRequest, code_filter: CodeFilter | None = None
     ) -> tuple[list[LicensedPrice], bool]:
         """Return the prices that fit a request, and whether they come with a license proof."""
-        if wanted is None and (asked.nonce or asked.version or asked.options):
-            wanted = filter_for_request(asked)
-        if wanted is not None and wanted.vendors is not None:
-            provable = self._signer.provable_prices(asked.feature, wanted.vendors)
-            if prices := _keep_fitting(provable, asked.count, wanted):
+        if code_filter is None and (
+            client_request.nonce or client_request.version or client_request.options
+        ):
+            code_filter = filter_for_request(client_request)
+        if code_filter is not None and code_filter.vendors is not None:
+            provable = self._proof_signer.provable_prices(
+                client_request.feature, code_filter.vendors
+            )
+            if prices := _keep_fitting(provable, client_request.count, code_filter):
                 return prices, True
-        licensed = self._licenses.terms.licensed_prices(asked.feature)
-        return _keep_fitting(licensed, asked.count, wanted), False
+        licensed = self._license_manager.terms.licensed_prices(client_request.feature)
+        return _keep_fitting(licensed, client_request.count, code_filter), False
 
     def _build_request(
-        self, asked: CheckoutRequest, licensed: LicensedPrice, may_level: bool
+        self, client_request: CheckoutRequest, licensed: LicensedPrice, may_level: bool
     ) -> SeatRequest:
         price = licensed.price
-        group, owner = self._find_group(asked, price) if may_level and price.level else ("", ())
-        member, units = None, price.units_for(asked.count) or 0
+        group, owner = (
+            self._find_group(client_request, price) if may_level and price.level else ("", ())
+        )
+        member, units = None, price.units_for(client_request.count) or 0
         if group:
-            member = make_member(asked.feature, asked.count, price, group, licensed.key)
-            units = self._state.rights.cost_of_joining(member)
-        product = Product(asked.feature, asked.count, group, licensed.key, asked.version or None)
-        request = _make_request(asked, units, licensed, product)
+            member = make_member(
+                client_request.feature, client_request.count, price, group, licensed.key
+            )
+            units = self._state.quotas.cost_of_joining(member)
+        product = Product(
+            client_request.feature,
+            client_request.count,
+            group,
+            licensed.key,
+            client_request.version or None,
+        )
+        request = _make_request(client_request, units, licensed, product)
         request.member, request.owner = member, owner
         return request
 
-    def _find_group(self, asked: CheckoutRequest, price: Price) -> tuple[str, tuple[str, ...]]:
+    def _find_group(
+        self, client_request: CheckoutRequest, price: Price
+    ) -> tuple[str, tuple[str, ...]]:
         """Return the name and the owner of a client's group, or "" if it lacks an attribute."""
-        names = {kind: getattr(asked.client, kind, "") or "" for kind in price.level}
+        names = {kind: getattr(client_request.client, kind, "") or "" for kind in price.level}
         if not all(names.values()):
             return "", ()
         user, host = names.pop("user", ""), names.pop("host", "")
         others = [(kind, name.lower()) for kind, name in names.items()]
         group = make_group_name(price.paid_with, *user_host_key(user, host), others)
-        if asked.nonce:
+        if client_request.nonce:
             group += self._find_group_suffix(
-                price.paid_with, parse_vendor_fingerprints(asked.nonce)
+                price.paid_with, parse_vendor_fingerprints(client_request.nonce)
             )
         # Users of different domains, and hosts too, can have the same key. Their groups are told
         # apart by plus signs, and one that has ended leaves a gap.
-        groups, unused = self._state.rights.groups, list[str]()
+        groups, unused = self._state.quotas.groups, list[str]()
         while len(unused) <= _MAX_GAPS:
             if (known := groups.get(group)) is None:
                 unused.append(group)
@@ -193,18 +235,21 @@ class Pricing:
 
     # -- license proofs -----------------------------------------------------------------------
 
-    def can_prove(self, asked: CheckoutRequest) -> bool:
+    def can_prove(self, client_request: CheckoutRequest) -> bool:
         """Return whether a price, or the feature's own seats, would give a request its proof."""
-        wanted = filter_for_request(asked)
-        _, is_proved = self._select_prices(asked, wanted)
-        return is_proved or self._codes.select(asked.feature, wanted).provable is not None
+        code_filter = filter_for_request(client_request)
+        _, is_proved = self._select_prices(client_request, code_filter)
+        return (
+            is_proved
+            or self._code_selector.select(client_request.feature, code_filter).provable is not None
+        )
 
     def _find_group_suffix(self, feature: str, vendors: tuple[str, ...]) -> str:
         """Return what sets apart the groups whose members get a proof from these vendors.
 
         That is "" unless other groups might hold units that the vendors have not licensed.
         """
-        provable = self._signer.provable_seats(feature, vendors)
+        provable = self._proof_signer.provable_seats(feature, vendors)
         seats = self._state.table.features.get(feature)
         has_others = provable.is_partial or (provable.seats and seats and seats.excess_seats)
         return f" proved by {','.join(provable.signers)}" if has_others else ""
@@ -213,8 +258,8 @@ class Pricing:
         self, feature: str, product: Product, vendors: tuple[str, ...]
     ) -> LicensedPrice | None:
         """Return the vendors' price that a holder has paid, or else the one that succeeds it."""
-        prices = self._signer.provable_prices(product.feature, vendors)
-        paid = self._licenses.terms.price_of(feature, product)
+        prices = self._proof_signer.provable_prices(product.feature, vendors)
+        paid = self._license_manager.terms.price_of(feature, product)
         if paid is not None and paid.key == product.terms:  # Its options are still known.
             prices = tuple([each for each in prices if each.options == paid.options])
         return find_current_price(prices, feature, product)
@@ -251,16 +296,18 @@ class Pricing:
     ) -> bool:
         """Return whether the claimed seats, which include `product`, fit the vendors' own cap."""
         price = provable.price
-        caps = {e.key: e.price.cap for e in self._licenses.terms.licensed_prices(product.feature)}
+        caps = {
+            e.key: e.price.cap for e in self._license_manager.terms.licensed_prices(product.feature)
+        }
         if price.cap is None or (caps.get(product.terms) == price.cap and not is_held):
             return True  # Its claim has been checked against this cap.
-        claim = self._state.rights.held.get(id)
+        claim = self._state.quotas.claims.get(id)
         own = claim.product if claim else None
         if own is not None and own.terms == provable.key and 0 < own.signer_cap <= price.cap:
             return True  # Later claims can only have filled the caps of other signers.
         others = tuple(caps.keys() - {provable.key, product.terms})
         demand = ProductDemand(ProductClaim(product.feature, product.seats), other_terms=others)
-        used = self._state.rights.count_capped_seats(price.paid_with, demand)
+        used = self._state.quotas.count_capped_seats(price.paid_with, demand)
         # A step is admitted in place of its booking's idle seats, so those do not count against it.
         entry = self._state.find_lending_entry(id) if id else ""
         idle = admission.find_replaced_claim(self._state, entry) if entry else None
@@ -272,171 +319,196 @@ class Pricing:
 
     def update(self, request: SeatRequest, *, may_level: bool) -> SeatRequest | Problem:
         """Return a waiting request at the current price, or a denial if that price is gone."""
-        asked = request.asked
-        steps = self._list_job_steps(asked) if asked.booking else []
+        client_request = request.client_request
+        steps = self._list_job_steps(client_request) if client_request.booking else []
         if request.booking and request.price and not steps:
-            steps = self._list_steps_on_units(asked)
+            steps = self._list_steps_on_units(client_request)
         if steps:
             alike = [step for step in steps if step.price == request.price] or steps
             return structs.replace(alike[0], id=request.id)
         if request.price is None or request.is_fixed:
             return request
-        new = self.find_request(asked, request.feature, request.price.key, may_level=may_level)
+        new = self.find_request(
+            client_request, request.feature, request.price.key, may_level=may_level
+        )
         if new is not None:
             new.id = request.id
             return new
-        if self._select_prices(asked)[0]:
-            detail = f"the price of {asked.feature} has just changed: try again"
+        if self._select_prices(client_request)[0]:
+            detail = f"the price of {client_request.feature} has just changed: try again"
             return Problem(503, DenialCode.NO_QUORUM, detail, retry_after=0.1)
-        return self.explain_denial(asked)
+        return self.explain_denial(client_request)
 
     def find_request(
-        self, asked: CheckoutRequest, feature: str, key: str, *, may_level: bool
+        self, client_request: CheckoutRequest, feature: str, key: str, *, may_level: bool
     ) -> SeatRequest | None:
         """Return the request that pays with `feature`, at the price `key` if that still exists."""
-        prices = self._select_prices(asked)[0]
+        prices = self._select_prices(client_request)[0]
         alike = [each for each in prices if each.price.paid_with == feature]
         price = next((each for each in alike if each.key == key), alike[0] if alike else None)
-        return None if price is None else self._build_request(asked, price, may_level)
+        return None if price is None else self._build_request(client_request, price, may_level)
 
     def with_group_cost(
-        self, request: SeatRequest, old_id: str, earlier: Sequence[ProductClaim]
+        self, request: SeatRequest, old_id: str, earlier_claims: Sequence[ProductClaim]
     ) -> SeatRequest:
-        """Return a leveled request that replaces `old_id` and joins after `earlier` members."""
-        if request.member is None or not (old_id or earlier):
+        """Return a leveled request that replaces `old_id` and joins after `earlier_claims`."""
+        if request.member is None or not (old_id or earlier_claims):
             return request
-        cost = self._state.rights.cost_of_joining(request.member, old_id, earlier)
+        cost = self._state.quotas.cost_of_joining(request.member, old_id, earlier_claims)
         return structs.replace(request, count=cost)
 
     # -- bookings -----------------------------------------------------------------------------
 
-    def _is_booked(self, asked: CheckoutRequest) -> bool:
+    def _is_booked(self, client_request: CheckoutRequest) -> bool:
         """Return whether the request's job has booked the feature by its own name."""
-        booking = self._state.bookings.get(asked.booking or "")
-        return booking is not None and asked.feature in booking.features
+        booking = self._state.bookings.get(client_request.booking or "")
+        return booking is not None and client_request.feature in booking.features
 
-    def _list_job_steps(self, asked: CheckoutRequest) -> list[SeatRequest]:
+    def _list_job_steps(self, client_request: CheckoutRequest) -> list[SeatRequest]:
         """Return the ways to serve a request from seats that were booked by its feature's name."""
-        if not self._is_booked(asked):
+        if not self._is_booked(client_request):
             return []
-        booked = self._state.kept.get(booked_seats_id(asked.booking or "", asked.feature))
-        prices, is_proved = self._select_prices(asked)
-        steps = [self._build_step(asked, each) for each in prices]
+        booked = self._state.pool_held.get(
+            booked_seats_id(client_request.booking or "", client_request.feature)
+        )
+        prices, is_proved = self._select_prices(client_request)
+        steps = [self._build_step(client_request, each) for each in prices]
         if booked is None:  # It has not begun, and the step waits in some feature's queue.
-            has_own = asked.feature in self._state.table.features or not steps
-            return [request_own_seats(asked)] if has_own else steps[:1]
-        own = self._codes.select(asked.feature, filter_for_request(asked))
+            has_own = client_request.feature in self._state.table.features or not steps
+            return [request_own_seats(client_request)] if has_own else steps[:1]
+        own = self._code_selector.select(client_request.feature, filter_for_request(client_request))
         if booked.product is None:
             needs_price = prices and (not own.groups or (is_proved and own.provable is None))
-            return [] if needs_price else [request_own_seats(asked)]
+            return [] if needs_price else [request_own_seats(client_request)]
         if own.provable is not None and not is_proved:
             return []  # Only the feature's own seats have a proof.
-        return self._select_booked_prices(asked, steps, booked, booked.product)
+        return self._select_booked_prices(client_request, steps, booked, booked.product)
 
-    def _list_steps_on_units(self, asked: CheckoutRequest) -> list[SeatRequest]:
+    def _list_steps_on_units(self, client_request: CheckoutRequest) -> list[SeatRequest]:
         """Return the ways to pay for a product with units that its job has booked."""
-        steps = (self._build_step(asked, each) for each in self._select_prices(asked)[0])
-        job = asked.booking or ""
+        steps = (
+            self._build_step(client_request, each)
+            for each in self._select_prices(client_request)[0]
+        )
+        job = client_request.booking or ""
         return [
             structs.replace(step, uses_booked_units=True)
             for step in steps
             if self._has_booked_units(step, job)
         ]
 
-    def _build_step(self, asked: CheckoutRequest, price: LicensedPrice) -> SeatRequest:
-        return structs.replace(self._build_request(asked, price, False), booking=asked.booking)
+    def _build_step(self, client_request: CheckoutRequest, price: LicensedPrice) -> SeatRequest:
+        return structs.replace(
+            self._build_request(client_request, price, False), booking=client_request.booking
+        )
 
     def _select_booked_prices(
         self,
-        asked: CheckoutRequest,
+        client_request: CheckoutRequest,
         steps: list[SeatRequest],
         booked: PoolHeldSeats,
         product: Product,
     ) -> list[SeatRequest]:
         """Return the `steps` that a booked product can pay for, with the booked price first."""
         paid = find_current_price(
-            self._licenses.terms.licensed_prices(asked.feature), booked.feature, product
+            self._license_manager.terms.licensed_prices(client_request.feature),
+            booked.feature,
+            product,
         )
         steps = [step for step in steps if step.feature == booked.feature]
-        if asked.count <= product.seats:  # Otherwise, the booking denies it.
+        if client_request.count <= product.seats:  # Otherwise, the booking denies it.
             steps = [step for step in steps if step.count <= booked.count]
         same = [step for step in steps if paid and step.price and step.price.key == paid.key]
         others = [step for step in steps if step not in same]
         return same + others if self._state.version >= admission.SINCE else same
 
     def _has_booked_units(self, step: SeatRequest, job: str) -> bool:
-        booked = self._state.kept.get(booked_seats_id(job, step.feature))
+        booked = self._state.pool_held.get(booked_seats_id(job, step.feature))
         if booked is None or self._state.version < admission.SINCE:
             return False
         user = step.client.user if step.client else ""
         return 0 < step.count <= booked.count and is_same_user(booked.client.user, user)
 
-    def price_booking(self, kept: PoolHeldSeats, seats: int) -> int | None:
+    def price_booking(self, holding: PoolHeldSeats, seats: int) -> int | None:
         """Return the units that booked seats of a product would cost if there were `seats`."""
-        found = self._find_booked_price(kept, CheckoutRequest(kept.requested_feature, seats))
+        found = self._find_booked_price(holding, CheckoutRequest(holding.requested_feature, seats))
         return None if found is None else found.count
 
-    def enlarge_booking(self, kept: PoolHeldSeats, more: CheckoutRequest) -> SeatRequest | Problem:
-        """Return the request for the units that add `more` to the booked seats `kept`."""
-        if kept.product is None:
-            return request_own_seats(more)
-        total = structs.replace(more, count=kept.product.seats + more.count)
-        whole = self._find_booked_price(kept, total)
+    def enlarge_booking(
+        self, holding: PoolHeldSeats, added: CheckoutRequest
+    ) -> SeatRequest | Problem:
+        """Return the request for the units that add `added` to the booked seats `holding`."""
+        if holding.product is None:
+            return request_own_seats(added)
+        total = structs.replace(added, count=holding.product.seats + added.count)
+        whole = self._find_booked_price(holding, total)
         if whole is None or whole.price is None:
             return self.explain_denial(total)
-        request = self._build_request(more, whole.price, False)
-        request.count, request.is_fixed = max(0, whole.count - kept.count), True
+        request = self._build_request(added, whole.price, False)
+        request.count, request.is_fixed = max(0, whole.count - holding.count), True
         return request
 
-    def _find_booked_price(self, kept: PoolHeldSeats, asked: CheckoutRequest) -> SeatRequest | None:
-        key = kept.product.terms if kept.product else ""
-        return self.find_request(asked, kept.feature, key, may_level=False)
+    def _find_booked_price(
+        self, holding: PoolHeldSeats, client_request: CheckoutRequest
+    ) -> SeatRequest | None:
+        key = holding.product.terms if holding.product else ""
+        return self.find_request(client_request, holding.feature, key, may_level=False)
 
     # -- denials ------------------------------------------------------------------------------
 
     def is_product(self, feature: str) -> bool:
         """Return whether the license has a price code for a feature, whether valid or not."""
-        return feature in self._licenses.terms.price_statuses
+        return feature in self._license_manager.terms.price_statuses
 
-    def explain_denial(self, asked: CheckoutRequest) -> Problem:
+    def explain_denial(self, client_request: CheckoutRequest) -> Problem:
         """Explain why none of a product's price codes fits a request."""
-        feature, terms = asked.feature, self._licenses.terms
-        prices, wanted = terms.licensed_prices(feature), filter_for_request(asked)
-        current = [each for each in prices if covers_version(each.code.version, wanted.version)]
-        fitting = [each for each in current if has_options(each.options, wanted.options)]
+        feature, terms = client_request.feature, self._license_manager.terms
+        prices, code_filter = terms.licensed_prices(feature), filter_for_request(client_request)
+        current = [
+            each for each in prices if covers_version(each.code.version, code_filter.version)
+        ]
+        fitting = [each for each in current if has_options(each.options, code_filter.options)]
         if not prices:
             summary = explain_code_status(CodeStatus.REMOVED, None, None)
             if feature in terms.price_statuses:
                 code, status = terms.price_statuses[feature]
                 summary = explain_code_status(status, code.starts, code.expires)
         elif not current:
-            summary = f"it is licensed up to version {prices[-1].code.version}, not {asked.version}"
+            summary = (
+                f"it is licensed up to version {prices[-1].code.version}, not "
+                f"{client_request.version}"
+            )
         elif not fitting:
-            summary = f"no price code has {' and '.join(wanted.options)}"
-        elif all(each.price.units_for(asked.count) is None for each in fitting):
-            most = max(each.price.steps[-1][0] for each in fitting)
-            summary = f"{asked.count} requested, but its price table ends at {most}"
+            summary = f"no price code has {' and '.join(code_filter.options)}"
+        elif all(each.price.units_for(client_request.count) is None for each in fitting):
+            maximum = max(each.price.steps[-1][0] for each in fitting)
+            summary = f"{client_request.count} requested, but its price table ends at {maximum}"
         else:
             summary = "no price code covers the seats that were booked"
         return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
 
 
-def _rank_by_cost(way: SeatRequest) -> int:
-    is_price = way.product is not None
-    return rank_payment(way.count, way.member, is_price=is_price, is_booked=bool(way.booking))
+def _rank_by_cost(seat_request: SeatRequest) -> int:
+    is_price = seat_request.product is not None
+    return rank_payment(
+        seat_request.count,
+        seat_request.member,
+        is_price=is_price,
+        is_booked=bool(seat_request.booking),
+    )
 
 
 def _make_request(
-    asked: CheckoutRequest, units: int, price: LicensedPrice, product: Product
+    client_request: CheckoutRequest, units: int, price: LicensedPrice, product: Product
 ) -> SeatRequest:
     # The version and the options are required of the price code, not of the units.
     return SeatRequest(
-        asked,
+        client_request,
         price.price.paid_with,
         units,
-        asked.id or "",
-        asked.client,
-        asked.nonce,
+        client_request.id or "",
+        client_request.client,
+        client_request.nonce,
         UNSET,
         None,
         UNSET,
@@ -446,17 +518,17 @@ def _make_request(
 
 
 def _keep_fitting(
-    prices: Sequence[LicensedPrice], count: int, wanted: CodeFilter | None
+    prices: Sequence[LicensedPrice], count: int, code_filter: CodeFilter | None
 ) -> list[LicensedPrice]:
     return [
         each
         for each in prices
         if each.price.units_for(count) is not None
         and (
-            wanted is None
+            code_filter is None
             or (
-                covers_version(each.code.version, wanted.version)
-                and has_options(each.options, wanted.options)
+                covers_version(each.code.version, code_filter.version)
+                and has_options(each.options, code_filter.options)
             )
         )
     ]

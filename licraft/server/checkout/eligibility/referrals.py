@@ -36,14 +36,14 @@ class ParentReferrals:
     def __init__(
         self,
         responses: ResponseBuilder,
-        rules: PolicyEvaluator,
-        licenses: LicenseManager,
+        policy_evaluator: PolicyEvaluator,
+        license_manager: LicenseManager,
         denials: DenialTracker,
     ) -> None:
         self._denials = denials
         self._responses = responses
-        self._rules = rules
-        self._licenses = licenses
+        self._policy_evaluator = policy_evaluator
+        self._license_manager = license_manager
 
     def check_out(
         self, checkout: Callable[[_Request], _Outcome[_Grant]], request: _Request
@@ -104,14 +104,17 @@ class ParentReferrals:
         if site is None:
             return False
         for feature in self._list_features(request):
-            denial = self._rules.check_access(feature, request.client)
+            denial = self._policy_evaluator.check_access(feature, request.client)
             if feature in site.uplink.catalog.refused or (denial and denial.say == COMPANY_WIDE):
                 return True
         return False
 
     def _has_reservation(self, request: _Request) -> bool:
         features = self._list_features(request)
-        return any(self._rules.find_rule(RESERVED_AT_PARENT, f, request.client) for f in features)
+        return any(
+            self._policy_evaluator.find_rule(RESERVED_AT_PARENT, f, request.client)
+            for f in features
+        )
 
     def _list_features(self, request: _Request) -> list[str]:
         """Return the features that a request names, and those that could pay for them."""
@@ -119,6 +122,6 @@ class ParentReferrals:
             names = [request.feature, *(request.alternatives or ())]
         else:
             names = list(request.features)
-        terms = self._licenses.terms
+        terms = self._license_manager.terms
         products = (name for name in names if name in terms.prices)
         return names + [p.price.paid_with for name in products for p in terms.licensed_prices(name)]

@@ -53,14 +53,14 @@ class CheckinProcessor:
         context: ServerContext,
         grants: GrantManager,
         ledger_sync: LedgerSync,
-        modes: SeatModes,
-        claimer: QuotaClaimer,
+        seat_modes: SeatModes,
+        quota_claimer: QuotaClaimer,
     ) -> None:
         self._context = context
         self._grants = grants
         self._ledger_sync = ledger_sync
-        self._modes = modes
-        self._claimer = claimer
+        self._seat_modes = seat_modes
+        self._quota_claimer = quota_claimer
         context.peers.register(CHECKIN_RPC, lambda _, tokens: self._check_in_tokens_locally(tokens))
 
     @property
@@ -74,9 +74,9 @@ class CheckinProcessor:
         user for a while).
         """
         if not is_step_checkout(checkout.id):
-            if self._modes.sharing.remove_client(checkout, token):
+            if self._seat_modes.sharing.remove_client(checkout, token):
                 return
-            if self._modes.lingering.start_lingering(checkout):
+            if self._seat_modes.lingering.start_lingering(checkout):
                 return
         self._grants.checkin(checkout.id)
 
@@ -85,7 +85,7 @@ class CheckinProcessor:
 
         Return False if other clients still share the checkout.
         """
-        if self._modes.sharing.remove_client(checkout, token):
+        if self._seat_modes.sharing.remove_client(checkout, token):
             return False
         return self._grants.revoke(checkout.id)
 
@@ -95,10 +95,10 @@ class CheckinProcessor:
         Return `ENDED` on success, `MOVES` if the checkout is moving or has moved to another server,
         and `UNKNOWN` if it was not found.
         """
-        sharing = self._modes.sharing
+        sharing = self._seat_modes.sharing
         if (checkout := sharing.find_by_old_token(fields)) is not None:
             self.check_in(checkout, token)
-            self._claimer.release_stale_claims([checkout.id])
+            self._quota_claimer.release_stale_claims([checkout.id])
             return ENDED
         if self._grants.has_moved_away(fields.id):
             return MOVES
@@ -113,53 +113,63 @@ class CheckinProcessor:
             results[token] = self.check_in_locally(token, fields) if fields else UNKNOWN
         return results
 
-    async def check_in_remotely(self, away: Mapping[str, TokenFields], within_s: float) -> set[str]:
+    async def check_in_remotely(
+        self, remote_checkouts: Mapping[str, TokenFields], within_s: float
+    ) -> set[str]:
         """Forward checkins to other servers, and return the tokens confirmed in `within_s`.
 
         Forwarding continues in the background, so a hung server does not keep the client from
         exiting.
         """
-        for fields in away.values():
+        for fields in remote_checkouts.values():
             if fields.sharer is not None:
-                self._modes.sharing.rosters.mark_ended(fields)
-            elif fields.product is not None or not self._modes.sharing.is_shareable(fields.feature):
+                self._seat_modes.sharing.rosters.mark_ended(fields)
+            elif fields.product is not None or not self._seat_modes.sharing.is_shareable(
+                fields.feature
+            ):
                 self._grants.tombstones.mark_permanently_ended(
                     fields.id, fields.client
                 )  # Even if its server is down.
         ended: set[str] = set()
-        await asyncio.wait([self.forward_in_background(away, ended)], timeout=within_s)
+        await asyncio.wait([self.forward_in_background(remote_checkouts, ended)], timeout=within_s)
         return set(ended)
 
     def forward_in_background(
-        self, away: Mapping[str, TokenFields], ended: set[str]
+        self, remote_checkouts: Mapping[str, TokenFields], ended: set[str]
     ) -> asyncio.Task[None]:
         """Start a task that forwards checkins and adds each confirmed token to `ended`."""
-        return self._context.tasks.start_detached(self._forward_with_retries(dict(away), ended))
+        return self._context.tasks.start_detached(
+            self._forward_with_retries(dict(remote_checkouts), ended)
+        )
 
-    async def _forward_with_retries(self, away: dict[str, TokenFields], ended: set[str]) -> None:
+    async def _forward_with_retries(
+        self, remote_checkouts: dict[str, TokenFields], ended: set[str]
+    ) -> None:
         """Forward each checkin to the server that owns the checkout, retrying while it moves."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + _MOVE_TIMEOUT_S
-        while away:
+        while remote_checkouts:
             places: dict[str, list[str]] = {}
-            for token, fields in away.items():
+            for token, fields in remote_checkouts.items():
                 places.setdefault(locate_checkout(self._state, fields), []).append(token)
             answers = await asyncio.gather(
                 *(
-                    self._check_in_on_server(server, tokens, away)
+                    self._check_in_on_server(server, tokens, remote_checkouts)
                     for server, tokens in places.items()
                 )
             )
-            results = {token: fate for answer in answers for token, fate in answer.items()}
+            results = {token: fate for response in answers for token, fate in response.items()}
             ended |= {token for token, fate in results.items() if fate == ENDED}
-            away = {token: away[token] for token, fate in results.items() if fate == MOVES}
+            remote_checkouts = {
+                token: remote_checkouts[token] for token, fate in results.items() if fate == MOVES
+            }
             if loop.time() > deadline_s:
                 return
-            if away:
+            if remote_checkouts:
                 await asyncio.sleep(_RETRY_DELAY_S)
 
     async def _check_in_on_server(
-        self, server: str, tokens: list[str], away: Mapping[str, TokenFields]
+        self, server: str, tokens: list[str], remote_checkouts: Mapping[str, TokenFields]
     ) -> _CheckinResults:
         """Check in tokens on `server`. If it does not respond, the checkouts are left to expire."""
         if server == self._context.name:
@@ -169,7 +179,7 @@ class CheckinProcessor:
         try:
             if self._context.peers.supports(server, CHECKIN_RPC):
                 return await self._context.peers.call(server, CHECKIN_RPC, tokens, _RPC_TIMEOUT_S)
-            ids = {away[token].id: token for token in tokens}
+            ids = {remote_checkouts[token].id: token for token in tokens}
             return {
                 ids[id]: ENDED for id in await self._ledger_sync.revoke_on_peer(server, list(ids))
             }

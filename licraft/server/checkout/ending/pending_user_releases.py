@@ -79,11 +79,11 @@ class PendingReleases:
 
     async def has_several_users(self, id: str) -> bool:
         """Return whether different users share a checkout, as an earlier license may allow."""
-        peers, me = self._context.peers, self._context.name
+        peers, own_name = self._context.peers, self._context.name
         calls = [
             peers.try_call(name, SEVERAL_USERS_RPC, id, _RPC_TIMEOUT_S)
             for name, server in self._context.state.servers.items()
-            if name != me and server.is_active and peers.supports(name, SEVERAL_USERS_RPC)
+            if name != own_name and server.is_active and peers.supports(name, SEVERAL_USERS_RPC)
         ]
         return any(await asyncio.gather(*calls)) or self._sharing.has_several_users(id)
 

@@ -32,7 +32,7 @@ _REVIEW_S = _RETRY_S = 1.0
 
 
 @dataclass(slots=True)
-class _Share:
+class _Allowance:
     """What may go on at one server: a number of `seats`, and some leveled groups and job steps."""
 
     seats: int = 0
@@ -64,27 +64,32 @@ class ExcessTerminator:
     """Warns the holders of a site's excess seats, and then ends their checkouts."""
 
     def __init__(
-        self, context: ServerContext, grants: GrantManager, modes: SeatModes, leased: LeasedSeats
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        seat_modes: SeatModes,
+        leased_seats: LeasedSeats,
     ) -> None:
         self._context = context
         self._grants = grants
-        self._modes = modes
-        self._leased = leased
-        self._reviewing = IntervalTimer(_REVIEW_S)
+        self._seat_modes = seat_modes
+        self._leased_seats = leased_seats
+        self._review_timer = IntervalTimer(_REVIEW_S)
         self._excess: dict[str, _Excess] = {}
 
     def tick(self) -> None:
         """Choose the checkouts that must end. Call this while the server has its lease."""
-        now, leased = self._context.now(), self._leased
+        now, leased_seats = self._context.now(), self._leased_seats
         self._excess = {
-            name: self._excess.get(name) or _Excess(now) for name in leased.list_overdrawn()
+            name: self._excess.get(name) or _Excess(now) for name in leased_seats.list_overdrawn()
         }
-        if not self._excess or not self._reviewing.start_if_due(now):
+        if not self._excess or not self._review_timer.start_if_due(now):
             return
         due: dict[str, list[LedgerCheckout]] = {
             name: []
             for name, excess in self._excess.items()
-            if now >= min(excess.began_s + _SETTLE_S, leased.covered_until_s(name) - _SETTLE_S)
+            if now
+            >= min(excess.began_s + _SETTLE_S, leased_seats.covered_until_s(name) - _SETTLE_S)
         }
         for checkout in self._grants.ledger if due else ():
             if checkout.feature in due:
@@ -93,20 +98,29 @@ class ExcessTerminator:
             self._review(name, checkouts, now)
 
     def _review(self, feature: str, checkouts: list[LedgerCheckout], now: float) -> None:
-        state, excess, lingering = self._context.state, self._excess[feature], self._modes.lingering
+        state, excess, lingering = (
+            self._context.state,
+            self._excess[feature],
+            self._seat_modes.lingering,
+        )
         if idle := [each.id for each in checkouts if lingering.is_lingering(each.id)]:
             lingering.end(idle)
             return
-        covered_s, kept = self._leased.covered_until_s(feature), self._leased.count_kept(feature)
+        covered_s, retained = (
+            self._leased_seats.covered_until_s(feature),
+            self._leased_seats.count_kept(feature),
+        )
         seats = state.table.features[feature]
-        share = _find_share(state, seats, kept, self._context.name, is_covered=now < covered_s)
-        notice_s = _NOTICE_TTLS * state.ttl_s * (2 if share.may_grow else 1)
+        allowance = _find_allowance(
+            state, seats, retained, self._context.name, is_covered=now < covered_s
+        )
+        notice_s = _NOTICE_TTLS * state.ttl_s * (2 if allowance.may_grow else 1)
         before, excess.ends_s = excess.ends_s, {}
         for checkout in sorted(checkouts, key=lambda each: (each.granted_at_s, each.id)):
             end_s = before.get(checkout.id, math.inf)
             # From this moment on, its holder may have been told that the checkout has ended.
             is_final = end_s - MIN_TTL_S <= now < covered_s
-            if not is_final and share.take(checkout):
+            if not is_final and allowance.take(checkout):
                 end_s = math.inf
             elif end_s == math.inf:
                 end_s = now + notice_s
@@ -116,7 +130,7 @@ class ExcessTerminator:
 
     def limit_renewals(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
         """Shorten or withdraw the renewals of excess seats in a heartbeat response."""
-        if not (overdrawn := self._leased.list_overdrawn()):
+        if not (overdrawn := self._leased_seats.list_overdrawn()):
             return
         for index, result in enumerate(results):
             # A peer has already judged a checkout that it has renewed.
@@ -135,41 +149,41 @@ class ExcessTerminator:
         if end_s is not None and end_s - now < MIN_TTL_S:
             return HeartbeatResult(sent_id, "lost", code=DenialCode.NO_SEATS, cause=SITE_EXCESS)
         # After the lease that covered these seats, the parent has given them away by right.
-        left_s = min(end_s or math.inf, self._leased.covered_until_s(checkout.feature)) - now
+        left_s = min(end_s or math.inf, self._leased_seats.covered_until_s(checkout.feature)) - now
         if left_s < MIN_TTL_S:
             return HeartbeatResult(sent_id, "pending", retry_after=_RETRY_S)
         result.ttl = floor_to_ms(min(result.ttl or 0.0, left_s))
         if end_s is not None:
-            site = f"site {self._leased.uplink.connection.site}"
+            site = f"site {self._leased_seats.uplink.connection.site}"
             text = f"the {site} uses more seats than its parent pool has for it, and this one ends"
             EndWarning(SITE_EXCESS, f"{end_s:.0f}", site, text).add_to(result, left_s)
         return result
 
 
-def _find_share(
-    state: PoolState, seats: FeatureSeats, kept: int, server: str, *, is_covered: bool
-) -> _Share:
-    """Split the `kept` seats among offline seats and bookings, groups and servers, in that order.
+def _find_allowance(
+    state: PoolState, seats: FeatureSeats, retained_seats: int, server: str, *, is_covered: bool
+) -> _Allowance:
+    """Split `retained_seats` among offline seats and bookings, groups and servers, in that order.
 
     `is_covered` means that the last lease that had all these seats has not ended yet.
     """
-    share, lent = _Share(), Counter[str]()
-    for held in state.kept.values():
+    allowance, lent = _Allowance(), Counter[str]()
+    for held in state.pool_held.values():
         if held.feature == seats.feature and (is_covered or held.until_s > state.time_s):
             for id, step in held.lent.items():
-                share.steps.add(id)
+                allowance.steps.add(id)
                 lent[step.server] += step.count
-    left = max(0, kept - (seats.commuters - seats.leveled) - lent.total())
-    for name, group in state.rights.groups.items():
+    left = max(0, retained_seats - (seats.pool_held - seats.leveled) - lent.total())
+    for name, group in state.quotas.groups.items():
         if group.feature == seats.feature and group.units <= left:
-            share.groups.add(name)
+            allowance.groups.add(name)
             left -= group.units
     # A down server cannot release its unused seats, which must not displace anyone.
     for name in sorted(state.servers, key=lambda each: (not state.servers[each].is_active, each)):
         if name == server:
             break
         allocated = max(0, seats.allocations.get(name, 0) - lent[name])
-        share.may_grow |= 0 < left < allocated
+        allowance.may_grow |= 0 < left < allocated
         left = max(0, left - allocated)
-    share.seats = left
-    return share
+    allowance.seats = left
+    return allowance

@@ -34,18 +34,18 @@ class CheckoutTerminator:
         self,
         context: ServerContext,
         grants: GrantManager,
-        rules: PolicyEvaluator,
-        modes: SeatModes,
-        checkins: CheckinProcessor,
+        policy_evaluator: PolicyEvaluator,
+        seat_modes: SeatModes,
+        checkin_processor: CheckinProcessor,
         events: EventStream,
     ) -> None:
         self._context = context
         self._grants = grants
-        self._rules = rules
-        self._modes = modes
-        self._checkins = checkins
+        self._policy_evaluator = policy_evaluator
+        self._seat_modes = seat_modes
+        self._checkin_processor = checkin_processor
         self._events = events
-        self.releases = PendingReleases(context, grants, modes.sharing, events)
+        self.releases = PendingReleases(context, grants, seat_modes.sharing, events)
         self.is_needed = False
         self._may_be_released = False
         self._incarnation = 0
@@ -54,8 +54,8 @@ class CheckoutTerminator:
     def tick(self) -> None:
         """Update `is_needed`, which says whether heartbeats must check for checkouts to end."""
         self.releases.tick()
-        self._modes.time_limits.tick()
-        now, verbs = self._context.now(), self._rules.current.rule_types
+        self._seat_modes.time_limits.tick()
+        now, verbs = self._context.now(), self._policy_evaluator.current.rule_types
         if self._incarnation != self._grants.incarnation:
             # Releases from before a restart are known only from the tombstones on disk.
             self._incarnation = self._grants.incarnation
@@ -72,7 +72,7 @@ class CheckoutTerminator:
 
         The heartbeat results of the other checkouts get the time left until their limit.
         """
-        find, covers = self._grants.ledger.find_by_token, self._modes.time_limits.has_rule_for
+        find, covers = self._grants.ledger.find_by_token, self._seat_modes.time_limits.has_rule_for
         state = self._context.state
         for index, token in enumerate(tokens):
             checkout = find(token)
@@ -92,21 +92,21 @@ class CheckoutTerminator:
                 else result
             )
         token = result.token or sent
-        checkout = self._modes.sharing.find_checkout(token)
+        checkout = self._seat_modes.sharing.find_checkout(token)
         if checkout is None:
             return result  # The checkout is shared on another server, which has already checked it.
         if self._may_be_released and self.releases.is_released(checkout.id, checkout.granted_at_s):
             code = DenialCode.RELEASED
         elif self._is_user_removed(checkout.feature, token):
             code = DenialCode.REMOVED
-        elif (left := self._modes.time_limits.check_at_heartbeat(checkout, token)) is None:
+        elif (left := self._seat_modes.time_limits.check_at_heartbeat(checkout, token)) is None:
             return result
         elif left.seconds > 0:
             result.ends_in, result.ask = round(left.seconds, 3), left.warning
             return result
         else:
             code = DenialCode.TIME_LIMIT
-        if self._checkins.revoke(checkout, token):
+        if self._checkin_processor.revoke(checkout, token):
             self._events.set_end_reason(checkout.id, code)
         # If this heartbeat converted the checkout, the client still knows it by the old id.
         return HeartbeatResult(decode_trusted_token(sent).id, "lost", code=code)
@@ -124,7 +124,7 @@ class CheckoutTerminator:
         The checkout either reached its time limit or was released by its user.
         """
         fields = self._grants.token_issuer.verify(token)
-        left_s = self._modes.time_limits.seconds_left(fields) if fields is not None else None
+        left_s = self._seat_modes.time_limits.seconds_left(fields) if fields is not None else None
         if result.id in self.releases.pending:
             result.code = DenialCode.RELEASED
         elif left_s is not None and left_s <= 0:

@@ -139,8 +139,8 @@ class AcquireAttempt:
         """Created when a retry withdraws this attempt, and set when the attempt has ended."""
         self.was_rejected = False
         """Whether the state machine has rejected a quota claim for this request."""
-        self.has_recalled_shares = False
-        """Whether the request has already waited for a recall of shares."""
+        self.has_recalled_claims = False
+        """Whether the request has already waited for a recall of cached claims."""
         self.has_caught_up = False
         """Whether the request has already waited for leveled checkouts on other servers."""
         self.is_final_check = False
@@ -166,7 +166,7 @@ class AcquireAttempt:
         """The ids of the checkouts that got their seats from a booking, by feature."""
         self.offered_groups: set[str] = set()
         """The sharing groups for which this request is about to get a seat."""
-        self.remote_shares: dict[str, AcquiredCheckout] = {}
+        self.remote_shared_seats: dict[str, AcquiredCheckout] = {}
         """The seats that this request shares on other servers, by feature."""
         self.tried_offers: set[SeatOffer] = set()
         """The seat offers that were tried without success."""

@@ -140,10 +140,10 @@ class GrantPlan:
     new_user: PlaceRequest | None = None
     """A named user's places that must be committed before the grant."""
 
-    def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
+    def cacheable_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
         """Return `demand` if it is all that sets the request apart from a plain one.
 
-        Only such a request may use a share of a limit (see `quota_shares`).
+        Only such a request may use a cached claim on a limit (see `claim_cache`).
         """
         is_plain = options is DEFAULT_OPTIONS and self.checkout is None and not self.groups
         return self.demand if is_plain and not self.new_user else None

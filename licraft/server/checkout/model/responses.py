@@ -42,10 +42,10 @@ _VALID: Final = CodeStatus.VALID
 class ResponseBuilder:
     """Builds the bodies of this server's responses to clients."""
 
-    def __init__(self, server: str, lease: ServerLease, licenses: LicenseManager) -> None:
+    def __init__(self, server: str, lease: ServerLease, license_manager: LicenseManager) -> None:
         self._server = server
         self._lease = lease
-        self._licenses = licenses
+        self._license_manager = license_manager
         self._granted_at = (0, "")
         # The server list is encoded only once, because every checkout response includes it.
         self._servers = cast(ServerList, msgspec.Raw(b"null"))
@@ -76,66 +76,66 @@ class ResponseBuilder:
         """The pool's servers, already encoded for a response."""
         return self._servers
 
-    def build_grant(self, a: LedgerCheckout, ttl_s: float) -> Authorization:
+    def build_grant(self, checkout: LedgerCheckout, ttl_s: float) -> Authorization:
         """Build the response for a granted checkout."""
         if self.site is not None:
-            ttl_s = self.site.limit_ttl(a.feature, a.token, ttl_s)
-        second = int(a.granted_at_s)
+            ttl_s = self.site.limit_ttl(checkout.feature, checkout.token, ttl_s)
+        second = int(checkout.granted_at_s)
         if second != self._granted_at[0]:
-            self._granted_at = (second, format_timestamp(a.granted_at_s))
+            self._granted_at = (second, format_timestamp(checkout.granted_at_s))
         response = Authorization(
-            a.id,
-            a.token,
-            a.feature,
-            a.count,
+            checkout.id,
+            checkout.token,
+            checkout.feature,
+            checkout.count,
             self._server,
             ttl_s,
             ttl_s / 3,
             self._granted_at[1],
             self._servers,
         )
-        product = a.product
-        if product is None and a.feature in self._licenses.terms.by_version:
-            response.version, response.options = self._licenses.terms_for_checkout(
-                a.id,
-                a.feature,
+        product = checkout.product
+        if product is None and checkout.feature in self._license_manager.terms.by_version:
+            response.version, response.options = self._license_manager.terms_for_checkout(
+                checkout.id,
+                checkout.feature,
             )
-        soon = self._licenses.expiry.upcoming_expiry(a.feature)
-        if soon is not None and self._expires_with(a, soon):
-            response.expires, response.expires_in_days = str(soon.day), soon.days
+        expiry = self._license_manager.expiry.upcoming_expiry(checkout.feature)
+        if expiry is not None and self._expires_with(checkout, expiry):
+            response.expires, response.expires_in_days = str(expiry.day), expiry.days
         if product is not None:
-            self._describe_product(response, a, product)
+            self._describe_product(response, checkout, product)
         return response
 
     def _describe_product(
-        self, response: Authorization, a: LedgerCheckout, product: Product
+        self, response: Authorization, checkout: LedgerCheckout, product: Product
     ) -> None:
         """Make a response show the product and its terms, and the units as its price."""
         response.feature, response.count = product.feature, product.seats
-        response.paid = FeatureCount(a.feature, a.units)
-        price = self._licenses.terms.price_of(a.feature, product)
+        response.paid = FeatureCount(checkout.feature, checkout.units)
+        price = self._license_manager.terms.price_of(checkout.feature, product)
         if price is None:
             return
         code = price.code
         if code.version or price.options:
             response.version, response.options = code.version, price.options
-        soon = self._licenses.expiry.upcoming_price_expiry(product.feature)
+        expiry = self._license_manager.expiry.upcoming_price_expiry(product.feature)
         if (
-            soon is not None
-            and soon.day == code.expires
-            and str(soon.day) < (response.expires or "~")
+            expiry is not None
+            and expiry.day == code.expires
+            and str(expiry.day) < (response.expires or "~")
         ):
-            response.expires, response.expires_in_days = str(soon.day), soon.days
+            response.expires, response.expires_in_days = str(expiry.day), expiry.days
 
-    def _expires_with(self, a: LedgerCheckout, soon: UpcomingExpiry) -> bool:
+    def _expires_with(self, checkout: LedgerCheckout, expiry: UpcomingExpiry) -> bool:
         """Return whether a checkout's seats are known to be among those that expire soon."""
-        state = self._licenses.state
-        claim = state.rights.held.get(a.id)
+        state = self._license_manager.state
+        claim = state.quotas.claims.get(checkout.id)
         if claim is not None and any(
-            parse_terms(key).expires == str(soon.day) for key, _ in claim.terms
+            parse_terms(key).expires == str(expiry.day) for key, _ in claim.terms
         ):
             return True
-        return soon.seats >= state.table.features[a.feature].entitled
+        return expiry.seats >= state.table.features[checkout.feature].entitled
 
     def build_heartbeat_response(
         self, results: list[HeartbeatResult], version: int
@@ -170,10 +170,13 @@ class ResponseBuilder:
                 DenialCode.DRAINING, f"{name} is being removed from the pool"
             )
         if not lease.is_valid():
-            why = lease.health.out_of_service_reason() or "it cannot reach a majority of the pool"
-            detail = f"{name} does not hold its lease: {why}"
+            reason = (
+                lease.health_monitor.out_of_service_reason()
+                or "it cannot reach a majority of the pool"
+            )
+            detail = f"{name} does not hold its lease: {reason}"
             denial = self.failover_error(DenialCode.NO_QUORUM, detail)
-            denial.cause = lease.health.out_of_service_cause() or None
+            denial.cause = lease.health_monitor.out_of_service_cause() or None
             return denial
         return None
 
@@ -196,7 +199,7 @@ class ResponseBuilder:
 
     def unit_of(self, feature: str) -> str:
         """Return what messages call a seat of a feature."""
-        return self._licenses.terms.unit_of(feature)
+        return self._license_manager.terms.unit_of(feature)
 
     def build_denial(self, code: DenialCode, seats: FeatureSeats) -> Problem:
         """Build the denial of an admitted request, for any reason but a lack of seats."""
@@ -218,7 +221,7 @@ class ResponseBuilder:
         """Build the error for a request that names a feature that the pool does not have."""
         if self.site is not None and (denial := self.site.explain_missing_feature(feature)):
             return denial
-        names = state.table.features.keys() | self._licenses.terms.prices.keys()
+        names = state.table.features.keys() | self._license_manager.terms.prices.keys()
         known = ", ".join(sorted(names)[:20]) or "none: no license is installed"
         detail = f"no feature {feature!r} in this pool; it has {known}"
         cause = None if state.table.features else "no_license"
@@ -238,7 +241,7 @@ class ResponseBuilder:
         """
         feature, newest = seats.feature, seats.version
         if shared and (options or len(seats.versions) > 1):
-            newest, booked = self._licenses.terms_for_checkout(shared, feature)
+            newest, booked = self._license_manager.terms_for_checkout(shared, feature)
             if not has_options(booked, options):
                 summary = f"the booked seats do not all have {' and '.join(options)}"
                 return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
@@ -253,7 +256,7 @@ class ResponseBuilder:
             )
         elif not covered:
             detail = f"{feature} is licensed up to version {newest}, not {version}"
-        elif not self._licenses.is_verified(feature):
+        elif not self._license_manager.is_verified(feature):
             summary = f"{self._server} cannot verify its license code"
             return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
         else:

@@ -10,14 +10,14 @@ from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 
 
 class SeatRequest(Struct, gc=False):
-    """One way to serve the request `asked`: with `count` seats of the counted `feature`.
+    """One way to serve `client_request`: with `count` seats of the counted `feature`.
 
     Those are the seats that the program named, or the units that pay for a `product`. For a leveled
     product, `count` is what it adds to its group's charge, and becomes 0 once the pool holds those
     units.
     """
 
-    asked: CheckoutRequest
+    client_request: CheckoutRequest
     feature: str
     count: int
     id: str
@@ -57,16 +57,16 @@ class SeatRequest(Struct, gc=False):
         return self.member is not None
 
 
-def request_own_seats(asked: CheckoutRequest) -> SeatRequest:
-    """Return the request for the seats of the feature that `asked` names."""
+def request_own_seats(client_request: CheckoutRequest) -> SeatRequest:
+    """Return the request for the seats of the feature that `client_request` names."""
     return SeatRequest(
-        asked,
-        asked.feature,
-        asked.count,
-        asked.id or "",
-        asked.client,
-        asked.nonce,
-        asked.booking,
-        asked.version,
-        asked.options,
+        client_request,
+        client_request.feature,
+        client_request.count,
+        client_request.id or "",
+        client_request.client,
+        client_request.nonce,
+        client_request.booking,
+        client_request.version,
+        client_request.options,
     )

@@ -51,7 +51,7 @@ class JoinRequest(msgspec.Struct, tag="join", array_like=True):
     limits: tuple[tuple[str, int], ...] = ()
 
     @property
-    def wanted(self) -> CodeFilter:
+    def code_filter(self) -> CodeFilter:
         """What the client requires of the seat's license code."""
         return CodeFilter(self.details[2], self.options, self.vendors)
 
@@ -94,18 +94,20 @@ def sent_client_info(fields: TokenFields) -> ClientInfo:
     return structs.replace(fields.client_info, id=LEGACY_SUFFIX.sub("", id) if is_legacy else id)
 
 
-def could_have_shared(one: TokenFields, other: TokenFields, current_rule: Sequence[str]) -> bool:
+def could_have_shared(first: TokenFields, other: TokenFields, current_rule: Sequence[str]) -> bool:
     """Return whether two tokens with the same checkout ID can be for the same shared seat.
 
     The later client was admitted under the rule in its token. `current_rule` stands in for a token
     that records none.
     """
-    if one.product or other.product or one.requested != other.requested:
+    if first.product or other.product or first.requested != other.requested:
         return False
-    rules = [(each.sharer and each.sharer.rule) or current_rule for each in (one, other)]
+    rules = [(each.sharer and each.sharer.rule) or current_rule for each in (first, other)]
     for rule in filter(None, rules):
         kinds = [kind for kind in rule if kind in _TOKEN_ATTRIBUTES]
-        names, others = (select_attributes(kinds, sent_client_info(each)) for each in (one, other))
+        names, others = (
+            select_attributes(kinds, sent_client_info(each)) for each in (first, other)
+        )
         if len(names) == len(kinds) and attributes_match(names, others):
             return True
     return False

@@ -23,25 +23,25 @@ class IdleTimeoutEnforcer:
     def __init__(
         self,
         grants: GrantManager,
-        rules: PolicyEvaluator,
-        licenses: LicenseManager,
+        policy_evaluator: PolicyEvaluator,
+        license_manager: LicenseManager,
         sharing: SharedSeatManager,
     ) -> None:
         self._grants = grants
         self._sharing = sharing
-        self._rules = rules
-        self._licenses = licenses
+        self._policy_evaluator = policy_evaluator
+        self._license_manager = license_manager
 
     def timeout_s(self, checkout: LedgerCheckout, client: ClientInfo | None) -> float | None:
         """Return the idle seconds after which the client loses its seats, or None if never."""
         product = checkout.product
-        rule = self._rules.find_rule(
+        rule = self._policy_evaluator.find_rule(
             "idle", checkout.feature, client, product=product.feature if product else ""
         )
         if rule is None or not rule.time_s:
             return None
         terms = decode_trusted_token(checkout.token).license_terms
-        options = self._licenses.terms.options_of(checkout.feature, terms, product)
+        options = self._license_manager.terms.options_of(checkout.feature, terms, product)
         return max(rule.time_s, parse_duration_option(options, MIN_IDLE))
 
     def end_idle_checkouts(self, request: HeartbeatRequest) -> dict[str, HeartbeatResult]:

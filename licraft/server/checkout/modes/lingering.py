@@ -57,16 +57,16 @@ class LingerManager:
     def __init__(
         self,
         grants: GrantManager,
-        rules: PolicyEvaluator,
-        licenses: LicenseManager,
-        claimer: QuotaClaimer,
+        policy_evaluator: PolicyEvaluator,
+        license_manager: LicenseManager,
+        quota_claimer: QuotaClaimer,
         offers: OfferDirectory,
         clock: Clock,
     ) -> None:
-        self._licenses = licenses
-        self._claimer = claimer
+        self._license_manager = license_manager
+        self._quota_claimer = quota_claimer
         self._grants = grants
-        self._rules = rules
+        self._policy_evaluator = policy_evaluator
         self._offers = offers
         self._clock = clock
         self._seats: dict[str, _LocalSeat] = {}
@@ -90,7 +90,7 @@ class LingerManager:
         client = request.client
         if client is None or not (client.user or client.host):
             return ""
-        group = self._group_name(request.feature, request.asked.feature, client)
+        group = self._group_name(request.feature, request.client_request.feature, client)
         is_offered = self._offers.offered_checkout_ids(group) or self._offers.peer_offers(group)
         lingers = is_offered or self._linger_time_s(request.feature, client, request.product)
         return group if lingers else ""
@@ -113,15 +113,17 @@ class LingerManager:
         ):
             return False
         id = LINGERING + checkout.id
-        while grants.ledger.get(id) or grants.has_moved_away(id) or id in grants.state.rights.held:
+        while (
+            grants.ledger.get(id) or grants.has_moved_away(id) or id in grants.state.quotas.claims
+        ):
             id += "+"  # Several requests may have had the same id.
         details = fields.details and structs.replace(fields.details, sharer=None)
         seat = grants.replace_checkout(checkout, id, checkout.count, fields.client, details)
-        passing = self._claimer.pass_claim_on(checkout.id, seat)
+        passing = self._quota_claimer.pass_claim_on(checkout.id, seat)
         self.offer_until_linger_expires(seat)
         if passing is not None:  # Until then, the claim seems to be in its own user's way.
             groups = self._seats[id].groups
-            passing.add_done_callback(lambda _: grants.waiting.reevaluate_seat_groups(*groups))
+            passing.add_done_callback(lambda _: grants.wait_queue.reevaluate_seat_groups(*groups))
         return True
 
     def offer_until_linger_expires(self, checkout: LedgerCheckout) -> None:
@@ -167,8 +169,8 @@ class LingerManager:
         for id in ids:
             self.withdraw(id)
             self._grants.checkin(id)
-        self._claimer.release_stale_claims(ids)
-        self._grants.waiting.reevaluate_seat_groups(*groups)
+        self._quota_claimer.release_stale_claims(ids)
+        self._grants.wait_queue.reevaluate_seat_groups(*groups)
 
     def list_local(self, group: str) -> list[LedgerCheckout]:
         """Return a group's lingering seats on this server, oldest first."""
@@ -219,17 +221,17 @@ class LingerManager:
         self.end(over)
         for name, group in [key for key in self._at_peers if not self._list_at_peer(*key)]:
             del self._at_peers[name, group]
-            self._grants.waiting.reevaluate_seat_groups(group)
+            self._grants.wait_queue.reevaluate_seat_groups(group)
 
     def _linger_time_s(
         self, feature: str, client: ClientInfo, product: Product | None, terms: str = ""
     ) -> float:
         if not (client.user or client.host):
             return 0.0
-        rule = self._rules.find_rule(
+        rule = self._policy_evaluator.find_rule(
             "linger", feature, client, product=product.feature if product else ""
         )
-        options = self._licenses.terms.options_of(feature, terms, product)
+        options = self._license_manager.terms.options_of(feature, terms, product)
         return max(rule.time_s if rule else 0.0, parse_duration_option(options, LINGER))
 
 

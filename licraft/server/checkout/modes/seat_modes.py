@@ -51,35 +51,50 @@ class SeatModes:
         context: ServerContext,
         grants: GrantManager,
         rosters: SharerRosters,
-        rules: PolicyEvaluator,
-        licenses: LicenseManager,
-        codes: CodeSelector,
-        claimer: QuotaClaimer,
+        policy_evaluator: PolicyEvaluator,
+        license_manager: LicenseManager,
+        code_selector: CodeSelector,
+        quota_claimer: QuotaClaimer,
     ) -> None:
         server, clock = context.name, context.clock
-        self._rules = rules
-        self._licenses = licenses
+        self._policy_evaluator = policy_evaluator
+        self._license_manager = license_manager
         self._server = server
         self._grants = grants
         self.offers = offers = OfferDirectory(
-            server, context.replicated, grants.waiting.reevaluate_seat_groups
+            server, context.replicated, grants.wait_queue.reevaluate_seat_groups
         )
-        claims = SharedClaims(context, rosters, rules, licenses, codes, claimer)
+        shared_claims = SharedClaims(
+            context, rosters, policy_evaluator, license_manager, code_selector, quota_claimer
+        )
         self.sharing = sharing.SharedSeatManager(
-            context, grants, rosters, claims, rules, licenses, codes, offers
+            context,
+            grants,
+            rosters,
+            shared_claims,
+            policy_evaluator,
+            license_manager,
+            code_selector,
+            offers,
         )
-        self.lingering = lingering.LingerManager(grants, rules, licenses, claimer, offers, clock)
-        self.takeovers = TakeoverPlanner(grants, self.lingering, self.sharing, codes, claimer)
-        self.idle_timeouts = idle_timeout.IdleTimeoutEnforcer(grants, rules, licenses, self.sharing)
-        self.time_limits = time_limits.TimeLimitTracker(context.replicated, rules, clock)
-        self._terms, self._policy = licenses.terms, rules.current
+        self.lingering = lingering.LingerManager(
+            grants, policy_evaluator, license_manager, quota_claimer, offers, clock
+        )
+        self.takeovers = TakeoverPlanner(
+            grants, self.lingering, self.sharing, code_selector, quota_claimer
+        )
+        self.idle_timeouts = idle_timeout.IdleTimeoutEnforcer(
+            grants, policy_evaluator, license_manager, self.sharing
+        )
+        self.time_limits = time_limits.TimeLimitTracker(context.replicated, policy_evaluator, clock)
+        self._terms, self._policy = license_manager.terms, policy_evaluator.current
         self._profiles: dict[str, FeatureProfile] = {}
         self._scanned_for: tuple[int, object, object] = 0, None, None
         self._unscanned: Iterator[LedgerCheckout] = iter(())
 
     def find_profile(self, feature: str) -> FeatureProfile:
         """Return the profile of a feature or product that the pool has, or has had."""
-        terms, policy = self._licenses.terms, self._rules.current
+        terms, policy = self._license_manager.terms, self._policy_evaluator.current
         if terms is not self._terms or policy is not self._policy:
             self._terms, self._policy, self._profiles = terms, policy, {}
         profile = self._profiles.get(feature)
@@ -137,15 +152,15 @@ class SeatModes:
         """Free expired lingering seats, and update the offers for shared seats."""
         self.lingering.tick(drains=drains)
         self.sharing.tick()
-        if self._rules.loading is None:
+        if self._policy_evaluator.loading is None:
             self._scan_for_reusable_seats()
 
     def _scan_for_reusable_seats(self) -> None:
         """Offer the next batch of existing checkouts, after a restart or a change of the rules."""
         incarnation, terms, policy = (
             self._grants.incarnation,
-            self._licenses.terms,
-            self._rules.current,
+            self._license_manager.terms,
+            self._policy_evaluator.current,
         )
         before = self._scanned_for
         if incarnation != before[0] or terms is not before[1] or policy is not before[2]:

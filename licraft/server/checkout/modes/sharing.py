@@ -98,19 +98,19 @@ class SharedSeatManager:
         context: ServerContext,
         grants: GrantManager,
         rosters: SharerRosters,
-        claims: SharedClaims,
-        rules: PolicyEvaluator,
-        licenses: LicenseManager,
-        codes: CodeSelector,
+        shared_claims: SharedClaims,
+        policy_evaluator: PolicyEvaluator,
+        license_manager: LicenseManager,
+        code_selector: CodeSelector,
         offers: OfferDirectory,
     ) -> None:
         self._context = context
         self._grants = grants
         self.rosters = rosters
-        self.claims = claims
-        self._rules = rules
-        self._licenses = licenses
-        self._codes = codes
+        self.shared_claims = shared_claims
+        self._policy_evaluator = policy_evaluator
+        self._license_manager = license_manager
+        self._code_selector = code_selector
         self._offers = offers
         self.sharers = rosters.by_id
         """The roster of each checkout that is or may become shared, by checkout ID."""
@@ -127,7 +127,7 @@ class SharedSeatManager:
 
     def is_shareable(self, feature: str) -> bool:
         """Return whether the license lets several clients use one seat of the feature."""
-        modes = self._licenses.terms.modes.get(feature)
+        modes = self._license_manager.terms.modes.get(feature)
         return modes is not None and SHARE in modes
 
     def sharing_attributes(self, feature: str, client: ClientInfo | None) -> SharingAttributes:
@@ -144,10 +144,10 @@ class SharedSeatManager:
         return self.is_shareable(feature) and "user" not in self._rule(feature)
 
     def _rule(self, feature: str) -> list[str]:
-        return share_attributes(self._licenses.terms.modes.get(feature, {}))
+        return share_attributes(self._license_manager.terms.modes.get(feature, {}))
 
     def _share_limit(self, feature: str) -> float:
-        return share_limit(self._licenses.terms.modes.get(feature, {}))
+        return share_limit(self._license_manager.terms.modes.get(feature, {}))
 
     # -- new clients --------------------------------------------------------------------------
 
@@ -162,7 +162,7 @@ class SharedSeatManager:
         if request.product is not None or not (rule or (lost and lost.sharer)):
             return None
         mark = mark_of(lost) if lost else self._new_mark(request.id)
-        may_share = self.claims.code_allows_sharing(request.id, request.feature, terms_key)
+        may_share = self.shared_claims.code_allows_sharing(request.id, request.feature, terms_key)
         return structs.replace(mark, rule=rule if may_share else ())
 
     def _new_mark(self, request_id: str) -> SharerMark:
@@ -174,8 +174,8 @@ class SharedSeatManager:
         if decode_trusted_token(checkout.token).sharer is not None:
             self.rosters.open(checkout.id, [checkout.token], is_complete=True)
             sharer = self.rosters.by_token[checkout.token]
-            demand = self._rules.quota_demand(checkout.feature, client)
-            sharer.policy = self._context.state.rights.policy
+            demand = self._policy_evaluator.quota_demand(checkout.feature, client)
+            sharer.policy = self._context.state.quotas.policy
             sharer.keys = demand.keys if demand else ()
 
     def build_join_request(
@@ -184,7 +184,7 @@ class SharedSeatManager:
         """Describe a request for whichever server has a seat that it could use."""
         feature, who = request.feature, request.client or ANONYMOUS_CLIENT
         names = {} if request.product else self.sharing_attributes(feature, request.client)
-        wanted = options.code_filter or filter_for_request(request)
+        code_filter = options.code_filter or filter_for_request(request)
         join = JoinRequest(
             sharing_group(feature, request.count, names),
             feature,
@@ -192,15 +192,18 @@ class SharedSeatManager:
             client,
             (who.project or "", who.display or "", request.version or None),
             names,
-            options=wanted.options,
-            vendors=wanted.vendors,
+            options=code_filter.options,
+            vendors=code_filter.vendors,
             product=request.product_name,
             mark=mark_of(options.lost) if options.lost else self._new_mark(request.id),
-            policy=self._context.state.rights.policy,
+            policy=self._context.state.quotas.policy,
         )
         if options.instead_of and (old := self._grants.token_issuer.verify(options.instead_of)):
             join.instead_of = old.id, mark_of(old).id
-        if names and (demand := self._rules.quota_demand(feature, request.client)) is not None:
+        if (
+            names
+            and (demand := self._policy_evaluator.quota_demand(feature, request.client)) is not None
+        ):
             join.keys, join.limits = demand.keys, demand.limits
         return join
 
@@ -214,7 +217,7 @@ class SharedSeatManager:
             matches = all(attributes_match(join.names, names) for names in membership.names)
             if not (join.names and matches and self._has_room(seat, leaving)):
                 continue
-            extension = self.claims.plan_extension(seat, join)
+            extension = self.shared_claims.plan_extension(seat, join)
             if extension is NO_EXTENSION:
                 return JoinableSeat(seat, extension)
             if extension is not None:
@@ -224,8 +227,10 @@ class SharedSeatManager:
     def join(self, seat: LedgerCheckout, join: JoinRequest) -> StoredCheckout:
         """Add a client to a shared checkout, and return the checkout with that client's token."""
         listed = decode_trusted_token(seat.token)
-        key, is_proved = self._codes.terms_of(seat.id, listed), listed.is_proved
-        if group := self._codes.find_proving_group(seat.id, seat.feature, join.wanted, listed):
+        key, is_proved = self._code_selector.terms_of(seat.id, listed), listed.is_proved
+        if group := self._code_selector.find_proving_group(
+            seat.id, seat.feature, join.code_filter, listed
+        ):
             key, is_proved = group.key, True
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
         details = TokenDetails(*join.details, join.term, key, is_proved, sharer=mark)
@@ -260,7 +265,9 @@ class SharedSeatManager:
             owner = locate_checkout(state, decode_trusted_token(instead_of))
             if owner != self._context.name and owner in state.servers:
                 offers.insert(0, SeatOffer(owner, join.group, UNADVERTISED))
-        if any(state.rights.counts.get(key, 0) + join.count > most for key, most in join.limits):
+        if any(
+            state.quotas.counts.get(key, 0) + join.count > maximum for key, maximum in join.limits
+        ):
             return [offer._replace(is_at_limit=True) for offer in offers]
         return offers
 
@@ -393,7 +400,9 @@ class SharedSeatManager:
             return False
         # A token without details does not show its client's project and display.
         matches = fields.needs == "" or self.sharing_attributes(feature, sent_client_info(fields))
-        return bool(matches) and self.claims.code_allows_sharing(id, feature, fields.license_terms)
+        return bool(matches) and self.shared_claims.code_allows_sharing(
+            id, feature, fields.license_terms
+        )
 
     def _was_shareable_at_restart(self, id: str) -> bool:
         """Return whether clients of an earlier process may still share a checkout unnoticed."""
@@ -417,7 +426,7 @@ class SharedSeatManager:
         if self._grants.incarnation:
             self._note_start()
         self.rosters.tick()
-        self.claims.tick()
+        self.shared_claims.tick()
         if ended := self.rosters.newly_ended:
             self.rosters.newly_ended, peers = [], self._context.peers
             for name in self._context.state.servers:
@@ -479,7 +488,7 @@ class SharedSeatManager:
         if self._memberships[seat.id].is_retired or self.is_released(seat):
             return False
         terms_key = decode_trusted_token(seat.token).license_terms
-        return self.claims.code_allows_sharing(seat.id, seat.feature, terms_key)
+        return self.shared_claims.code_allows_sharing(seat.id, seat.feature, terms_key)
 
     # -- duplicate seats ----------------------------------------------------------------------
 
@@ -506,7 +515,7 @@ class SharedSeatManager:
         state = self._context.state
         seats, claim = (
             state.table.features.get(checkout.feature),
-            state.rights.held.get(checkout.id),
+            state.quotas.claims.get(checkout.id),
         )
         if seats is None or len(seats.versions) > 1 or (claim and (claim.proved or claim.terms)):
             return False

@@ -50,14 +50,14 @@ class TakeoverPlanner:
         grants: GrantManager,
         lingering: LingerManager,
         sharing: SharedSeatManager,
-        codes: CodeSelector,
-        claimer: QuotaClaimer,
+        code_selector: CodeSelector,
+        quota_claimer: QuotaClaimer,
     ) -> None:
         self._grants = grants
         self._lingering = lingering
         self._sharing = sharing
-        self._codes = codes
-        self._claimer = claimer
+        self._code_selector = code_selector
+        self._quota_claimer = quota_claimer
 
     def find_predecessor(
         self, request: SeatRequest, client: ClientIdentity, options: AdmissionOptions
@@ -107,7 +107,7 @@ class TakeoverPlanner:
         """Return the lingering seats that a request may take over, the closest match first."""
         if not self._lingering.has_seats:
             return []
-        wanted, scope = options.code_filter or filter_for_request(request), options.scope
+        code_filter, scope = options.code_filter or filter_for_request(request), options.scope
         own = [
             seat
             for seat in self._lingering.list_known(self._lingering.linger_group(request))
@@ -117,17 +117,23 @@ class TakeoverPlanner:
         ]
 
         def rank(seat: LedgerCheckout) -> tuple[bool, bool, int]:
-            surplus = (seat.product.seats if seat.product else seat.count) - request.asked.count
-            fits = self._codes.has_fitting_terms(seat.id, request.feature, wanted)
+            surplus = (
+                seat.product.seats if seat.product else seat.count
+            ) - request.client_request.count
+            fits = self._code_selector.has_fitting_terms(seat.id, request.feature, code_filter)
             return surplus < 0, not fits, abs(surplus)
 
         return sorted(own, key=rank)
 
     def _drop_unneeded(
-        self, need: _Need, kept: list[LedgerCheckout], optional: list[LedgerCheckout], unused: int
+        self,
+        need: _Need,
+        retained: list[LedgerCheckout],
+        optional: list[LedgerCheckout],
+        unused: int,
     ) -> list[LedgerCheckout]:
-        """Return `kept`, and those of `optional` without which the request would not fit."""
-        chosen = kept + optional
+        """Return `retained`, and those of `optional` without which the request would not fit."""
+        chosen = retained + optional
         for seat in reversed(optional):
             fewer = [each for each in chosen if each is not seat]
             chosen = fewer if self._is_enough(need, fewer, unused) else chosen
@@ -141,7 +147,7 @@ class TakeoverPlanner:
         if need.demand is None:
             return True
         whole = structs.replace(request, count=request.count + need.scope.unclaimed)
-        quotas = self._claimer.list_quotas(whole, need.demand, takeover)
+        quotas = self._quota_claimer.list_quotas(whole, need.demand, takeover)
         return not any(quota.is_short for quota in quotas)
 
     def _count_unused(self, feature: str, scope: TakeoverScope) -> int:
@@ -152,7 +158,7 @@ class TakeoverPlanner:
         else:
             seats = state.table.features[feature]
             used = sum(grants.in_use(name).get(feature, 0) for name in state.servers)
-            unused = seats.deployed - seats.commuters - used
+            unused = seats.deployed - seats.pool_held - used
         return max(0, unused) + scope.spare
 
     def _build(self, need: _Need, lingering: Sequence[LedgerCheckout]) -> Takeover:
@@ -174,14 +180,14 @@ class TakeoverPlanner:
         self, need: _Need, lingering: Sequence[LedgerCheckout], saved: int
     ) -> Iterator[QuotaClaim]:
         """Yield what leaves the request's limits when other members inherit unsaved units."""
-        rights, ids = self._grants.state.rights, {each.id for each in lingering}
+        quotas, ids = self._grants.state.quotas, {each.id for each in lingering}
         for seat in lingering:
-            claim = rights.held.get(seat.id)
-            if need.demand is None or claim is None or claim.group not in rights.groups:
+            claim = quotas.claims.get(seat.id)
+            if need.demand is None or claim is None or claim.group not in quotas.groups:
                 continue
             count, saved = claim.count - saved, max(0, saved - claim.count)
-            heirs = [rights.held[id] for id in rights.list_members(claim.group) if id not in ids]
-            freed = set(claim.keys).difference(*(heir.keys for heir in heirs))
+            heirs = [quotas.claims[id] for id in quotas.list_members(claim.group) if id not in ids]
+            freed = set(claim.keys).difference(*(successor.keys for successor in heirs))
             keys = tuple(key for key in dict(need.demand.limits) if key in freed)
             is_joining = need.request.member and need.request.member.group == claim.group
             if count > 0 and keys and not is_joining:
@@ -192,19 +198,19 @@ class TakeoverPlanner:
     ) -> Iterator[QuotaClaim]:
         """Yield the claims of leveled lingering seats on the `units` that their groups save."""
         for seat in lingering:
-            claim = self._grants.state.rights.held.get(seat.id)
+            claim = self._grants.state.quotas.claims.get(seat.id)
             if claim is not None and claim.group and (count := min(units, claim.count)):
                 units -= count
                 yield replace(claim.shrunk_to(count), product=None)
 
     def _count_group_units(self, need: _Need, lingering: Sequence[LedgerCheckout]) -> int:
         """Return the units that leveled groups save if these of their members end."""
-        rights, new, saved = self._grants.state.rights, need.request.member, 0
+        quotas, new, saved = self._grants.state.quotas, need.request.member, 0
         ids = {each.id for each in lingering}
         for name in {
             each.product.group for each in lingering if each.product
-        } & rights.groups.keys():
-            before, staying = rights.groups[name].units, rights.list_members(name)
+        } & quotas.groups.keys():
+            before, staying = quotas.groups[name].units, quotas.list_members(name)
             if new is not None and new.group == name:
                 staying.pop(need.predecessor.id if need.predecessor else "", None)
                 before, staying[need.request.id] = before + need.request.count, new

@@ -50,13 +50,15 @@ class _WarningState:
 class TimeLimitTracker:
     """Computes the time left for checkouts under `max_time` rules, using the wall clock."""
 
-    def __init__(self, replicated: ReplicatedState, rules: PolicyEvaluator, clock: Clock) -> None:
+    def __init__(
+        self, replicated: ReplicatedState, policy_evaluator: PolicyEvaluator, clock: Clock
+    ) -> None:
         self._replicated = replicated
-        self._rules = rules
+        self._policy_evaluator = policy_evaluator
         self._clock = clock
         self._warned: dict[tuple[str, str, float, float], _WarningState] = {}
         self._next_cleanup_s = 0.0
-        self._policy = rules.current
+        self._policy = policy_evaluator.current
         self._rules_for_feature = self._policy.index_by_feature(VERB).groups_for
 
     def term_for_request(
@@ -67,7 +69,8 @@ class TimeLimitTracker:
         It keeps those of the checkout that it replaces, unless it got another alternative.
         """
         if inherited is not None and (
-            not instead_of or decode_trusted_token(instead_of).requested[0] == request.asked.feature
+            not instead_of
+            or decode_trusted_token(instead_of).requested[0] == request.client_request.feature
         ):
             return inherited
         feature, product = request.feature, request.product
@@ -145,8 +148,8 @@ class TimeLimitTracker:
 
     def has_rule_for(self, feature: str, product: Product | None) -> bool:
         """Return whether any `max_time` rule applies to the feature or to its product."""
-        if self._policy is not self._rules.current:
-            self._policy = self._rules.current
+        if self._policy is not self._policy_evaluator.current:
+            self._policy = self._policy_evaluator.current
             self._rules_for_feature = self._policy.index_by_feature(VERB).groups_for
         return bool(
             self._rules_for_feature(feature)
@@ -158,7 +161,7 @@ class TimeLimitTracker:
 
         The values in its token are used unless the policy has changed since the token was issued.
         """
-        if fields.term is not None and fields.term.policy == self._rules.current.number:
+        if fields.term is not None and fields.term.policy == self._policy_evaluator.current.number:
             return fields.term
         return self._term_from_policy(fields.feature, fields.product, fields.client_info, since_s)
 
@@ -166,10 +169,10 @@ class TimeLimitTracker:
         self, feature: str, product: Product | None, client: ClientInfo | None, since_s: float
     ) -> CheckoutTerm:
         rule, number = (
-            self._rules.find_rule(
+            self._policy_evaluator.find_rule(
                 VERB, feature, client, since_s, product.feature if product else ""
             ),
-            self._rules.current.number,
+            self._policy_evaluator.current.number,
         )
         return (
             CheckoutTerm(since_s, number, rule.time_s, rule.warn_s)

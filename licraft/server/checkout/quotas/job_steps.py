@@ -51,9 +51,9 @@ class JobStepManager:
         context: ServerContext,
         grants: GrantManager,
         responses: ResponseBuilder,
-        claimer: QuotaClaimer,
+        quota_claimer: QuotaClaimer,
     ) -> None:
-        self._claimer = claimer
+        self._quota_claimer = quota_claimer
         self._context = context
         self._grants = grants
         self._responses = responses
@@ -69,7 +69,7 @@ class JobStepManager:
         """Return the ID of the booked seats, held or planned, that serve a request, or ""."""
         job = request.booking or ""
         booked = self._state.bookings[job].features if job in self._state.bookings else ()
-        name = request.feature if request.uses_booked_units else request.asked.feature
+        name = request.feature if request.uses_booked_units else request.client_request.feature
         return booked_seats_id(job, name) if name in booked else ""
 
     def step_checkout_id(self, job: str, id: str) -> str:
@@ -84,8 +84,14 @@ class JobStepManager:
         Return a grant plan, which may require the step to wait for the seats, or a denial.
         """
         feature, id, state = request.feature, request.id, self._state
-        known, asked, job = self._grants.ledger.get(id), request.asked, job_of_checkout(entry)
-        if known is not None and is_same_request(known, asked.feature, asked.count, client):
+        known, client_request, job = (
+            self._grants.ledger.get(id),
+            request.client_request,
+            job_of_checkout(entry),
+        )
+        if known is not None and is_same_request(
+            known, client_request.feature, client_request.count, client
+        ):
             return GrantPlan(GrantKind.ALREADY_GRANTED, known)
         if known is not None:
             return self._responses.duplicate_id_error()
@@ -100,16 +106,16 @@ class JobStepManager:
             return build_feature_denial(
                 403, DenialCode.NOT_AUTHORIZED, feature, detail, field="booking"
             )
-        kept = state.kept.get(entry)
-        if kept is not None and kept.feature != feature:
+        holding = state.pool_held.get(entry)
+        if holding is not None and holding.feature != feature:
             summary = "no price code covers the seats that were booked"
             return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
-        lent = kept.lent.get(id) if kept is not None else None
+        lent = holding.lent.get(id) if holding is not None else None
         if lent is not None and lent.server != self._context.name:
             return self._responses.failover_error(
                 DenialCode.NO_QUORUM, f"{id} is checked out on {lent.server}: try that server"
             )
-        if kept is None:
+        if holding is None:
             return _BOOKED_PLAN
         # Older rules give a step no claim, so it gets only what all the booked seats have.
         shared, options = "" if state.version >= SINCE else entry, tuple(request.options or ())
@@ -118,22 +124,24 @@ class JobStepManager:
         )
 
     def find_demand(
-        self, request: SeatRequest, entry: str, wanted: CodeFilter | None = None
+        self, request: SeatRequest, entry: str, code_filter: CodeFilter | None = None
     ) -> QuotaDemand:
         """Return the quotas of a step: those of the license, because its booking has the rest."""
         state = self._state
-        demand = self._claimer.required_claim(request, wanted or filter_for_request(request))
+        demand = self._quota_claimer.required_claim(
+            request, code_filter or filter_for_request(request)
+        )
         if demand is None:
             return QuotaDemand()
         product, terms = demand.product, demand.terms
-        if product is not None and state.kept[entry].product is not None:
+        if product is not None and state.pool_held[entry].product is not None:
             product = replace(
                 product, claim=replace(product.claim, keys=()), limits=(), reserved=()
             )
         if state.version < SINCE:
             return QuotaDemand(product=product)
-        if terms is not None and entry in state.rights.held:
-            booked = dict(state.rights.held[entry].terms)
+        if terms is not None and entry in state.quotas.claims:
+            booked = dict(state.quotas.claims[entry].terms)
             eligible = sorted(terms.eligible, key=lambda key: key not in booked)
             terms = replace(terms, eligible=tuple(eligible))
         keys = demand.keys if demand.newer else ()
@@ -144,35 +152,37 @@ class JobStepManager:
         state, entry = self._state, self.find_booked_entry(request)
         if not entry:
             return None  # It has just ended, so a retry is an ordinary checkout.
-        if entry not in state.kept:
+        if entry not in state.pool_held:
             detail = (
                 f"the booking of job {job} begins at "
                 f"{format_timestamp(state.bookings[job].from_s)}, or as soon after that as "
                 "its seats are free"
             )
-            return build_feature_denial(409, DenialCode.NO_SEATS, request.asked.feature, detail)
+            return build_feature_denial(
+                409, DenialCode.NO_SEATS, request.client_request.feature, detail
+            )
         demand = self.find_demand(request, entry)
-        shortage = find_shortage(state, self._claimer.build_claim(request, demand, [entry]))
-        return shortage and self._claimer.denials.explain(request, demand, shortage)
+        shortage = find_shortage(state, self._quota_claimer.build_claim(request, demand, [entry]))
+        return shortage and self._quota_claimer.denials.explain(request, demand, shortage)
 
     async def take_booked_seats(
-        self, request: SeatRequest, client: ClientIdentity, wanted: CodeFilter | None = None
+        self, request: SeatRequest, client: ClientIdentity, code_filter: CodeFilter | None = None
     ) -> CommandEffect | Problem:
         """Commit the move of seats from a job's booking to one of its steps on this server.
 
         Return REFUSED if the step does not fit, and NONE if that cannot be decided yet.
         """
         state, entry = self._state, self.find_booked_entry(request)
-        if entry not in state.kept or request.feature not in state.table.features:
+        if entry not in state.pool_held or request.feature not in state.table.features:
             return CommandEffect.REFUSED
-        demand = self.find_demand(request, entry, wanted)
+        demand = self.find_demand(request, entry, code_filter)
         if demand.terms is not None and state.table.features[request.feature].recounts_terms:
             return CommandEffect.NONE  # The limits would be computed from incomplete counts.
-        claim = self._claimer.build_claim(request, demand, [entry])
+        claim = self._quota_claimer.build_claim(request, demand, [entry])
         command = LendBooked(
             claim.server, claim.id, claim.feature, claim.count, client, request.product, claim
         )
-        return await self._claimer.await_effect(self._context.proposer.submit(command))
+        return await self._quota_claimer.await_effect(self._context.proposer.submit(command))
 
     # -- resuming a step ----------------------------------------------------------------------
 
@@ -188,7 +198,7 @@ class JobStepManager:
 
     def return_to_booking(self, checkout: LedgerCheckout) -> None:
         """Propose returning the seats of an ended step to its job's booking."""
-        booked = self._state.kept.get(self._state.find_lending_entry(checkout.id))
+        booked = self._state.pool_held.get(self._state.find_lending_entry(checkout.id))
         name = requested_feature(checkout.feature, (booked or checkout).product)
         command = ReturnBooked(self._context.name, checkout.id, name)
         propose_seat_transfer(

@@ -22,13 +22,17 @@ from licraft.util.plurals import format_count
 
 
 def find_product_demand(
-    request: SeatRequest, state: PoolState, terms: LicensedTerms, rules: PolicyEvaluator
+    request: SeatRequest, state: PoolState, terms: LicensedTerms, policy_evaluator: PolicyEvaluator
 ) -> ProductDemand | None:
     """Return the claim that a request needs for its product, or None if it needs none."""
     product, price = request.product, request.price
     if product is None or price is None:
         return None
-    policy = rules.product_demand(product.feature, request.client) if state.rights.policy else None
+    policy = (
+        policy_evaluator.product_demand(product.feature, request.client)
+        if state.quotas.policy
+        else None
+    )
     is_counted = product.feature in state.table.features[request.feature].capped_products
     is_counted |= bool(request.booking)  # A job step's price may not be that of its booking.
     if policy is None and request.member is None and not is_counted:
@@ -56,20 +60,21 @@ def find_missing_product_claim(
     product: Product,
     client: ClientInfo,
     state: PoolState,
-    rules: PolicyEvaluator,
+    policy_evaluator: PolicyEvaluator,
 ) -> ProductClaim | None:
     """Return what the claim of an existing checkout is missing for its product, if anything."""
-    held, seats = state.rights.held, state.table.features.get(feature)
-    known = held[id].product if id in held else None
+    claims, seats = state.quotas.claims, state.table.features.get(feature)
+    known = claims[id].product if id in claims else None
     if known is not None and known.keys:
         return None
-    policy = rules.product_demand(product.feature, client)
+    policy = policy_evaluator.product_demand(product.feature, client)
     keys = policy.keys if policy else ()
     if known is None and product.group:
-        # It takes the place of a share, or its seats linger after a checkout of the same kind.
-        members = state.rights.list_members(product.group).values()
+        # It takes the place of a cached claim, or its seats linger after a checkout of the same
+        # kind.
+        members = state.quotas.list_members(product.group).values()
         if (alike := next((each for each in members if each.is_like(product)), None)) is not None:
-            return replace(alike, keys=keys, is_share=False, signer_cap=0)
+            return replace(alike, keys=keys, is_cached=False, signer_cap=0)
     is_capped = seats is not None and product.feature in seats.capped_products
     if keys or (is_capped and known is None):
         return ProductClaim(product.feature, product.seats, product.terms, keys)
@@ -92,18 +97,18 @@ def build_cap_denial(product: str, quota: Quota, policy: int) -> Problem:
     match quota.kind:
         case QuotaKind.RESERVED_CAP:
             summary = (
-                f"the rest of its {format_count(quota.most, SEAT)} is reserved for others by "
+                f"the rest of its {format_count(quota.limit, SEAT)} is reserved for others by "
                 f"policy {policy}"
             )
             return build_feature_denial(403, DenialCode.LIMIT_REACHED, product, summary)
         case QuotaKind.TABLE:
             summary = (
-                f"{asked}, this group already runs {used} and its price table ends at {quota.most}"
+                f"{asked}, this group already runs {used} and its price table ends at {quota.limit}"
             )
         case QuotaKind.MEMBERS:
-            summary = f"this group already has {quota.most} programs, which is the most allowed"
+            summary = f"this group already has {quota.limit} programs, which is the most allowed"
         case _:
-            allowed = describe_seats(quota.most, SEAT, "that its license allows")
+            allowed = describe_seats(quota.limit, SEAT, "that its license allows")
             summary = f"{asked}, {used} of the {allowed} in use"
     return build_feature_denial(
         409,
@@ -111,14 +116,17 @@ def build_cap_denial(product: str, quota: Quota, policy: int) -> Problem:
         product,
         summary,
         in_use=used,
-        deployed=quota.most,
+        deployed=quota.limit,
         cause=PRODUCT_CAP,
     )
 
 
 def describe_price(request: SeatRequest) -> str:
     """Return what a request costs, as in `sim needs 25 units`."""
-    name, member = _name_seats(request.asked.feature, request.asked.count), request.member
+    name, member = (
+        _name_seats(request.client_request.feature, request.client_request.count),
+        request.member,
+    )
     if request.includes:
         others = ", ".join(_name_seats(each.feature, each.count) for each in request.includes)
         return f"{others} and {name} need {request.count} {request.feature}"

@@ -79,13 +79,13 @@ class QuotaChecker:
         self,
         replicated: ReplicatedState,
         quota_waiters: QuotaWaiterRegistry,
-        steps: JobStepManager,
-        claimer: QuotaClaimer,
+        job_steps: JobStepManager,
+        quota_claimer: QuotaClaimer,
     ) -> None:
-        self._claimer = claimer
+        self._quota_claimer = quota_claimer
         self._replicated = replicated
         self._quota_waiters = quota_waiters
-        self._steps = steps
+        self._job_steps = job_steps
 
     def check(
         self,
@@ -103,7 +103,9 @@ class QuotaChecker:
         """
         demand = self._find_demand(request, plan)
         if demand is None:
-            if plan.kind is GrantKind.BOOKED and (entry := self._steps.find_booked_entry(request)):
+            if plan.kind is GrantKind.BOOKED and (
+                entry := self._job_steps.find_booked_entry(request)
+            ):
                 # The booking has not begun.
                 return QuotaCheckResult((entry,), (entry, request.count), WaitReason.BOOKING)
             return _UNLIMITED
@@ -141,13 +143,15 @@ class QuotaChecker:
         """Return a blocking result if earlier requests need the rest of the quota `name`."""
         quota = quotas[name]
         seats = quota.needed
-        largest = quota.room if may_pass else _largest_waiter(quota, demand)
-        if seats > 0 and seats + self._seats_ahead(name, order, largest) > quota.room:
+        largest = quota.headroom if may_pass else _largest_waiter(quota, demand)
+        if seats > 0 and seats + self._seats_ahead(name, order, largest) > quota.headroom:
             # The earlier request may turn out to be blocked, so keep this request's position on
             # its other quotas.
-            kept = [each for each in quotas if each != name and each in awaited]
+            awaited_quotas = [each for each in quotas if each != name and each in awaited]
             return QuotaCheckResult(
-                (name, *kept), (name, seats, may_pass, *kept), is_at_cap=quota.kind in _CAPS
+                (name, *awaited_quotas),
+                (name, seats, may_pass, *awaited_quotas),
+                is_at_cap=quota.kind in _CAPS,
             )
         return None
 
@@ -158,7 +162,7 @@ class QuotaChecker:
     def find_denial(self, request: SeatRequest, plan: GrantPlan) -> Problem | None:
         """Return a denial if a quota or the job's booking has no room, whoever else is waiting."""
         if plan.kind is GrantKind.BOOKED and (
-            denial := self._steps.check_availability(request, request.booking or "")
+            denial := self._job_steps.check_availability(request, request.booking or "")
         ):
             return denial
         if (demand := self._find_demand(request, plan)) is None:
@@ -167,9 +171,9 @@ class QuotaChecker:
         if (short := next((each for each in quotas if each.is_short), None)) is None:
             return None
         if short.kind in (*_COMMON_TO_PARTS, QuotaKind.TERMS) and short.needed > request.count:
-            includes = tuple(part.asked for part, _ in plan.earlier)
+            includes = tuple(part.client_request for part, _ in plan.earlier)
             request = structs.replace(request, count=short.needed, includes=includes)
-        return self._claimer.denials.explain(request, demand, short)
+        return self._quota_claimer.denials.explain(request, demand, short)
 
     def _find_demand(self, request: SeatRequest, plan: GrantPlan) -> QuotaDemand | None:
         state = self._replicated.state
@@ -177,22 +181,24 @@ class QuotaChecker:
             return None
         if plan.kind is not GrantKind.BOOKED:
             return plan.demand
-        entry = self._steps.find_booked_entry(request)
-        return self._steps.find_demand(request, entry) if entry in state.kept else None
+        entry = self._job_steps.find_booked_entry(request)
+        return self._job_steps.find_demand(request, entry) if entry in state.pool_held else None
 
     def _list_replaced_ids(self, request: SeatRequest, plan: GrantPlan) -> list[str]:
         is_step = plan.kind is GrantKind.BOOKED
         return (
-            [self._steps.find_booked_entry(request)] if is_step else list(plan.takeover.claim_ids)
+            [self._job_steps.find_booked_entry(request)]
+            if is_step
+            else list(plan.takeover.claim_ids)
         )
 
     def _list_quotas(
         self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, old_ids: Sequence[str]
     ) -> list[Quota]:
         """Return a part's quotas. Their need includes what the earlier parts are about to claim."""
-        state, build_claim = self._replicated.state, self._claimer.build_claim
+        state, build_claim = self._replicated.state, self._quota_claimer.build_claim
         if old_ids and plan.takeover.leaves_groups:
-            quotas = self._claimer.list_quotas(request, demand, plan.takeover)
+            quotas = self._quota_claimer.list_quotas(request, demand, plan.takeover)
         else:
             quotas = list(iter_quotas(state, build_claim(request, demand, old_ids)))
         if not plan.earlier:
@@ -216,7 +222,7 @@ class QuotaChecker:
             if (demand := self._find_demand(part, its_plan)) is None:
                 continue
             ids = self._list_replaced_ids(part, its_plan)
-            claim = self._claimer.build_claim(part, demand, ids)
+            claim = self._quota_claimer.build_claim(part, demand, ids)
             # Booked seats are counted already, and only steps of the same entry compete for them.
             has_step = GrantKind.BOOKED in (plan.kind, its_plan.kind)
             is_apart = has_step and ids != self._list_replaced_ids(request, plan)
@@ -249,19 +255,20 @@ class QuotaChecker:
             known = found.get(name := _name_quota(request.feature, demand, quota))
             is_units = quota.kind is QuotaKind.BOOKED_UNITS  # Steps wait with their units.
             if known is None or (
-                not known.is_short and (is_units or quota.is_short or quota.room < known.room)
+                not known.is_short
+                and (is_units or quota.is_short or quota.headroom < known.headroom)
             ):
                 found[name] = quota
         for name, alone in self._name_quotas(request, plan, demand, ()).items() if old_ids else ():
             if name in found:
                 quota = found[name]
-                needed = quota.needed - (quota.room - alone.room)
-                found[name] = quota._replace(room=alone.room, needed=needed)
+                needed = quota.needed - (quota.headroom - alone.headroom)
+                found[name] = quota._replace(headroom=alone.headroom, needed=needed)
         return found
 
-    def _seats_ahead(self, name: str, order: QueueOrder, room: int | None) -> int:
-        """Return the seats of earlier requests for a quota; with `room`, only of those that fit."""
-        fits = None if room is None else lambda seats: seats <= room
+    def _seats_ahead(self, name: str, order: QueueOrder, headroom: int | None) -> int:
+        """Return the seats of earlier requests for a quota; with `headroom`, of those that fit."""
+        fits = None if headroom is None else lambda seats: seats <= headroom
         return self._quota_waiters.seats_ahead(name, order, fits)
 
     def _check_reservations(
@@ -274,22 +281,22 @@ class QuotaChecker:
         overtakes: bool,
     ) -> QuotaCheckResult:
         """Check the request against the seats reserved for its group plus the unreserved seats."""
-        rights, reserved = self._replicated.state.rights, demand.reserved
-        count, in_service = quota.needed, quota.most
+        quotas, reserved = self._replicated.state.quotas, demand.reserved
+        count, in_service = quota.needed, quota.limit
         own, common = next(key for key, _ in reserved if key in demand.keys), reserved[-1][0]
         all_idle = QuotaState().idle_reserved_seats(in_service, in_service, reserved)
         if max(count, request.count) > in_service - sum(all_idle.values()) + all_idle[own]:
             # It can never fit.
             return QuotaCheckResult((), (own, request.count), WaitReason.RESERVATION)
-        room = quota.room if overtakes else None
-        names, ahead = [own], self._seats_ahead(own, order, room)
-        own_idle = rights.idle_reserved_seats(in_service, in_service, reserved)[own]
+        headroom = quota.headroom if overtakes else None
+        names, ahead = [own], self._seats_ahead(own, order, headroom)
+        own_idle = quotas.idle_reserved_seats(in_service, in_service, reserved)[own]
         if own != common and count + ahead > own_idle:
             names.append(common)
-            ahead += self._seats_ahead(common, order, room)
-        if count + ahead <= quota.room:
+            ahead += self._seats_ahead(common, order, headroom)
+        if count + ahead <= quota.headroom:
             return QuotaCheckResult(tuple(names))
-        unused = in_service - sum(rights.counts.get(key, 0) for key, _ in reserved)
+        unused = in_service - sum(quotas.counts.get(key, 0) for key, _ in reserved)
         reason = WaitReason.RESERVATION if count <= unused and quota.is_short else WaitReason.SEATS
         return QuotaCheckResult(tuple(names), (own, count, overtakes), reason)
 
@@ -304,7 +311,7 @@ def _largest_waiter(quota: Quota, demand: QuotaDemand) -> int:
     """Return the size of the largest earlier request that later ones must leave room for."""
     if quota.kind is QuotaKind.TERMS and (terms := demand.terms) is not None:
         return sum(seats for _, seats in _list_eligible_seats(terms))
-    return quota.most if quota.kind is QuotaKind.PROOFS else quota.room
+    return quota.limit if quota.kind is QuotaKind.PROOFS else quota.headroom
 
 
 def _can_ever_fit(quota: Quota, demand: QuotaDemand) -> bool:
@@ -322,16 +329,16 @@ def _name_quota(feature: str, demand: QuotaDemand, quota: Quota) -> str:
     """Return the name of a quota in the wait queue. Servers of all releases must agree on it."""
     match quota.kind:
         case QuotaKind.LIMIT | QuotaKind.PRODUCT_LIMIT:
-            return limit_quota_name(quota.key, quota.most)
+            return limit_quota_name(quota.key, quota.limit)
         case QuotaKind.RESERVED:
             return _RESERVED
         case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
             own = "".join(f" {key}" for key, _ in demand.newer if key in demand.keys)
             return f"{feature}/version {demand.version}{own}"
         case QuotaKind.PROOFS if demand.terms is not None and demand.terms.foreign:
-            return f"{feature}/proved {quota.most} {demand.terms.signer}"
+            return f"{feature}/proved {quota.limit} {demand.terms.signer}"
         case QuotaKind.PROOFS:
-            return f"{feature}/proved {quota.most}"
+            return f"{feature}/proved {quota.limit}"
         case QuotaKind.TERMS if demand.terms is not None:
             return f"{feature}/terms {demand.terms.name}"
         case _:

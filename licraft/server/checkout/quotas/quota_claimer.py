@@ -11,7 +11,7 @@ can cause a limit to be exceeded. A checkout needs a claim only in these cases:
 
 * The seats pay for a product that has a cap or is leveled.
 
-A busy server reuses claims on limits, so that most checkouts need no commit (see `quota_shares`).
+A busy server reuses claims on limits, so that most checkouts need no commit (see `claim_cache`).
 """
 
 from __future__ import annotations
@@ -57,13 +57,13 @@ from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.grant_plan import Takeover
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
+from licraft.server.checkout.quotas.claim_cache import ClaimCache, is_cached_claim_id
 from licraft.server.checkout.quotas.product_quotas import (
     find_missing_product_claim,
     find_product_demand,
     satisfies_product_demand,
 )
 from licraft.server.checkout.quotas.quota_denials import QuotaDenials
-from licraft.server.checkout.quotas.quota_shares import QuotaShares, is_share_id
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
@@ -106,19 +106,19 @@ class QuotaClaimer:
         self,
         context: ServerContext,
         grants: GrantManager,
-        rules: PolicyEvaluator,
+        policy_evaluator: PolicyEvaluator,
         responses: ResponseBuilder,
-        signer: ProofSigner,
-        codes: CodeSelector,
-        licenses: LicenseManager,
+        proof_signer: ProofSigner,
+        code_selector: CodeSelector,
+        license_manager: LicenseManager,
     ) -> None:
-        self._licenses = licenses
+        self._license_manager = license_manager
         self._context = context
         self._grants = grants
-        self._rules = rules
+        self._policy_evaluator = policy_evaluator
         self._responses = responses
-        self.denials = QuotaDenials(context, grants, rules, responses, signer)
-        self._codes = codes
+        self.denials = QuotaDenials(context, grants, policy_evaluator, responses, proof_signer)
+        self._code_selector = code_selector
         self.shared_seat_ids: set[str] = set()
         """The checkouts whose counters `SharedClaims` updates, because no one token shows them."""
         self._pinned: dict[str, int] = {}
@@ -127,14 +127,14 @@ class QuotaClaimer:
         claim.
         """
         self._unsent_releases: list[str] = []
-        self.shares = QuotaShares(context, grants, rules, self._has_checkout)
+        self.claim_cache = ClaimCache(context, grants, policy_evaluator, self._has_checkout)
         self._is_ledger_counted = False
-        """Whether every checkout from before the shares were last reset has its own claim. Until
-        then, one of the forgotten shares may be all that counts it.
+        """Whether every checkout from before the cached claims were last reset has its own claim.
+        Until then, one of the forgotten cached claims may be all that counts it.
         """
-        self._rescans = IntervalTimer(_RESCAN_INTERVAL_S)
+        self._rescan_timer = IntervalTimer(_RESCAN_INTERVAL_S)
         self._is_backfill_scan_finished = False
-        self._pending_share_claims: asyncio.Future[CommandOutcome] | None = None
+        self._pending_own_claims: asyncio.Future[CommandOutcome] | None = None
         self._backfill_scan: Iterator[list[_MissingClaim | None]] = iter(())
         self._stale_claim_scan: Iterator[str] = iter(())
         self._pending_backfill: asyncio.Future[CommandOutcome] | None = None
@@ -148,15 +148,17 @@ class QuotaClaimer:
         return self._context.state
 
     def required_claim(
-        self, request: SeatRequest, wanted: CodeFilter, claim_id: str = ""
+        self, request: SeatRequest, code_filter: CodeFilter, claim_id: str = ""
     ) -> QuotaDemand | None:
         """Return the quota claim that the request needs, or None if it needs none.
 
         Also return None if the committed claim `claim_id` is already sufficient.
         """
-        demand = self._rules.quota_demand(request.feature, request.client, request.product_name)
-        if wanted.terms:  # A site's seats are unreserved ones, and limits are for people.
-            reserved = self._rules.active_reservations(request.feature)
+        demand = self._policy_evaluator.quota_demand(
+            request.feature, request.client, request.product_name
+        )
+        if code_filter.terms:  # A site's seats are unreserved ones, and limits are for people.
+            reserved = self._policy_evaluator.active_reservations(request.feature)
             demand = QuotaDemand((reserved[-1][0],), (), reserved) if reserved else None
         seats = self._state.table.features.get(request.feature)
         version = request.version
@@ -165,16 +167,18 @@ class QuotaClaimer:
             and seats is not None
             and count_too_old_versions(seats.versions, version)
         ):
-            newer = self._rules.reservations_for_version(request.feature, version)
+            newer = self._policy_evaluator.reservations_for_version(request.feature, version)
             demand = replace(demand or QuotaDemand(), version=version, newer=newer)
-        selection = self._codes.select(request.feature, wanted)
+        selection = self._code_selector.select(request.feature, code_filter)
         if selection.needs_claim and request.count:
             proofs = selection.provable.seats if selection.provable else None
             user = request.client.user if request.client else ""
             terms = restrict_terms(self._state, request.feature, user, selection)
             demand = replace(demand or QuotaDemand(), proofs=proofs, terms=terms)
         if request.product is not None:
-            product = find_product_demand(request, self._state, self._licenses.terms, self._rules)
+            product = find_product_demand(
+                request, self._state, self._license_manager.terms, self._policy_evaluator
+            )
             if demand is not None and not request.count:
                 demand = QuotaDemand(demand.keys)  # Its units may rise when another member ends.
             if product is not None:
@@ -195,7 +199,7 @@ class QuotaClaimer:
             request.id,
             feature,
             request.count,
-            state.rights.policy,
+            state.quotas.policy,
             demand.keys,
             demand.limits,
             demand.reserved,
@@ -210,26 +214,26 @@ class QuotaClaimer:
         return _with_terms(claim, demand, count_others(state, claim)) if demand.terms else claim
 
     def has_claim(self, id: str, count: int, demand: QuotaDemand) -> bool:
-        """Return whether a committed claim or share is sufficient for the checkout `id`."""
-        if self.shares.covers(id, count, demand):
+        """Return whether a committed claim or cached claim is sufficient for the checkout `id`."""
+        if self.claim_cache.covers(id, count, demand):
             return True
-        claim = self._state.rights.held.get(id, _NO_CLAIM)
+        claim = self._state.quotas.claims.get(id, _NO_CLAIM)
         is_own = self._context.name in claim.servers and id not in self._releasing
         return is_own and _claim_satisfies_demand(claim, demand)
 
     def has_joined(self, request: SeatRequest) -> bool:
         """Return whether a leveled request is a member of its group, so that it is paid for."""
         id, member = request.id, request.member
-        if member is None or id in self._releasing or id not in self._state.rights.held:
+        if member is None or id in self._releasing or id not in self._state.quotas.claims:
             return False
-        claim = self._state.rights.held[id]
+        claim = self._state.quotas.claims[id]
         return self._context.name in claim.servers and satisfies_product_demand(
             claim, ProductDemand(member)
         )
 
     def is_claimed_elsewhere(self, id: str) -> bool:
         """Return whether there is a claim with this ID that this server has no part in."""
-        claim = self._state.rights.held.get(id)
+        claim = self._state.quotas.claims.get(id)
         return claim is not None and self._context.name not in claim.servers
 
     async def catch_up(self) -> None:
@@ -241,8 +245,10 @@ class QuotaClaimer:
 
         It is not on a busy server, whose clients would be slowed down by a second commit.
         """
-        held = self._state.rights.held
-        return not self.shares.is_busy() and any(id in held and held[id].product for id in ids)
+        claims = self._state.quotas.claims
+        return not self.claim_cache.is_busy() and any(
+            id in claims and claims[id].product for id in ids
+        )
 
     async def wait_for_releases(self, timeout_s: float) -> None:
         """Wait until the releases that this server has decided on are committed."""
@@ -264,7 +270,7 @@ class QuotaClaimer:
         demand: QuotaDemand,
         old_ids: Sequence[str],
         *,
-        may_share: bool,
+        may_cache: bool,
     ) -> CommandEffect | Problem:
         """Commit a quota claim, and return the effect of the command.
 
@@ -272,18 +278,20 @@ class QuotaClaimer:
         decided yet.
 
         The checkouts `old_ids` end when this one is granted, so their seats count as available.
-        If `may_share` is true, the claim may be a share. For a leveled request, the caller must
-        have set its seats aside, and this method takes them over.
+        If `may_cache` is true, the claim may be a cached claim. For a leveled request, the caller
+        must have set its seats aside, and this method takes them over.
         """
-        id, shares, product = request.id, self.shares, demand.product
-        if may_share and (share := shares.build_claim(id, request.feature, request.count, demand)):
-            effect = await self._commit(share, is_batched=shares.are_claims_sparse())
+        id, claim_cache, product = request.id, self.claim_cache, demand.product
+        if may_cache and (
+            cached := claim_cache.build_claim(id, request.feature, request.count, demand)
+        ):
+            effect = await self._commit(cached, is_batched=claim_cache.are_claims_sparse())
             if effect is CommandEffect.DONE:
                 return effect
-            shares.discard(share.id)
+            claim_cache.discard(cached.id)
             if isinstance(effect, Problem):
                 return effect
-            if share.policy != self._state.rights.policy:
+            if cached.policy != self._state.quotas.policy:
                 return CommandEffect.NONE  # `demand` is from the previous policy.
         is_leveled = product is not None and bool(product.claim.group)
         if demand.terms is not None and self._state.table.features[request.feature].recounts_terms:
@@ -332,10 +340,10 @@ class QuotaClaimer:
 
         The releases of one event loop iteration are combined into one command.
         """
-        held = self._context.replicated.state.rights.held
+        claims = self._context.replicated.state.quotas.claims
         for id in ids:
-            self.shares.end_use(id)
-            if id in held and id not in self._releasing and self._is_claim_stale(id):
+            self.claim_cache.end_use(id)
+            if id in claims and id not in self._releasing and self._is_claim_stale(id):
                 if not self._unsent_releases:
                     asyncio.get_running_loop().call_soon(self._send_releases)
                 self._unsent_releases.append(id)
@@ -345,7 +353,7 @@ class QuotaClaimer:
         self, id: str, lingering: LedgerCheckout
     ) -> asyncio.Future[CommandOutcome] | None:
         """Give the claim of the ended checkout `id`, if it has one, to its lingering seat."""
-        claim, name = self._state.rights.held.get(id), self._context.name
+        claim, name = self._state.quotas.claims.get(id), self._context.name
         if claim is None:
             return None
         if self._state.version < RenameClaim.SINCE or claim.servers != (name,):
@@ -387,52 +395,54 @@ class QuotaClaimer:
         ]
         return self._submit(self._build_backfill_command(found, complete=False)) if found else None
 
-    # -- shares -------------------------------------------------------------------------------
+    # -- cached claims ------------------------------------------------------------------------
 
     def can_compute_claims(self) -> bool:
         """Return False while a policy that has quotas is being parsed, as after a restart."""
-        return self._rules.loading is None or not self._state.rights.policy
+        return self._policy_evaluator.loading is None or not self._state.quotas.policy
 
     def claim_before_handover(self, id: str) -> None:
         """Propose a claim for a checkout that is about to move away, if it has none of its own."""
-        if (share := self.shares.by_checkout.get(id)) is not None:
-            share.is_closed = True
-        if self._state.rights.policy and self.can_compute_claims():
+        if (cached := self.claim_cache.by_checkout.get(id)) is not None:
+            cached.is_closed = True
+        if self._state.quotas.policy and self.can_compute_claims():
             self._claim_for_checkouts([self._grants.ledger.get(id)])
 
     def claim_before_adoption(self, fields: TokenFields) -> Callable[[], None] | None:
         """Propose a claim for a checkout that this server is about to adopt, if it has none.
 
-        The failed server's share stops covering it when that server returns or is reclaimed. Call
-        the result once the outcome of the adoption is known.
+        The failed server's cached claim stops covering it when that server returns or is reclaimed.
+        Call the result once the outcome of the adoption is known.
         """
-        id, rights = fields.id, self._state.rights
-        if rights.held.get(id, _NO_CLAIM).keys or is_step_checkout(id):
+        id, quotas = fields.id, self._state.quotas
+        if quotas.claims.get(id, _NO_CLAIM).keys or is_step_checkout(id):
             return None
-        demand = self._rules.quota_demand(fields.feature, fields.client_info, fields.product_name)
-        if demand is None or not self.shares.shared_counters(demand):
+        demand = self._policy_evaluator.quota_demand(
+            fields.feature, fields.client_info, fields.product_name
+        )
+        if demand is None or not self.claim_cache.cached_counters(demand):
             return None
         self.pin_claims([id])
         missing = _MissingClaim(id, fields.feature, fields.count, demand.keys, None)
         self._submit(self._build_backfill_command([missing], complete=False))
         return partial(self.unpin_claims, [id])
 
-    def _return_closed_shares(self) -> None:
-        """Release the shares that are due, after giving their checkouts claims of their own."""
-        if _is_command_in_flight(self._pending_share_claims):
+    def _return_closed_claims(self) -> None:
+        """Release the cached claims that are due, after giving their checkouts their own claims."""
+        if _is_command_in_flight(self._pending_own_claims):
             return
         ledger, returned, covered = self._grants.ledger, [], []
-        for share in self.shares.close_due_shares():
-            checkout = ledger.get(share.checkout) or ledger.departing.get(share.checkout)
+        for cached in self.claim_cache.close_due_claims():
+            checkout = ledger.get(cached.checkout) or ledger.departing.get(cached.checkout)
             if checkout is not None and self._missing_claim_for_checkout(checkout):
                 covered.append(checkout)
-            elif share.checkout not in self._pinned:
-                self.shares.discard(share.id)
-                returned.append(share.id)
+            elif cached.checkout not in self._pinned:
+                self.claim_cache.discard(cached.id)
+                returned.append(cached.id)
         self.release_stale_claims(returned)
         del covered[_MAX_COUNTERS_PER_COMMAND:]
         if (claims := self._claim_for_checkouts(covered)) is not None:
-            self._pending_share_claims = claims
+            self._pending_own_claims = claims
             # Some of the checkouts may end before they have their claims.
             claims.add_done_callback(lambda _: self.release_stale_claims([c.id for c in covered]))
 
@@ -459,26 +469,26 @@ class QuotaClaimer:
         if not takeover.leaves_groups:
             return list(iter_quotas(state, claim))
         # Replacing a member's claim frees no units, so such members end before the commit.
-        others, count = count_others(state, claim), request.count - takeover.group_units
+        other_claims, count = count_others(state, claim), request.count - takeover.group_units
         for freed in takeover.group_claims:
-            others.adjust_counters(freed, -1)
+            other_claims.adjust_counters(freed, -1)
             count += freed.count
         for passed in takeover.passed_claims:
-            others.adjust_counters(passed, -1)
-        claim = _with_terms(replace(claim, count=count), demand, others)
-        return list(iter_quotas(state, claim, others))
+            other_claims.adjust_counters(passed, -1)
+        claim = _with_terms(replace(claim, count=count), demand, other_claims)
+        return list(iter_quotas(state, claim, other_claims))
 
     def max_claimable_seats(
-        self, request: SeatRequest, demand: QuotaDemand, most: int, takeover: Takeover
+        self, request: SeatRequest, demand: QuotaDemand, limit: int, takeover: Takeover
     ) -> int:
-        """Return the largest seat count, up to `most`, whose quota claim would succeed now."""
+        """Return the largest seat count, up to `limit`, whose quota claim would succeed now."""
 
         def refused(count: int) -> bool:
             quotas = self.list_quotas(structs.replace(request, count=count), demand, takeover)
             return any(quota.is_short for quota in quotas)
 
         is_licensed = request.feature in self._state.table.features
-        return bisect_left(range(1, most + 1), True, key=refused) if is_licensed else 0
+        return bisect_left(range(1, limit + 1), True, key=refused) if is_licensed else 0
 
     # -- scans --------------------------------------------------------------------------------
 
@@ -488,38 +498,42 @@ class QuotaClaimer:
         Do not call this while the server is recovering from a lost checkout ledger; the ledger must
         be complete.
         """
-        if self._rules.loading is not None:
+        if self._policy_evaluator.loading is not None:
             return  # The previous policy used different quota counters.
-        rights = self._state.rights
-        if self.shares.reset_if_outdated():
+        quotas = self._state.quotas
+        if self.claim_cache.reset_if_outdated():
             self._is_ledger_counted = False
             self._restart_backfill_scan()
-        self._return_closed_shares()
-        if rights.groups:
-            self.shares.recall_groups_for_waiters()
-        is_recounting = rights.begun and self._is_recount_unfinished()
-        if rights.policy or is_recounting or (rights.groups and not self._is_ledger_counted):
+        self._return_closed_claims()
+        if quotas.groups:
+            self.claim_cache.recall_groups_for_waiters()
+        is_recounting = quotas.recount_index and self._is_recount_unfinished()
+        if quotas.policy or is_recounting or (quotas.groups and not self._is_ledger_counted):
             self._backfill_claims()
-        if rights.held:
+        if quotas.claims:
             self._scan_for_stale_claims()
 
     def _is_recount_unfinished(self) -> bool:
         """Return whether this server has yet to report, or may adopt unreported checkouts."""
-        noted = self._state.rights.noted
-        return self._context.name not in noted or any(
-            server.status is ServerStatus.DOWN and not server.reclaimed and server.name not in noted
+        recounted_servers = self._state.quotas.recounted_servers
+        return self._context.name not in recounted_servers or any(
+            server.status is ServerStatus.DOWN
+            and not server.reclaimed
+            and server.name not in recounted_servers
             for server in self._state.servers.values()
         )
 
     def _build_backfill_command(
-        self, found: Sequence[_MissingClaim], *, complete: bool
+        self, missing_claims: Sequence[_MissingClaim], *, complete: bool
     ) -> NoteRights:
-        checkouts = tuple((each.id, each.feature, each.seats, each.keys) for each in found)
-        terms = tuple((each.id, *each.terms) for each in found if each.terms is not None)
-        rekeyed = tuple(each.id for each in found if each.is_rekeyed)
-        begun = self._state.rights.begun
-        products = {each.id: each.product for each in found if each.product is not None}
-        return NoteRights(self._context.name, begun, checkouts, complete, terms, rekeyed, products)
+        checkouts = tuple((each.id, each.feature, each.seats, each.keys) for each in missing_claims)
+        terms = tuple((each.id, *each.terms) for each in missing_claims if each.terms is not None)
+        rekeyed = tuple(each.id for each in missing_claims if each.is_rekeyed)
+        recount_index = self._state.quotas.recount_index
+        products = {each.id: each.product for each in missing_claims if each.product is not None}
+        return NoteRights(
+            self._context.name, recount_index, checkouts, complete, terms, rekeyed, products
+        )
 
     def _backfill_claims(self) -> None:
         """Propose a batch of quota claims for checkouts that predate the policy or moved here."""
@@ -529,13 +543,13 @@ class QuotaClaimer:
             self._pending_backfill
         ):
             self._restart_backfill_scan()
-        self._pending_backfill, rights = None, self._state.rights
-        is_noted = self._context.name in rights.noted
+        self._pending_backfill, quotas = None, self._state.quotas
+        is_noted = self._context.name in quotas.recounted_servers
         if self._is_backfill_scan_finished:
             if not self._is_ledger_counted:
                 self._is_ledger_counted = True
-                self.release_stale_claims(list(filter(is_share_id, rights.held)))
-            if is_noted and not self._rescans.start_if_due(self._context.now()):
+                self.release_stale_claims(list(filter(is_cached_claim_id, quotas.claims)))
+            if is_noted and not self._rescan_timer.start_if_due(self._context.now()):
                 return
             self._restart_backfill_scan()
         found: list[_MissingClaim] = []
@@ -561,61 +575,65 @@ class QuotaClaimer:
         """Yield batches of the quota claims that local, offline or booked checkouts lack."""
         may_need_claims = cache(self._may_need_claims)  # A recount starts a new scan.
         for part in self._grants.ledger.iter_batches(_SCAN_BATCH_SIZE // 10):
-            held = self._state.rights.held
+            claims = self._state.quotas.claims
             yield [
                 self._missing_claim_for_checkout(each)
-                if each.id in held or each.product is not None or may_need_claims(each.feature)
+                if each.id in claims or each.product is not None or may_need_claims(each.feature)
                 else None
                 for each in part
             ]
-        ids = iter(list(self._state.kept) if self._state.version >= 4 else ())
+        ids = iter(list(self._state.pool_held) if self._state.version >= 4 else ())
         while some := list(islice(ids, _SCAN_BATCH_SIZE)):
             yield list(map(self._missing_claim_for_pool_held, some))
 
     def _may_need_claims(self, feature: str) -> bool:
         """Return False if no checkout of the feature's own seats counts toward any quota."""
         seats = self._state.table.features.get(feature)
-        products = self._licenses.terms.products.get(feature, ())
+        products = self._license_manager.terms.products.get(feature, ())
         return (
             seats is None
-            or seats.uncounted is not None
-            or not self._rules.current.rule_types_for((feature, *products)).isdisjoint(QUOTA_VERBS)
-            or self._codes.may_count_terms(seats)
+            or seats.recount_version is not None
+            or not self._policy_evaluator.current.rule_types_for((feature, *products)).isdisjoint(
+                QUOTA_VERBS
+            )
+            or self._code_selector.may_count_terms(seats)
         )
 
     def _missing_claim_for_pool_held(self, id: str) -> _MissingClaim | None:
         """Return the quota claim for booked or offline seats that a new policy has not counted."""
-        kept = self._state.kept.get(id)
-        if kept is None or kept.written_off or not kept.requested_count:
+        holding = self._state.pool_held.get(id)
+        if holding is None or holding.written_off or not holding.requested_count:
             return None
-        if kept.purpose is HoldPurpose.SITE:
+        if holding.purpose is HoldPurpose.SITE:
             return None  # The state machine counts leased seats itself.
-        claim = self._state.rights.held.get(id, _NO_CLAIM)
-        terms = self._codes.terms_to_backfill(kept.feature, claim, None)
-        terms = terms if count_booked_terms(self._state, kept) else None
-        missing = _MissingClaim(id, kept.feature, kept.count, (), terms)
-        return self._add_missing_keys(missing, claim, ClientInfo(*kept.client), kept.product)
+        claim = self._state.quotas.claims.get(id, _NO_CLAIM)
+        terms = self._code_selector.terms_to_backfill(holding.feature, claim, None)
+        terms = terms if count_booked_terms(self._state, holding) else None
+        missing = _MissingClaim(id, holding.feature, holding.count, (), terms)
+        return self._add_missing_keys(missing, claim, ClientInfo(*holding.client), holding.product)
 
     def _missing_claim_for_checkout(self, checkout: LedgerCheckout) -> _MissingClaim | None:
         """Return the quota claim that a checkout is missing, or None if it is missing none."""
         id, feature, product = checkout.id, checkout.feature, checkout.product
-        share = self.shares.by_checkout.get(id)
-        if share is not None and not share.is_closed:
+        cached = self.claim_cache.by_checkout.get(id)
+        if cached is not None and not cached.is_closed:
             return None
         if entry := self._state.find_lending_entry(id):
             return self._missing_claim_for_step(checkout, entry)
         claim, seats = (
-            self._state.rights.held.get(id, _NO_CLAIM),
+            self._state.quotas.claims.get(id, _NO_CLAIM),
             self._state.table.features.get(feature),
         )
         if (
             product is not None
             or not (claim.keys and claim.terms)
-            or self._rules.current.ldap_groups
+            or self._policy_evaluator.current.ldap_groups
         ):
             fields = decode_trusted_token(checkout.token)
             terms = (
-                self._codes.terms_to_backfill(feature, claim, fields) if checkout.units else None
+                self._code_selector.terms_to_backfill(feature, claim, fields)
+                if checkout.units
+                else None
             )
             missing = _MissingClaim(id, feature, checkout.count, (), terms)
             if found := self._add_missing_keys(missing, claim, fields.client_info, product):
@@ -629,10 +647,10 @@ class QuotaClaimer:
     def _missing_claim_for_step(self, step: LedgerCheckout, entry: str) -> _MissingClaim | None:
         """A job step's booking is counted for it, unless the step's product spends booked units."""
         state, client = self._state, ClientInfo(*step.client)
-        if step.product is None or state.kept[entry].product is not None:
+        if step.product is None or state.pool_held[entry].product is not None:
             return None
         own = find_missing_product_claim(
-            step.id, step.feature, step.product, client, state, self._rules
+            step.id, step.feature, step.product, client, state, self._policy_evaluator
         )
         if own is None:
             return None
@@ -645,9 +663,13 @@ class QuotaClaimer:
         name = product.feature if product else ""
         if (rekeyed := self._update_for_ldap(missing, claim, client, name)) is not None:
             return rekeyed
-        demand = None if claim.keys else self._rules.quota_demand(missing.feature, client, name)
+        demand = (
+            None
+            if claim.keys
+            else self._policy_evaluator.quota_demand(missing.feature, client, name)
+        )
         own = product and find_missing_product_claim(
-            missing.id, missing.feature, product, client, self._state, self._rules
+            missing.id, missing.feature, product, client, self._state, self._policy_evaluator
         )
         if demand is None and own is None and missing.terms is None:
             return None
@@ -657,18 +679,23 @@ class QuotaClaimer:
         self, missing: _MissingClaim, claim: QuotaClaim, client: ClientInfo, product: str
     ) -> _MissingClaim | None:
         """Return the new keys of a claim whose user has joined or left an LDAP group, or None."""
-        rules, own = self._rules, claim.product
+        policy_evaluator, own = self._policy_evaluator, claim.product
         if missing.id in self.shared_seat_ids:
             return None
-        if not (rules.current.ldap_groups and claim.all_keys) or rules.loading is not None:
+        if (
+            not (policy_evaluator.current.ldap_groups and claim.all_keys)
+            or policy_evaluator.loading is not None
+        ):
             return None
         keys = (
-            rules.updated_quota_keys(claim.feature, client, claim.keys, product)
+            policy_evaluator.updated_quota_keys(claim.feature, client, claim.keys, product)
             if claim.keys
             else None
         )
         own_keys = (
-            rules.updated_product_keys(own.feature, client, own.keys) if own and own.keys else None
+            policy_evaluator.updated_product_keys(own.feature, client, own.keys)
+            if own and own.keys
+            else None
         )
         if keys is None and own_keys is None:
             return None
@@ -684,22 +711,22 @@ class QuotaClaimer:
             return
         some = list(islice(self._stale_claim_scan, _SCAN_BATCH_SIZE))
         if not some:
-            self._stale_claim_scan = iter(list(self._state.rights.held))
-        name, held = self._context.name, self._state.rights.held
-        kept = self._state.kept  # The state machine ends the claims of leased seats.
-        some = [id for id in some if not (id in kept and id.startswith(SITE_ID_PREFIX))]
-        own = [id for id in some if name in held.get(id, _NO_CLAIM).servers]
-        shares, find = self.shares.by_id, self._grants.ledger.get
+            self._stale_claim_scan = iter(list(self._state.quotas.claims))
+        name, claims = self._context.name, self._state.quotas.claims
+        pool_held = self._state.pool_held  # The state machine ends the claims of leased seats.
+        some = [id for id in some if not (id in pool_held and id.startswith(SITE_ID_PREFIX))]
+        own = [id for id in some if name in claims.get(id, _NO_CLAIM).servers]
+        shares, find = self.claim_cache.by_id, self._grants.ledger.get
         self.release_stale_claims([id for id in own if id not in shares and find(id) is None])
-        for id in [id for id in some if held.get(id, _NO_CLAIM).product is not None]:
+        for id in [id for id in some if claims.get(id, _NO_CLAIM).product is not None]:
             self._grants.update_leveled_units(id)  # A snapshot or a restart brings no events.
 
     def _is_claim_stale(self, id: str) -> bool:
         """Return whether this server holds a quota claim for a checkout that it no longer has."""
-        if self._context.name not in self._state.rights.held.get(id, _NO_CLAIM).servers:
+        if self._context.name not in self._state.quotas.claims.get(id, _NO_CLAIM).servers:
             return False
-        if is_share_id(id):
-            return self._is_ledger_counted and id not in self.shares.by_id
+        if is_cached_claim_id(id):
+            return self._is_ledger_counted and id not in self.claim_cache.by_id
         return not (self._has_checkout(id) or self._state.find_lending_entry(id))
 
     def _has_checkout(self, id: str) -> bool:
@@ -710,7 +737,7 @@ class QuotaClaimer:
 
 def _needs_version_recount(seats: FeatureSeats | None, checkout: LedgerCheckout) -> bool:
     """Return whether a checkout may be running a version that is no longer the oldest."""
-    if seats is None or seats.uncounted is None:
+    if seats is None or seats.recount_version is None:
         return False
     fields = decode_trusted_token(checkout.token)
     if fields.is_proved or not fields.needs:
@@ -718,12 +745,12 @@ def _needs_version_recount(seats: FeatureSeats | None, checkout: LedgerCheckout)
     return bool(fields.sharer or count_too_old_versions(seats.versions, fields.needs))
 
 
-def _with_terms(claim: TakeRight, demand: QuotaDemand, others: QuotaState) -> TakeRight:
-    """Return a claim with the license terms that `others` leave for it."""
+def _with_terms(claim: TakeRight, demand: QuotaDemand, other_claims: QuotaState) -> TakeRight:
+    """Return a claim with the license terms that `other_claims` leave for it."""
     if (terms := demand.terms) is None:
         return claim
-    proved = others.count_proved_terms(claim.feature, terms.foreign)
-    limits = terms.limits(others.terms.get(claim.feature, {}), proved)
+    proved = other_claims.count_proved_terms(claim.feature, terms.foreign)
+    limits = terms.limits(other_claims.terms.get(claim.feature, {}), proved)
     return replace(claim, terms=limits, signer=terms.signer, foreign=terms.foreign)
 
 

@@ -7,7 +7,7 @@ from licraft.core.counting.admission import Quota, QuotaKind
 from licraft.core.licenses.license import UNCOUNTED_SEATS
 from licraft.core.licenses.license_terms import TermsDemand
 from licraft.core.seat_counts import SEAT
-from licraft.core.seats.quota import share_counter
+from licraft.core.seats.quota import cached_counter
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import RESERVED, Problem
@@ -34,15 +34,15 @@ class QuotaDenials:
         self,
         context: ServerContext,
         grants: GrantManager,
-        rules: PolicyEvaluator,
+        policy_evaluator: PolicyEvaluator,
         responses: ResponseBuilder,
-        signer: ProofSigner,
+        proof_signer: ProofSigner,
     ) -> None:
         self._context = context
-        self.shortages = ShortageDenials(context, grants, responses, rules)
-        self._rules = rules
+        self.shortages = ShortageDenials(context, grants, responses, policy_evaluator)
+        self._policy_evaluator = policy_evaluator
         self._responses = responses
-        self._signer = signer
+        self._proof_signer = proof_signer
 
     def explain(self, request: SeatRequest, demand: QuotaDemand, quota: Quota) -> Problem:
         """Return the denial for a request that is short of `quota`."""
@@ -50,7 +50,7 @@ class QuotaDenials:
             case QuotaKind.SEATS | QuotaKind.BOOKING | QuotaKind.BOOKED_UNITS:
                 return _explain_booking(request, quota, self._responses.unit_of(request.feature))
             case QuotaKind.PRODUCT_LIMIT:
-                return self._explain_limit(request_own_seats(request.asked), quota)
+                return self._explain_limit(request_own_seats(request.client_request), quota)
             case QuotaKind.LIMIT:
                 return self._explain_limit(request, quota)
             case QuotaKind.RESERVED:
@@ -60,12 +60,14 @@ class QuotaDenials:
             case QuotaKind.PROOFS:
                 return self._explain_proofs(request, quota)
             case QuotaKind.TERMS if demand.terms is not None:
-                return self._explain_terms(request, demand.terms, quota.most)
+                return self._explain_terms(request, demand.terms, quota.limit)
             case _:
-                return build_cap_denial(request.asked.feature, quota, self._rules.policy.number)
+                return build_cap_denial(
+                    request.client_request.feature, quota, self._policy_evaluator.policy.number
+                )
 
     def _explain_limit(self, request: SeatRequest, quota: Quota) -> Problem:
-        counts, policy = self._context.state.rights.counts, self._rules.policy
+        counts, policy = self._context.state.quotas.counts, self._policy_evaluator.policy
         used, rule = counts.get(quota.key, 0), policy.rule_for_quota_key(quota.key)
         who = "this group"
         if request.client and rule is None:
@@ -73,8 +75,8 @@ class QuotaDenials:
             who = request.client.host if by_host else request.client.user
         whose = f"`{rule}` in line {rule.line} of" if rule else "the per-user or per-host limit in"
         has = f"{who} has {format_count(used, self._responses.unit_of(request.feature))}"
-        detail = f"{has}, and is limited to {quota.most} by {whose} policy {policy.number}"
-        if shared := counts.get(share_counter(quota.key)):
+        detail = f"{has}, and is limited to {quota.limit} by {whose} policy {policy.number}"
+        if shared := counts.get(cached_counter(quota.key)):
             detail += f"; {shared} of them may be unused on a server that is not responding"
         return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
 
@@ -82,25 +84,25 @@ class QuotaDenials:
         state = self._context.state
         seats = state.table.features[request.feature]
         # The counters include requests that hold a claim but have no seats yet.
-        counted = sum(state.rights.counts.get(key, 0) for key, _ in demand.reserved)
+        counted = sum(state.quotas.counts.get(key, 0) for key, _ in demand.reserved)
         free = max(0, seats.deployed - counted)
         if free < request.count or seats.has_unlimited_seats:
-            owed = state.rights.idle_reserved_seats(seats.deployed, seats.deployed, demand.reserved)
+            owed = state.quotas.idle_reserved_seats(seats.deployed, seats.deployed, demand.reserved)
             others = sum(count for key, count in owed.items() if key not in demand.keys)
             return self.shortages.explain(
                 request, seats, claimed=seats.deployed - free, reserved=others
             )
-        idle = state.rights.idle_reserved_seats(seats.deployed, free, demand.reserved)
-        kept = sum(count for key, count in idle.items() if key not in demand.keys)
+        idle = state.quotas.idle_reserved_seats(seats.deployed, free, demand.reserved)
+        retained = sum(count for key, count in idle.items() if key not in demand.keys)
         asked = f"{request.count} requested, " if request.count > 1 else ""
         counts = self.shortages.count(seats)
-        free = max(0, free - max(kept, counts.held_for_down))
+        free = max(0, free - max(retained, counts.held_for_down))
         detail = (
             f"{asked}{free} of {describe_seats(seats.deployed, counts.unit)} free, and "
-            f"{format_count(kept, 'is', 'are')} reserved for others by policy "
-            f"{self._rules.policy.number}"
+            f"{format_count(retained, 'is', 'are')} reserved for others by policy "
+            f"{self._policy_evaluator.policy.number}"
         )
-        if (down := counts.held_for_down - kept) > 0:
+        if (down := counts.held_for_down - retained) > 0:
             detail += f"; {format_count(down, 'more is', 'more are')} held for a down server"
         return build_feature_denial(
             403, DenialCode.LIMIT_REACHED, request.feature, detail, cause=RESERVED
@@ -111,7 +113,7 @@ class QuotaDenials:
         if quota.kind is QuotaKind.RESERVED_VERSION:
             detail = (
                 f"the free seats for version {request.version} are reserved for others by policy "
-                f"{self._rules.policy.number}"
+                f"{self._policy_evaluator.policy.number}"
             )
             return build_feature_denial(
                 403, DenialCode.LIMIT_REACHED, feature, detail, cause=RESERVED
@@ -137,24 +139,24 @@ class QuotaDenials:
 
     def _explain_proofs(self, request: SeatRequest, quota: Quota) -> Problem:
         vendors = parse_vendor_fingerprints(request.nonce or "")
-        others = self._signer.provable_seats(request.feature, vendors).other_seats
+        others = self._proof_signer.provable_seats(request.feature, vendors).other_seats
         if not others:
             return self._explain_full_feature(request, quota.used)
         unit = self._responses.unit_of(request.feature)
-        if not quota.most:
+        if not quota.limit:
             detail = describe_use(
                 request.count, quota.used, 0, unit, "that this application trusts"
             )
             return _deny_seats(
                 request.feature, detail + self._explain_lease(request), quota.used, 0, unit
             )
-        trusted = describe_seats(quota.most, unit, "that this application trusts")
+        trusted = describe_seats(quota.limit, unit, "that this application trusts")
         detail = (
             f"{_describe_count(request)}, {quota.used} of the {trusted} in use: its vendor bound "
             "them to this pool's key, but not the "
             f"other {f'{unit}s' if others >= UNCOUNTED_SEATS else others}"
         )
-        return _deny_seats(request.feature, detail, quota.used, quota.most, unit)
+        return _deny_seats(request.feature, detail, quota.used, quota.limit, unit)
 
     def _explain_terms(self, request: SeatRequest, terms: TermsDemand, free: int) -> Problem:
         sold = dict(terms.provable or terms.licensed)
@@ -191,46 +193,48 @@ def explain_refused_period(feature: str, quota: Quota) -> Problem:
     """
     code, held = DenialCode.NOT_LICENSED, format_count(quota.used + quota.needed, "is", "are")
     if quota.kind is QuotaKind.PRICE and quota.needed:
-        reason = f"they cost {format_count(quota.needed, 'unit')} now, and hold {quota.most}"
+        reason = f"they cost {format_count(quota.needed, 'unit')} now, and hold {quota.limit}"
     elif quota.kind in (QuotaKind.PRICE, QuotaKind.TERMS):
         reason = "the license codes have no room for them now"
     elif quota.kind in (QuotaKind.LIMIT, QuotaKind.PRODUCT_LIMIT, QuotaKind.OFFLINE_LIMIT):
         code = DenialCode.LIMIT_REACHED
-        reason = f"the policy now allows {quota.most}, and {held} held"
+        reason = f"the policy now allows {quota.limit}, and {held} held"
     else:
-        reason = f"the pool now allows {quota.most}, and {held} held"
+        reason = f"the pool now allows {quota.limit}, and {held} held"
     summary = f"the seats keep their current end, and cannot be extended: {reason}"
     return build_feature_denial(403, code, feature, summary)
 
 
 def _explain_booking(request: SeatRequest, quota: Quota, unit: str) -> Problem:
-    asked, job = request.asked, request.booking
+    client_request, job = request.client_request, request.booking
     if quota.kind is QuotaKind.SEATS:
         used = format_count(quota.used, "is", "are")
-        detail = f"the pool now allows only {format_count(quota.most, unit)}, and {used} in use"
-    elif quota.kind is QuotaKind.BOOKED_UNITS or not quota.key.endswith(f"@{asked.feature}"):
+        detail = f"the pool now allows only {format_count(quota.limit, unit)}, and {used} in use"
+    elif quota.kind is QuotaKind.BOOKED_UNITS or not quota.key.endswith(
+        f"@{client_request.feature}"
+    ):
         detail = (
-            f"it needs {quota.needed} {request.feature}, and {quota.used} of the {quota.most} "
+            f"it needs {quota.needed} {request.feature}, and {quota.used} of the {quota.limit} "
             f"that job {job} has booked are in use"
         )
     else:
-        detail = f"{asked.count} requested, " if asked.count > 1 else ""
+        detail = f"{client_request.count} requested, " if client_request.count > 1 else ""
         unit = unit if request.product is None else SEAT
-        detail += f"{quota.used} of the {describe_seats(quota.most, unit, f'of job {job}')} in use"
-    return _deny_seats(asked.feature, detail, quota.used, quota.most, unit)
+        detail += f"{quota.used} of the {describe_seats(quota.limit, unit, f'of job {job}')} in use"
+    return _deny_seats(client_request.feature, detail, quota.used, quota.limit, unit)
 
 
 def _describe_count(request: SeatRequest) -> str:
     return f"{request.count} requested" if request.count > 1 else "none left"
 
 
-def _deny_seats(feature: str, detail: str, used: int, most: int, unit: str) -> Problem:
+def _deny_seats(feature: str, detail: str, used: int, limit: int, unit: str) -> Problem:
     return build_feature_denial(
         409,
         DenialCode.NO_SEATS,
         feature,
         detail,
         in_use=used,
-        deployed=most,
+        deployed=limit,
         unit=None if unit == SEAT else unit,
     )

@@ -57,18 +57,18 @@ class SharedClaims:
         self,
         context: ServerContext,
         rosters: SharerRosters,
-        rules: PolicyEvaluator,
-        licenses: LicenseManager,
-        codes: CodeSelector,
-        claimer: QuotaClaimer,
+        policy_evaluator: PolicyEvaluator,
+        license_manager: LicenseManager,
+        code_selector: CodeSelector,
+        quota_claimer: QuotaClaimer,
     ) -> None:
         self._context = context
         self._rosters = rosters
-        self._rules = rules
-        self._licenses = licenses
-        self._codes = codes
-        self._claimer = claimer
-        self._managed = claimer.shared_seat_ids
+        self._policy_evaluator = policy_evaluator
+        self._license_manager = license_manager
+        self._code_selector = code_selector
+        self._quota_claimer = quota_claimer
+        self._shared_seat_ids = quota_claimer.shared_seat_ids
         """The seats whose counters may not be those of the one token in the ledger."""
         self._unchecked: dict[str, None] = {}
         self._checked_for = 0, 0
@@ -83,7 +83,7 @@ class SharedClaims:
 
     def code_allows_sharing(self, id: str, feature: str, terms_key: str) -> bool:
         """Return whether a checkout's license codes let it be shared under the current rule."""
-        claim, terms = self._context.state.rights.held.get(id), self._licenses.terms
+        claim, terms = self._context.state.quotas.claims.get(id), self._license_manager.terms
         keys = [key for key, _ in claim.terms] if claim is not None else []
         return all(
             self._allows_sharing_rule(feature, terms.options_under(feature, key))
@@ -92,47 +92,58 @@ class SharedClaims:
 
     def _allows_sharing_rule(self, feature: str, options: dict[str, str]) -> bool:
         """Return whether a code's options allow all the sharing that the feature's rule allows."""
-        rule, required = self._licenses.terms.modes.get(feature, {}), set(share_attributes(options))
+        rule, required = (
+            self._license_manager.terms.modes.get(feature, {}),
+            set(share_attributes(options)),
+        )
         is_covered = bool(required) and required.issubset(share_attributes(rule))
         return is_covered and share_limit(rule) <= share_limit(options)
 
-    def _has_fitting_code(self, seat: LedgerCheckout, wanted: CodeFilter) -> bool:
+    def _has_fitting_code(self, seat: LedgerCheckout, code_filter: CodeFilter) -> bool:
         """Return whether a shared seat's license code gives a client what it requires."""
         id, feature = seat.id, seat.feature
-        version, options = self._licenses.terms_for_checkout(id, feature)
-        if not (covers_version(version, wanted.version) and has_options(options, wanted.options)):
+        version, options = self._license_manager.terms_for_checkout(id, feature)
+        if not (
+            covers_version(version, code_filter.version)
+            and has_options(options, code_filter.options)
+        ):
             return False
-        if wanted.vendors is None or self._codes.select(feature, wanted).provable is None:
+        if (
+            code_filter.vendors is None
+            or self._code_selector.select(feature, code_filter).provable is None
+        ):
             return True
-        group = self._codes.find_proving_group(
-            id, feature, wanted, decode_trusted_token(seat.token)
+        group = self._code_selector.find_proving_group(
+            id, feature, code_filter, decode_trusted_token(seat.token)
         )
         return group is not None and self._allows_sharing_rule(feature, group.code.program_options)
 
     def _plan_upgrade(
-        self, seat: LedgerCheckout, wanted: CodeFilter, user: str
+        self, seat: LedgerCheckout, code_filter: CodeFilter, user: str
     ) -> QuotaDemand | None:
         """Return the claim for a code that has room, and suits both old and new clients."""
         feature, fields = seat.feature, decode_trusted_token(seat.token)
-        claim = self._context.state.rights.held.get(seat.id)
+        claim = self._context.state.quotas.claims.get(seat.id)
         if fields.is_proved or (claim is not None and claim.proved):
             return None  # Its clients could go on under the old code, which would look unused.
-        version, options = self._licenses.terms_for_checkout(seat.id, feature)
-        if claim is not None and claim.version and covers_version(version, wanted.version):
-            is_provable = self._codes.select(feature, wanted).provable is not None
-            wanted = structs.replace(wanted, version=version or claim.version)
-            if is_provable and self._codes.select(feature, wanted).provable is None:
+        version, options = self._license_manager.terms_for_checkout(seat.id, feature)
+        if claim is not None and claim.version and covers_version(version, code_filter.version):
+            is_provable = self._code_selector.select(feature, code_filter).provable is not None
+            code_filter = structs.replace(code_filter, version=version or claim.version)
+            if is_provable and self._code_selector.select(feature, code_filter).provable is None:
                 return None
-        groups = self._codes.select(feature, wanted).groups
+        groups = self._code_selector.select(feature, code_filter).groups
         alike = tuple(group.key for group in groups if group.code.program_options == options)
-        return self._plan_claim_for_terms(seat, wanted, user, alike)
+        return self._plan_claim_for_terms(seat, code_filter, user, alike)
 
     def _plan_claim_for_terms(
-        self, seat: LedgerCheckout, wanted: CodeFilter, user: str, alike: tuple[str, ...]
+        self, seat: LedgerCheckout, code_filter: CodeFilter, user: str, alike: tuple[str, ...]
     ) -> QuotaDemand | None:
         """Return the claim that moves a seat to one of the terms in `alike`, if it fits."""
-        request = structs.replace(_request_for(seat, wanted.version), client=ClientInfo(user=user))
-        demand = self._claimer.required_claim(request, wanted)
+        request = structs.replace(
+            _request_for(seat, code_filter.version), client=ClientInfo(user=user)
+        )
+        demand = self._quota_claimer.required_claim(request, code_filter)
         if demand is not None and demand.terms is not None:
             alike = tuple(key for key in demand.terms.eligible if key in alike)
         if demand is None or not alike:
@@ -141,20 +152,20 @@ class SharedClaims:
             return None  # A commit would not change the seat's code.
         terms = demand.terms and replace(demand.terms, eligible=alike)
         demand = replace(demand, keys=self._keys_of(seat.id), limits=(), reserved=(), terms=terms)
-        return None if self._claimer.predict_denial(request, demand, [seat.id]) else demand
+        return None if self._quota_claimer.predict_denial(request, demand, [seat.id]) else demand
 
     # -- joining ------------------------------------------------------------------------------
 
     def plan_extension(self, seat: LedgerCheckout, join: JoinRequest) -> ClaimExtension | None:
         """Return what a seat's claim is missing for a client, or None if there is no room."""
-        state, fits = self._context.state, self._has_fitting_code(seat, join.wanted)
+        state, fits = self._context.state, self._has_fitting_code(seat, join.code_filter)
         if fits and seat.feature in state.named_users:
-            selection = self._codes.select(seat.feature, join.wanted)
+            selection = self._code_selector.select(seat.feature, join.code_filter)
             if not may_share_seat(state, seat.feature, join.client.user, selection, seat.id):
                 return None
         if state.version < RekeyClaim.SINCE:
             return NO_EXTENSION if fits else None
-        upgrade = None if fits else self._plan_upgrade(seat, join.wanted, join.client.user)
+        upgrade = None if fits else self._plan_upgrade(seat, join.code_filter, join.client.user)
         held, dropping = self._keys_of(seat.id), self._dropping.get(seat.id, ())
         if not (fits or upgrade) or find_full_limit(state, self._build_addition(seat, join, ())):
             return None
@@ -164,7 +175,7 @@ class SharedClaims:
     def extend(self, seat: LedgerCheckout, join: JoinRequest, extension: ClaimExtension) -> None:
         """Start committing an extension, unless that is under way. The client then tries again."""
         id, now = seat.id, self._context.now()
-        self._managed.add(id)
+        self._shared_seat_ids.add(id)
         if (demand := extension.upgrade) is not None:
             if not self._in_flight[id]:
                 self._track(id, self._context.tasks.start(self._commit_upgrade(seat, demand)))
@@ -178,7 +189,7 @@ class SharedClaims:
     async def _commit_upgrade(self, seat: LedgerCheckout, demand: QuotaDemand) -> None:
         """Replace a seat's claim by a new one with the same ID."""
         request = _request_for(seat, demand.version)
-        await self._claimer.commit_claim(request, demand, [seat.id], may_share=False)
+        await self._quota_claimer.commit_claim(request, demand, [seat.id], may_cache=False)
 
     def _build_addition(
         self, seat: LedgerCheckout, join: JoinRequest, keys: tuple[str, ...]
@@ -189,7 +200,7 @@ class SharedClaims:
     def credit_leaver(self, demand: QuotaDemand, token: str) -> QuotaDemand:
         """Raise the limits that count a seat only because of the client that is exchanging it."""
         sharer = self._rosters.by_token.get(token)
-        if sharer is None or sharer.seat_id not in self._managed:
+        if sharer is None or sharer.seat_id not in self._shared_seat_ids:
             return demand
         roster = self._rosters.by_id[sharer.seat_id]
         if len(roster.sharers) < 2 or not roster.is_complete:
@@ -197,16 +208,19 @@ class SharedClaims:
         others = (self._match_keys(each) for each in roster.sharers.values() if each is not sharer)
         freed = set(self._keys_of(roster.id)).difference(*others)
         count = sharer.fields.count
-        limits = tuple((key, most + count * (key in freed)) for key, most in demand.limits)
+        limits = tuple((key, limit + count * (key in freed)) for key, limit in demand.limits)
         return replace(demand, limits=limits)
 
     # -- following the roster -----------------------------------------------------------------
 
     def tick(self) -> None:
         """Correct the counters after a new policy, a change in LDAP, or a join that never came."""
-        policy = self._context.state.rights.policy, self._rules.ldap_generation
+        policy = self._context.state.quotas.policy, self._policy_evaluator.ldap_generation
         if policy != self._checked_for:
-            self._checked_for, self._unchecked = policy, dict.fromkeys(sorted(self._managed))
+            self._checked_for, self._unchecked = (
+                policy,
+                dict.fromkeys(sorted(self._shared_seat_ids)),
+            )
         for id in list(islice(self._unchecked, _BATCH_SIZE)):
             if not self._in_flight[id]:
                 self._update_keys(id)
@@ -214,22 +228,22 @@ class SharedClaims:
     def _on_roster_changed(self, id: str) -> None:
         roster = self._rosters.by_id.get(id)
         if roster is None:
-            self._managed.discard(id)
+            self._shared_seat_ids.discard(id)
             self._unchecked.pop(id, None)
             self._awaited.pop(id, None)
         elif self._context.state.version >= RekeyClaim.SINCE and (
-            id in self._managed or len(roster.sharers) > 1 or not roster.is_complete
+            id in self._shared_seat_ids or len(roster.sharers) > 1 or not roster.is_complete
         ):
-            self._managed.add(id)
+            self._shared_seat_ids.add(id)
             self._update_keys(id)
 
     def _update_keys(self, id: str) -> None:
         """Make a seat count toward exactly the counters of its clients."""
         self._unchecked.pop(id, None)
-        roster, policy = self._rosters.by_id[id], self._context.state.rights.policy
+        roster, policy = self._rosters.by_id[id], self._context.state.quotas.policy
         if not (policy and roster.sharers):
             return
-        if self._rules.loading is not None:
+        if self._policy_evaluator.loading is not None:
             self._unchecked[id] = None
             return
         fields, held = next(iter(roster.sharers.values())).fields, self._keys_of(id)
@@ -237,7 +251,9 @@ class SharedClaims:
         if not roster.is_complete:
             keys.update(held)
         reserved = [
-            key for key, _ in self._rules.active_reservations(fields.feature) if key in keys
+            key
+            for key, _ in self._policy_evaluator.active_reservations(fields.feature)
+            if key in keys
         ]
         keys.difference_update(reserved[1:])
         awaited = self._keep_awaited_keys(id, keys)
@@ -261,22 +277,27 @@ class SharedClaims:
 
     def _match_keys(self, sharer: Sharer) -> tuple[str, ...]:
         """Return the counters of the current policy that a client matches."""
-        rules, feature, client = self._rules, sharer.fields.feature, sharer.fields.client_info
-        policy = self._context.state.rights.policy
+        policy_evaluator, feature, client = (
+            self._policy_evaluator,
+            sharer.fields.feature,
+            sharer.fields.client_info,
+        )
+        policy = self._context.state.quotas.policy
         if sharer.policy != policy:
             # The empty context hides the address of whichever client is being served right now.
-            demand = Context().run(rules.quota_demand, feature, client)
+            demand = Context().run(policy_evaluator.quota_demand, feature, client)
             sharer.policy, sharer.keys = policy, demand.keys if demand else ()
-            if rules.counts_by_address(feature):  # Only the claim remembers what that matched.
+            # Only the claim remembers what that matched.
+            if policy_evaluator.counts_by_address(feature):
                 sharer.keys += self._keys_of(sharer.seat_id)
-        elif not rules.current.ldap_groups:
+        elif not policy_evaluator.current.ldap_groups:
             return sharer.keys
-        updated = Context().run(rules.updated_quota_keys, feature, client, sharer.keys)
+        updated = Context().run(policy_evaluator.updated_quota_keys, feature, client, sharer.keys)
         sharer.keys = sharer.keys if updated is None else updated
         return sharer.keys
 
     def _keys_of(self, id: str) -> tuple[str, ...]:
-        claim = self._context.state.rights.held.get(id)
+        claim = self._context.state.quotas.claims.get(id)
         return () if claim is None else claim.keys
 
     def _track(self, id: str, commit: asyncio.Future[Any]) -> None:
@@ -287,7 +308,7 @@ class SharedClaims:
             if not self._in_flight[id]:
                 del self._in_flight[id]
                 self._dropping.pop(id, None)
-            if id in self._managed:
+            if id in self._shared_seat_ids:
                 self._unchecked[id] = None
 
         self._in_flight[id] += 1

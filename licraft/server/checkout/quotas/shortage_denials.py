@@ -40,9 +40,9 @@ class ShortageDenials:
         context: ServerContext,
         grants: GrantManager,
         responses: ResponseBuilder,
-        rules: PolicyEvaluator,
+        policy_evaluator: PolicyEvaluator,
     ) -> None:
-        self._rules = rules
+        self._policy_evaluator = policy_evaluator
         self._context = context
         self._grants = grants
         self._responses = responses
@@ -66,11 +66,13 @@ class ShortageDenials:
         return self.explain(request, seats, use, is_waited_for=is_waited_for)
 
     def _is_waited_for(self, seats: FeatureSeats) -> bool:
-        me, servers = self._context.name, self._context.state.servers
+        own_name, servers = self._context.name, self._context.state.servers
         return (
             bool(self._grants.queue(seats.feature).waiters)
-            or any(each.need and name != me for name, each in seats.pending.items())
-            or any(seats.feature in each.waiting for name, each in servers.items() if name != me)
+            or any(each.need and name != own_name for name, each in seats.pending.items())
+            or any(
+                seats.feature in each.waiting for name, each in servers.items() if name != own_name
+            )
         )
 
     def _list_used_up_peers(self, seats: FeatureSeats, count: int) -> dict[str, int]:
@@ -78,13 +80,17 @@ class ShortageDenials:
 
         That is more recent than their last reports.
         """
-        me, connected = self._context.name, self._context.raft_status().connected
-        if seats.is_unlimited or seats.excess_seats or explain_borrowing_limit(seats, me, count):
+        own_name, connected = self._context.name, self._context.raft_status().connected
+        if (
+            seats.is_unlimited
+            or seats.excess_seats
+            or explain_borrowing_limit(seats, own_name, count)
+        ):
             return {}
         return {
             name: seats.allocations.get(name, 0)
             for name, server in self._context.state.servers.items()
-            if name != me and name in connected and server.may_grant
+            if name != own_name and name in connected and server.may_grant
             if name not in seats.pending or not seats.pending[name].need
         }
 
@@ -132,7 +138,7 @@ class ShortageDenials:
             unit=None if counts.unit == SEAT else counts.unit,
         )
         if cause != SEATS_MOVING:
-            denial.entitled = None if site is None else site.most_seats(seats.feature)
+            denial.entitled = None if site is None else site.max_leasable_seats(seats.feature)
             denial.detail = denial.detail if request.product is None else text
         return denial
 
@@ -153,7 +159,7 @@ class ShortageDenials:
     def _itemize_away_seats(self, seats: FeatureSeats) -> str:
         """Name the offline seats, and the idle ones that other views do not count as in use."""
         state = self._context.state
-        if len(state.kept) > MAX_HOLDS_ITEMIZED:
+        if len(state.pool_held) > MAX_HOLDS_ITEMIZED:
             where = "offline, booked or at sites" if state.sites else "offline or booked"
             return f"{count_seats(state, seats, {}).away} {where}"
         counts = count_seats(state, seats, {}, sum_pool_held_seats(state))
@@ -167,14 +173,20 @@ class ShortageDenials:
         return " and ".join(", ".join(parts).rsplit(", ", 1))
 
     def _describe_down_seats(
-        self, seats: FeatureSeats, counts: SeatCounts, use: Mapping[str, int]
+        self, seats: FeatureSeats, counts: SeatCounts, in_use_by_server: Mapping[str, int]
     ) -> str:
         if not counts.held_for_down:
             return ""
-        state, reservations = self._context.state, self._rules.active_reservations(seats.feature)
-        held = count_seats(state, seats, use, reservations=reservations).held_for_down
+        state, reservations = (
+            self._context.state,
+            self._policy_evaluator.active_reservations(seats.feature),
+        )
+        held = count_seats(state, seats, in_use_by_server, reservations=reservations).held_for_down
         held = min(held, counts.held_for_down)
-        whose = f"the clients of {' and '.join(list_down_seats(state, seats, use))}, now down"
+        whose = (
+            f"the clients of {' and '.join(list_down_seats(state, seats, in_use_by_server))}, "
+            "now down"
+        )
         reserved = counts.held_for_down - held  # Other views show these as reserved.
         if not held:
             some = format_count(reserved, "reserved one is", "reserved ones are")
@@ -188,9 +200,9 @@ class ShortageDenials:
         """Return why the unused seats do not help, as the end of a message and as a `cause`."""
         site = self._responses.site
         if count <= counts.unused and seats.excess_seats and site is None:
-            most = seats.desired_seats_in_service
+            limit = seats.desired_seats_in_service
             retired = f"{counts.unit}s are retired as they are checked in"
-            return f"; the license has only {most}, so {retired}", OVER_LICENSE
+            return f"; the license has only {limit}, so {retired}", OVER_LICENSE
         if count <= counts.reachable:
             if bound := explain_borrowing_limit(seats, self._context.name, count):
                 return bound, None

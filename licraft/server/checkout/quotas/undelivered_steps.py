@@ -23,12 +23,12 @@ class UndeliveredSteps:
         self._grants = grants
         self._commits: dict[str, asyncio.Future[_Effect]] = {}
 
-    async def commit(self, id: str, taking: Awaitable[_Effect]) -> _Effect:
+    async def commit(self, id: str, operation: Awaitable[_Effect]) -> _Effect:
         """Run the commit that creates the checkout `id`, and undo it if the caller is canceled.
 
         After a success, the caller must call `mark_delivered` or `abandon`.
         """
-        task = self._commits[id] = asyncio.ensure_future(taking)
+        task = self._commits[id] = asyncio.ensure_future(operation)
 
         def undo(_: object) -> None:
             if self._commits.get(id) is task:  # Otherwise a repeated request has taken over.

@@ -32,7 +32,7 @@ class _Snapshot:
     digest: str
     taken: Counter[str]
     """The seats of each feature that no other pool could get."""
-    kept_by_site: dict[str, dict[str, int]]
+    taken_by_site: dict[str, dict[str, int]]
     """The part of `taken` that is at each site."""
 
 
@@ -40,11 +40,11 @@ class TakenSeatCounter:
     """Counts for each site how many of the parent's licensed seats it could not get."""
 
     def __init__(
-        self, context: ServerContext, gatherer: SeatGatherer, rules: PolicyEvaluator
+        self, context: ServerContext, gatherer: SeatGatherer, policy_evaluator: PolicyEvaluator
     ) -> None:
         self._context = context
         self._gatherer = gatherer
-        self._rules = rules
+        self._policy_evaluator = policy_evaluator
         self._last: _Snapshot | None = None
 
     def count_for(self, name: str, catalog: ParentCatalog) -> dict[str, int]:
@@ -52,7 +52,7 @@ class TakenSeatCounter:
         last, now = self._last, self._context.now()
         if last is None or now >= last.time_s + _FRESH_S or last.digest != catalog.digest:
             last = self._last = self._count(catalog, now)
-        return dict(last.taken - Counter(last.kept_by_site.get(name)))
+        return dict(last.taken - Counter(last.taken_by_site.get(name)))
 
     def _count(self, catalog: ParentCatalog, now: float) -> _Snapshot:
         state, taken = self._context.state, Counter[str]()
@@ -62,18 +62,18 @@ class TakenSeatCounter:
             taken[name] = licensed - self._count_unreserved_seats(name)
         now_s = state.median_wall_clock_s
         for name, site in state.sites.items():
-            kept = kept_by_site[name] = {}
+            retained = kept_by_site[name] = {}
             for feature, seats in list_site_seats(state, site).items():
                 spare = _count_spare_seats(state, site, feature, seats, now_s)
-                kept[feature] = seats.leased - spare
+                retained[feature] = seats.leased - spare
                 taken[feature] -= spare
         return _Snapshot(now, catalog.digest, +taken, kept_by_site)
 
     def _count_unreserved_seats(self, feature: str) -> int:
         state, unused = self._context.state, self._gatherer.estimate_unused_seats(feature)
-        if unused and (reserved := self._rules.active_reservations(feature)):
+        if unused and (reserved := self._policy_evaluator.active_reservations(feature)):
             deployed = state.table.features[feature].deployed
-            unused -= sum(state.rights.idle_reserved_seats(deployed, unused, reserved).values())
+            unused -= sum(state.quotas.idle_reserved_seats(deployed, unused, reserved).values())
         return unused
 
 
@@ -94,20 +94,20 @@ class RemoteSeatEstimator:
     def __init__(
         self,
         context: ServerContext,
-        leased: LeasedSeats,
-        codes: CodeSelector,
-        demand: DemandPublisher,
+        leased_seats: LeasedSeats,
+        code_selector: CodeSelector,
+        demand_publisher: DemandPublisher,
     ) -> None:
         self._context = context
-        self._leased = leased
-        self._codes = codes
-        self._demand = demand
+        self._leased_seats = leased_seats
+        self._code_selector = code_selector
+        self._demand_publisher = demand_publisher
 
     def count_for(self, request: SeatRequest) -> int:
         """Return the estimate, which is 0 in a pool that is no site and has none."""
-        if not self._demand.is_enabled:
+        if not self._demand_publisher.is_enabled:
             return 0
-        groups = self._codes.select(request.feature, filter_for_request(request)).groups
+        groups = self._code_selector.select(request.feature, filter_for_request(request)).groups
         terms = {group.key for group in groups}
         if self._context.state.uplink is None:
             return self._count_returnable(request.feature, terms)
@@ -115,19 +115,19 @@ class RemoteSeatEstimator:
 
     def most_leasable(self, feature: str) -> int:
         """Return the most seats that this site could ever lease."""
-        return self._leased.most_seats(feature)
+        return self._leased_seats.max_leasable_seats(feature)
 
     def _count_leasable(self, feature: str, terms: Container[str]) -> int:
-        found = self._leased.features().get(feature)
+        found = self._leased_seats.features().get(feature)
         fitting = (each for each in (found.classes if found else ()) if each.terms in terms)
-        lease = self._leased.uplink.leases.get(feature)
+        lease = self._leased_seats.uplink.leases.get(feature)
         leased = lease.seats if lease else {}
-        room = sum(max(0, each.licensed - leased.get(each.id, 0)) for each in fitting)
-        return min(room, self._leased.count_obtainable(feature))
+        headroom = sum(max(0, each.licensed - leased.get(each.id, 0)) for each in fitting)
+        return min(headroom, self._leased_seats.count_obtainable(feature))
 
     def _count_returnable(self, feature: str, terms: Container[str]) -> int:
         state, total = self._context.state, 0
-        if self._demand.is_scarce(feature):
+        if self._demand_publisher.is_scarce(feature):
             return 0
         now_s = state.median_wall_clock_s
         for site in state.sites.values():

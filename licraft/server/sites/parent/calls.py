@@ -110,7 +110,7 @@ class SiteCalls:
         self._next_delivery_s = 0.0
         self._old: dict[str, tuple[str, int]] = {}
         """The instance and serial of each site's last request here, if it takes no calls."""
-        self._silent: dict[str, tuple[str, int]] = {}
+        self._unresponsive_sites: dict[str, tuple[str, int]] = {}
         """The instance and serial that each site had when it missed a call."""
         context.peers.register(CALL_RPC, self._accept_call)
         context.peers.register(RESULT_RPC, lambda _, result: self._accept_result(result))
@@ -128,12 +128,14 @@ class SiteCalls:
                 pending.settle(UnreachedSite(name, OLD_RELEASE))
         if pending.missing:
             self._send(pending, operation)
-            silent = {n for n in names if is_query and self._is_latest(n, self._silent.get(n))}
+            silent = {
+                n for n in names if is_query and self._is_latest(n, self._unresponsive_sites.get(n))
+            }
             await pending.wait(set(), _SILENT_SITE_S)
             await pending.wait(silent, CALL_S - _SILENT_SITE_S)
         for name in pending.missing:
             if (site := self._context.state.sites.get(name)) is not None:
-                self._silent[name] = site.instance, site.serial
+                self._unresponsive_sites[name] = site.instance, site.serial
         return {n: pending.outcomes.get(n) or UnreachedSite(n, NO_RESPONSE) for n in names}
 
     def _send(self, pending: _PendingCall, operation: Operation) -> None:
@@ -155,7 +157,7 @@ class SiteCalls:
 
     def _accept_result(self, result: CallResult) -> None:
         if result.id in self._pending:
-            self._silent.pop(result.site, None)
+            self._unresponsive_sites.pop(result.site, None)
             self._pending[result.id].settle(result)
 
     def _is_latest(self, name: str, request: tuple[str, int] | None) -> bool:
@@ -201,13 +203,13 @@ class SiteCalls:
             own = request.instance, request.serial
             if not request.takes_calls and self._is_latest(name, own):
                 self._old[name] = own
-            answer = await handle(name, request)
-            if isinstance(answer, Problem) or not self.has_calls(name, request):
-                return answer
+            response = await handle(name, request)
+            if isinstance(response, Problem) or not self.has_calls(name, request):
+                return response
             due = [each for each in self._deliveries.values() if name in each.undelivered]
             for delivery in due:
                 delivery.undelivered.remove(name)
-            return msgspec.structs.replace(answer, calls=[each.call for each in due])
+            return msgspec.structs.replace(response, calls=[each.call for each in due])
 
         return handle_and_deliver
 

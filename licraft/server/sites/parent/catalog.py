@@ -102,15 +102,15 @@ class ParentCatalog:
 class CatalogCache:
     """Builds the catalog in a thread, whenever the license or the policy has changed."""
 
-    def __init__(self, context: ServerContext, licenses: LicenseManager) -> None:
+    def __init__(self, context: ServerContext, license_manager: LicenseManager) -> None:
         self._context = context
-        self._licenses = licenses
+        self._license_manager = license_manager
         self._built: tuple[object, asyncio.Future[ParentCatalog]] | None = None
 
     def key(self) -> object:
         """Return a value that changes whenever the catalog may have."""
         state = self._context.state
-        keys = self._licenses.vendor_keys
+        keys = self._license_manager.vendor_keys
         return state.license, state.pool_day, state.policy, state.ldap.revision, keys, state.version
 
     async def get(self) -> ParentCatalog:
@@ -119,7 +119,9 @@ class CatalogCache:
             if self._built is None or self._built[0] != self.key():
                 state = self._context.state
                 frozen = replace(state, ldap=replace(state.ldap, groups=dict(state.ldap.groups)))
-                building = asyncio.to_thread(build_catalog, frozen, self._licenses.vendor_keys)
+                building = asyncio.to_thread(
+                    build_catalog, frozen, self._license_manager.vendor_keys
+                )
                 self._built = self.key(), asyncio.ensure_future(building)
             elif self._built[1].done():
                 return self._built[1].result()
@@ -308,11 +310,11 @@ def _add_rotated_classes(
         by_terms[each.seat_class.terms] += each.count
     for each in signed:
         if each not in valid:
-            own = each.seat_class
-            seats = each.count if 0 < by_terms[own.terms] <= each.count else 0
-            feature.reissued[own.id] = min(seats, feature.reissued.get(own.id, seats))
+            seat_class = each.seat_class
+            seats = each.count if 0 < by_terms[seat_class.terms] <= each.count else 0
+            feature.reissued[seat_class.id] = min(seats, feature.reissued.get(seat_class.id, seats))
             if is_today:
-                feature.rotated[own] = signed
+                feature.rotated[seat_class] = signed
 
 
 def _find_last_days(state: PoolState, features: dict[str, OfferedFeature]) -> None:

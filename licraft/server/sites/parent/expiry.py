@@ -18,7 +18,7 @@ _CHECK_INTERVAL_S = 1.0
 _ENDS_PER_ENTRY = 500
 _PICKUP_S = 15.0
 """How long a site has to come for seats that its request in the queue has got."""
-_MARGIN_SHARE = 0.05
+_MARGIN_FRACTION = 0.05
 """The part of a lease by which a site's wall clock may be off after a reboot."""
 
 
@@ -27,17 +27,17 @@ class LeaseExpirer:
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context
-        self._checking = IntervalTimer(_CHECK_INTERVAL_S)
+        self._check_timer = IntervalTimer(_CHECK_INTERVAL_S)
         self._seen_s: dict[tuple[str, str, int], float] = {}
         """When this server first saw each renewal, by site, lease ID and log index."""
 
-    def tick(self, *, leads: bool) -> None:
+    def tick(self, *, is_leader: bool) -> None:
         """Check the leases. Followers do too, so that a new leader does not start from zero."""
         context = self._context
-        if not context.state.sites or not self._checking.start_if_due(context.now()):
+        if not context.state.sites or not self._check_timer.start_if_due(context.now()):
             return
         ended = list(self._find_ended_leases())
-        if ended and leads:
+        if ended and is_leader:
             context.proposer.try_commit_once(*islice(ended, _ENDS_PER_ENTRY))
 
     def _find_ended_leases(self) -> Iterator[EndSiteLease | FreeNewSiteSeats]:
@@ -49,7 +49,12 @@ class LeaseExpirer:
                 if now - self._seen_s.setdefault(key, before.get(key, now)) > _PICKUP_S:
                     yield FreeNewSiteSeats(name)
             leases = [
-                (id, lease.index, lease.length_s, state.kept[id].free_s if id in state.kept else 0)
+                (
+                    id,
+                    lease.index,
+                    lease.length_s,
+                    state.pool_held[id].free_s if id in state.pool_held else 0,
+                )
                 for id, lease in site.leases.items()
             ]
             if site.restored_limits is not None:
@@ -63,4 +68,4 @@ class LeaseExpirer:
 
 def hold_time_s(length_s: float, drift: float) -> float:
     """Return how long after a renewal the parent keeps the seats of a lease of `length_s`."""
-    return length_s * (1 + drift) + min(CLOCK_MARGIN_S, length_s * _MARGIN_SHARE)
+    return length_s * (1 + drift) + min(CLOCK_MARGIN_S, length_s * _MARGIN_FRACTION)

@@ -35,11 +35,11 @@ class SiteGateway:
     """Lets only fresh, signed requests of known sites through, at a limited rate for each site."""
 
     def __init__(
-        self, context: ServerContext, responses: ResponseBuilder, signer: ProofSigner
+        self, context: ServerContext, responses: ResponseBuilder, proof_signer: ProofSigner
     ) -> None:
         self._context = context
         self._responses = responses
-        self._signer = signer
+        self._proof_signer = proof_signer
         self._identity = SiteIdentityGuard(context, self.check_rate)
         self._certified: dict[str, tuple[str, str, str]] = {}
         """Each site's last valid certificate, after the credential and the pool key in it."""
@@ -61,18 +61,18 @@ class SiteGateway:
             return denial
         try:
             request = msgspec.json.decode(message.body, type=request_type)
-        except (msgspec.DecodeError, RecursionError) as fault:
-            detail = f"not a valid {kind} request: {str(fault)[:200]}"
+        except (msgspec.DecodeError, RecursionError) as error:
+            detail = f"not a valid {kind} request: {str(error)[:200]}"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="body")
         own = self._context.state.instances[-1].id
         is_fresh = request.parent_instance == own
         if is_fresh and (denial := await self._identity.check(message.site, request)):
             return denial
-        answer = await handle(message.site, request) if is_fresh else WrongInstance(own)
-        if isinstance(answer, Problem):
-            return answer
-        body = msgspec.json.encode(answer).decode()
-        return SiteReply(body, self._signer.key.sign(reply_text(message.signature, body)))
+        response = await handle(message.site, request) if is_fresh else WrongInstance(own)
+        if isinstance(response, Problem):
+            return response
+        body = msgspec.json.encode(response).decode()
+        return SiteReply(body, self._proof_signer.key.sign(reply_text(message.signature, body)))
 
     def _authenticate(self, kind: str, message: SiteMessage) -> Problem | None:
         state, name = self._context.state, message.site

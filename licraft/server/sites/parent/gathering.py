@@ -81,30 +81,35 @@ class SeatGatherer:
         The `first` request gets seats of one class if possible, because a proof may need that.
         """
 
-        def count_room(own: OfferedClass) -> int:
-            room = -count_excess(self._context.state, own, classes)
-            return min(room, self._count_unleased(name, instance, own))
+        def count_room(offered_class: OfferedClass) -> int:
+            headroom = -count_excess(self._context.state, offered_class, classes)
+            return min(headroom, self._count_unleased(name, instance, offered_class))
 
         for wish in wishes:
             left, fitting = wish.count, [classes[id] for id in wish.classes]
             if first is not None and first.count > 1 and wish is wishes[0]:
-                fitting.sort(key=lambda own: count_room(own) < first.count)
-            for own in fitting:
-                unused = self.estimate_unused_seats(own.seat_class.feature)
-                count = min(left, count_room(own), unused)
+                fitting.sort(key=lambda offered_class: count_room(offered_class) < first.count)
+            for offered_class in fitting:
+                unused = self.estimate_unused_seats(offered_class.seat_class.feature)
+                count = min(left, count_room(offered_class), unused)
                 while count > 0 and not await self.add_seats(
-                    name, instance, classes, QueuedRequest("", (own.seat_class.id,), count)
+                    name,
+                    instance,
+                    classes,
+                    QueuedRequest("", (offered_class.seat_class.id,), count),
                 ):
                     count //= 2  # The servers' reports of their use were out of date.
                 left -= max(0, count)
 
-    def _count_unleased(self, name: str, instance: str, own: OfferedClass) -> int:
+    def _count_unleased(self, name: str, instance: str, offered_class: OfferedClass) -> int:
         """Return the seats of a class that a site does not have yet.
 
         No quota tells, if the class has no proofs and shares its terms with one that has.
         """
-        kept = self._context.state.kept.get(site_lease_id(name, instance, own.seat_class.id))
-        return own.seats - (kept.count if kept else 0)
+        holding = self._context.state.pool_held.get(
+            site_lease_id(name, instance, offered_class.seat_class.id)
+        )
+        return offered_class.seats - (holding.count if holding else 0)
 
     def estimate_unused_seats(self, feature: str) -> int:
         """Return how many seats are unused here, as far as the servers have reported."""
@@ -189,9 +194,9 @@ class SeatGatherer:
         )
         if 1 < len(fitting) == covering and not is_proved:
             terms = ANY_TERMS
-        wanted = CodeFilter(vendors=signers if is_proved else None, terms=terms)
+        code_filter = CodeFilter(vendors=signers if is_proved else None, terms=terms)
         # The policy's access rules are for people, and the site applies them itself.
-        options = AdmissionOptions(may_share=False, is_reacquiring=True, code_filter=wanted)
+        options = AdmissionOptions(may_share=False, is_reacquiring=True, code_filter=code_filter)
         wait_s = _WAIT_S if since else 0.0
         return AcquireRequest(
             [part], client, wait_s, since=since, options=options, is_counted=False
@@ -209,28 +214,34 @@ class SeatGatherer:
         if len(fitting) == 1:
             return {fitting[0].seat_class: checkout.count}
         feature, left, parts = checkout.feature, checkout.count, {}
-        rights = self._context.state.rights.copy_counters(feature, (), "")
-        room = LeaseRoom(self._context.state, list_sold_seats(classes), rights)
-        if checkout.id in rights.held:
-            rights.adjust_counters(rights.held[checkout.id], -1)
+        quotas = self._context.state.quotas.copy_counters(feature, (), "")
+        lease_room = LeaseRoom(self._context.state, list_sold_seats(classes), quotas)
+        if checkout.id in quotas.claims:
+            quotas.adjust_counters(quotas.claims[checkout.id], -1)
         for id, move in self._moves.items():
-            is_counted = id in rights.held and rights.held[id].terms
+            is_counted = id in quotas.claims and quotas.claims[id].terms
             if self._grants.ledger.is_being_handed_over(id) and not is_counted:
                 for seat_class, count in move.parts.items():
-                    room.add(seat_class, count)
+                    lease_room.add(seat_class, count)
 
-        def count_room(own: OfferedClass) -> int:
-            unreserved = self._reservations.iter_versions(rights, feature, classes)
-            rooms = (each.room for each in unreserved if own.seat_class.id in each.classes)
+        def count_room(offered_class: OfferedClass) -> int:
+            unreserved = self._reservations.iter_versions(quotas, feature, classes)
+            rooms = (
+                each.headroom for each in unreserved if offered_class.seat_class.id in each.classes
+            )
             return min(
-                [room.count(own.seat_class), self._count_unleased(name, instance, own), *rooms]
+                [
+                    lease_room.count(offered_class.seat_class),
+                    self._count_unleased(name, instance, offered_class),
+                    *rooms,
+                ]
             )
 
         # A license proof may not be able to combine classes, so one with enough seats is best.
-        for own in sorted(fitting, key=lambda each: count_room(each) < checkout.count):
-            if (count := min(left, count_room(own))) > 0:
-                parts[own.seat_class], left = count, left - count
-                room.add(own.seat_class, count)
+        for offered_class in sorted(fitting, key=lambda each: count_room(each) < checkout.count):
+            if (count := min(left, count_room(offered_class))) > 0:
+                parts[offered_class.seat_class], left = count, left - count
+                lease_room.add(offered_class.seat_class, count)
         return {} if left else parts
 
     async def _move_seats(
@@ -244,7 +255,9 @@ class SeatGatherer:
             if len(parts) > 1:
                 grants.grant(checkout.feature, id, count, checkout.client)
             command = AddSiteSeats(context.name, name, instance, id, seat_class, count)
-            moves.append(transfer_checkouts(grants, context.proposer, [id], command, ends=True))
+            moves.append(
+                transfer_checkouts(grants, context.proposer, [id], command, ends_checkouts=True)
+            )
         self._moves[checkout.id] = _Move(name, parts, asyncio.Event())
         try:
             for move in moves:

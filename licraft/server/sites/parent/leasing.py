@@ -57,21 +57,21 @@ class SiteLeasing:
         gatherer: SeatGatherer,
         queue: SiteQueue,
         responses: ResponseBuilder,
-        signer: ProofSigner,
-        demand: DemandPublisher,
+        proof_signer: ProofSigner,
+        demand_publisher: DemandPublisher,
         catalogs: CatalogCache,
         gateway: SiteGateway,
-        taken: TakenSeatCounter,
+        taken_counter: TakenSeatCounter,
     ) -> None:
         self._context = context
         self._gatherer = gatherer
         self._queue = queue
         self._responses = responses
-        self._signer = signer
-        self._demand = demand
+        self._proof_signer = proof_signer
+        self._demand_publisher = demand_publisher
         self._catalogs = catalogs
         self._gateway = gateway
-        self._taken = taken
+        self._taken_counter = taken_counter
         self._latest: dict[str, tuple[str, int]] = {}
         """The instance and serial of each site's last request here, which may be in progress."""
 
@@ -96,9 +96,12 @@ class SiteLeasing:
             site = state.sites[name]
             adjusted, served = self._queue.collect_served(name, request, catalog)
             offers = self._plan_offers(site, adjusted, catalog)
-            answer, seats = self._build_answer(site, request, offers, catalog, key)
-            answer.taken = self._taken.count_for(name, catalog)
-            answer.contested, answer.served = self._demand.list_contested(name, offers), served
+            response, seats = self._build_answer(site, request, offers, catalog, key)
+            response.taken = self._taken_counter.count_for(name, catalog)
+            response.contested, response.served = (
+                self._demand_publisher.list_contested(name, offers),
+                served,
+            )
             unserved = {f: request.features[f] for f, offer in offers.items() if offer.must_wait}
             self._queue.update_earliest(name, request, unserved, catalog)
             command = RenewSite(
@@ -108,15 +111,15 @@ class SiteLeasing:
                 request.serial,
                 site.serial,
                 seats,
-                answer.renew_s,
+                response.renew_s,
                 is_closed=request.is_closed,
             )
-            command = add_promises(state, command, answer.leases, catalog, request.state_version)
+            command = add_promises(state, command, response.leases, catalog, request.state_version)
             outcome = await wait_for_outcome(self._context.proposer.submit(command), _COMMIT_S)
             if outcome is None:
                 break
             if outcome.effect is CommandEffect.DONE:
-                return answer
+                return response
             if outcome.code == DenialCode.STALE_SEQUENCE:
                 return replay_error()
         detail = f"{self._context.name} could not commit the lease: try again"
@@ -205,27 +208,27 @@ class SiteLeasing:
             length_s = self._lease_length_s(
                 site, feature, catalog, longest_s, request.state_version
             )
-            leases[feature] = FeatureLease(dict(offer.offered), dict(offer.kept), length_s)
+            leases[feature] = FeatureLease(dict(offer.offered), dict(offer.retained), length_s)
             # The site may miss the answer, and its offline seats keep their earlier end.
             kept_s, in_use = max(length_s, min(report.left_s, longest_s)), report.in_use
-            for id, count in offer.kept.items():
+            for id, count in offer.retained.items():
                 used, in_use = min(in_use, count), max(0, in_use - count)
                 rows.append(RenewedSeats(offer.classes[id], count, offer.offered[id], kept_s, used))
         default_s = resolve_limits(site.limits, "").lease_s
         lengths = [default_s, *(lease.length_s for lease in leases.values() if lease.kept)]
         digest = catalog.digest_for(site)
         update = CatalogUpdate(digest, catalog.text, site.limits)
-        answer = LeaseAnswer(
+        response = LeaseAnswer(
             leases,
             default_s,
             renewal_interval_s(min(filter(None, lengths))),
             self._sign_delegation(key, request, catalog, max(lengths)),
-            [feature for feature in leases if self._demand.is_short(feature)],
-            [feature for feature in leases if self._demand.is_scarce(feature)],
+            [feature for feature in leases if self._demand_publisher.is_short(feature)],
+            [feature for feature in leases if self._demand_publisher.is_scarce(feature)],
             None if digest == request.catalog else update,
             grace_s=self._context.config.expiry_grace_s,
         )
-        return answer, tuple(rows)
+        return response, tuple(rows)
 
     def _list_lease_lengths(self, site: Site, instance: str) -> dict[str, int]:
         """Return how long the site can still have each feature, and under "" any other."""
@@ -257,6 +260,6 @@ class SiteLeasing:
     def _sign_delegation(
         self, key: str, request: LeaseRequest, catalog: ParentCatalog, length_s: int
     ) -> str:
-        state, own = self._context.state, self._signer.key
+        state, own = self._context.state, self._proof_signer.key
         now_s = max(state.time_s, state.median_wall_clock_s)
         return sign_delegation(own, key, catalog.names, request.delegation, now_s, length_s)

@@ -30,7 +30,7 @@ class Offer:
     """The seats to keep and to offer by class ID, and those that the parent should try to add."""
 
     classes: dict[str, SeatClass]
-    kept: Counter[str]
+    retained: Counter[str]
     offered: Counter[str]
     missing: list[Wish]
     must_wait: bool
@@ -39,14 +39,14 @@ class Offer:
 
 def plan_offer(
     state: PoolState,
-    held: HeldSeats,
+    held_seats: HeldSeats,
     offered: OfferedClasses,
     report: FeatureReport,
     cap: int,
     *,
     is_believed: bool,
 ) -> Offer:
-    """Answer a site's report from the seats that are `held` for it.
+    """Answer a site's report from the seats that are held for it.
 
     Seats that the site holds beyond those, after an expiry or a write-off, are only a wish, unless
     the site `is_believed` because the parent's own count comes from a backup.
@@ -55,14 +55,14 @@ def plan_offer(
         # Whatever the site has no valid lease for, the lost parent may have given to another.
         keeps = {} if report.may_have_ended else report.keeps
         report = structs.replace(report, keeps=keeps, more=[], first=None)
-    if len(held) == len(offered) == 1 and not (report.more or report.first):
+    if len(held_seats) == len(offered) == 1 and not (report.more or report.first):
         # Most features in most requests are unchanged, and a request may list thousands.
-        ((own, count),) = held.items()
+        ((own, count),) = held_seats.items()
         if count and own.id in offered and report.holds == report.keeps == {own.id: count}:
             there = Counter(report.holds)
-            offer = trim_offer(state, there, held, offered, cap)
+            offer = trim_offer(state, there, held_seats, offered, cap)
             return Offer({own.id: offered[own.id].seat_class}, there, offer, [], must_wait=False)
-    moved = move_to_sold_classes(state, list_sold_seats(offered), held)
+    moved = move_to_sold_classes(state, list_sold_seats(offered), held_seats)
     classes = {each.id: each for each in moved}
     classes |= {id: each.seat_class for id, each in offered.items()}
     there = Counter({each.id: count for each, count in moved.items()})
@@ -76,7 +76,7 @@ def plan_offer(
     offer, usable = kept_before.copy(), there
     if report.more and len(offered) > 1 and there != offer:
         # Seats beyond what is sold of a class stay with their holders, and fulfill no wish.
-        usable = admit_offer(state, list_sold_seats(offered), held, there) | offer
+        usable = admit_offer(state, list_sold_seats(offered), held_seats, there) | offer
     for wish in report.more:
         fitting, count = tuple(id for id in wish.classes if id in offered), wish.count
         for id in fitting:
@@ -87,11 +87,11 @@ def plan_offer(
     first = report.first.count if report.first else 0
     if is_unserved := offer.total() < kept_before.total() + first:
         offer = kept_before  # Two sites could otherwise each sit on half of what they need.
-    unrecorded = there.total() - sum(held.values())
-    offer = trim_offer(state, offer, held, offered, cap, unrecorded, report.spare)
-    kept = (holds & there) | offer
+    unrecorded = there.total() - sum(held_seats.values())
+    offer = trim_offer(state, offer, held_seats, offered, cap, unrecorded, report.spare)
+    retained = (holds & there) | offer
     missing = list(limit_wishes(missing, cap - there.total()))
-    return Offer(classes, kept, offer, missing, is_unserved and kept.total() + first <= cap)
+    return Offer(classes, retained, offer, missing, is_unserved and retained.total() + first <= cap)
 
 
 def _may_be_overdrawn(state: PoolState, offered: OfferedClasses) -> bool:
@@ -126,7 +126,7 @@ def _reclassify(
 def trim_offer(
     state: PoolState,
     offer: Counter[str],
-    held: HeldSeats,
+    held_seats: HeldSeats,
     offered: OfferedClasses,
     cap: int,
     unrecorded: int = 0,
@@ -134,15 +134,15 @@ def trim_offer(
 ) -> Counter[str]:
     """Lower an offer to what is admitted, to the site's cap, and by the parent's excess seats.
 
-    After a restore, the site may have `unrecorded` seats beyond those that are `held` for it.
+    After a restore, the site may have `unrecorded` seats beyond those that are held for it.
     Its `spare` seats go first.
     """
     if not offered:
         return Counter()
     seats = state.table.features.get(next(iter(offered.values())).seat_class.feature)
-    left = min(cap, sum(held.values()) + unrecorded - (seats.excess_seats if seats else 0))
+    left = min(cap, sum(held_seats.values()) + unrecorded - (seats.excess_seats if seats else 0))
     if len(offered) > 1:
-        offer = admit_offer(state, list_sold_seats(offered), held, offer)
+        offer = admit_offer(state, list_sold_seats(offered), held_seats, offer)
     trimmed, excess = offer.copy(), offer.total() - left
     for id, count in (*(spare or {}).items(), *reversed(offer.items())):
         taken = max(0, min(count, trimmed[id], excess))
@@ -150,6 +150,6 @@ def trim_offer(
     return +trimmed
 
 
-def count_excess(state: PoolState, own: OfferedClass, offered: OfferedClasses) -> int:
+def count_excess(state: PoolState, offered_class: OfferedClass, offered: OfferedClasses) -> int:
     """Return the room for more seats of a class, as a negative number."""
-    return -LeaseRoom(state, list_sold_seats(offered), state.rights).count(own.seat_class)
+    return -LeaseRoom(state, list_sold_seats(offered), state.quotas).count(offered_class.seat_class)

@@ -95,7 +95,7 @@ def _is_planned(state: PoolState, command: RenewSite, row: RenewedSeats) -> bool
 
 
 def _allow_rotated_proofs(
-    state: PoolState, feature: OfferedFeature, held: HeldSeats, offered: dict[str, int]
+    state: PoolState, feature: OfferedFeature, held_seats: HeldSeats, offered: dict[str, int]
 ) -> dict[str, int]:
     """Return `FeatureLease.proofs`."""
     found = dict(feature.reissued)
@@ -106,6 +106,6 @@ def _allow_rotated_proofs(
     ]
     for own, signed in feature.rotated.items():
         if own.id not in found and has_complete_counters(state, own.feature):
-            room = count_rotated_proofs(state, own, signed, held)
-            found[own.id] = min(room, count_covering_seats(own.terms, bound))
+            headroom = count_rotated_proofs(state, own, signed, held_seats)
+            found[own.id] = min(headroom, count_covering_seats(own.terms, bound))
     return found

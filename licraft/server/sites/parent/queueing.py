@@ -152,10 +152,10 @@ class SiteQueue:
         state, reports = self._context.state, dict(request.features)
         if self._reservations.is_needed:
             site, trim = state.sites[name], self._reservations.trim_report
-            for feature, held in list_held_seats(state, site, request.instance).items():
+            for feature, held_seats in list_held_seats(state, site, request.instance).items():
                 if feature in reports and feature in catalog.features:
                     classes = catalog.features[feature].classes
-                    reports[feature] = trim(site, held, classes, reports[feature])
+                    reports[feature] = trim(site, held_seats, classes, reports[feature])
         return reports
 
     def on_site_changed(self, name: str) -> None:
@@ -186,7 +186,9 @@ class SiteQueue:
     def _start(
         self, name: str, instance: str, classes: OfferedClasses, request: QueuedRequest
     ) -> _Waiting:
-        since = self._grants.waiting.timeline.index_at(self._context.now() - request.waited_s) + 1
+        since = (
+            self._grants.wait_queue.timeline.index_at(self._context.now() - request.waited_s) + 1
+        )
         added, add_seats = dict[str, int](), self._gatherer.add_seats
 
         async def wait() -> None:
@@ -218,8 +220,8 @@ def _iter_listed(
             cap = resolve_limits(site.limits, feature).cap
             # The parent keeps all that a site holds, and a report may understate even that.
             is_over = sum(held.get(feature, {}).values()) > cap
-            room = 0 if is_over else cap - sum(report.holds.values())
+            headroom = 0 if is_over else cap - sum(report.holds.values())
             for each in report.queue:
-                room -= each.count
-                if room >= 0:
+                headroom -= each.count
+                if headroom >= 0:
                     yield feature, each

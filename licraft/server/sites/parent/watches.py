@@ -28,14 +28,14 @@ class SiteWatches:
         self,
         context: ServerContext,
         lease: ServerLease,
-        demand: DemandPublisher,
+        demand_publisher: DemandPublisher,
         reservations: ReservationGuard,
         catalogs: CatalogCache,
         gateway: SiteGateway,
     ) -> None:
         self._context = context
         self._lease = lease
-        self._demand = demand
+        self._demand_publisher = demand_publisher
         self._reservations = reservations
         self._catalogs = catalogs
         self._gateway = gateway
@@ -51,7 +51,7 @@ class SiteWatches:
         if not (state.sites or self._wakeups):
             return
         retired = [(name, s.retired) for name, s in state.table.features.items() if s.retired]
-        short, is_serving = self._demand.update_shortages(), self._lease.may_grant()
+        short, is_serving = self._demand_publisher.update_shortages(), self._lease.may_grant()
         reserved = self._reservations.key(short)
         seen = short, reserved, self._catalogs.key(), retired, is_serving, self._lease.stopping
         if seen != self._seen:
@@ -107,9 +107,11 @@ class SiteWatches:
                 )
             features = {lease.seat_class.feature for lease in site.leases.values()}
             features.update(request.short, request.waiting)
-            short = sorted(filter(self._demand.is_short, features))
+            short = sorted(filter(self._demand_publisher.is_short, features))
             contested = (
-                None if request.contested is None else self._demand.list_contested(name, short)
+                None
+                if request.contested is None
+                else self._demand_publisher.list_contested(name, short)
             )
             # The next request takes a site away from a server that has stopped granting.
             should_renew = was_serving != self._lease.may_grant() or self._has_news(

@@ -42,13 +42,13 @@ class ClassMix:
 
     def count_use(self) -> Counter[str]:
         """Return the seats in use whose holders need a class's version, options or proof."""
-        rights, name, versions = self.state.rights, self.seats.feature, self.seats.versions
+        quotas, name, versions = self.state.quotas, self.seats.feature, self.seats.versions
         by_place, found = Counter[int](), Counter[str]()
-        for version, count in rights.versions.get(name, {}).items():
+        for version, count in quotas.versions.get(name, {}).items():
             by_place[count_too_old_versions(versions, version)] += count
         for each in self.feature.classes:
             place = count_too_old_versions(versions, each.code.version or "")
-            found[each.id] = max(rights.terms.get(name, {}).get(each.terms, 0), by_place[place])
+            found[each.id] = max(quotas.terms.get(name, {}).get(each.terms, 0), by_place[place])
         return found
 
     def rank_by_use(self) -> tuple[str, ...]:
@@ -68,11 +68,20 @@ class ClassMix:
         used. The rest is divided as in the license.
         """
 
-        def importance(each: LeasedClass) -> tuple[object, ...]:
-            version = version_coverage_sort_key(each.code.version or "")
-            return peaks[each.id], each.id in self.leased, version, each.licensed
+        def importance(leased_class: LeasedClass) -> tuple[object, ...]:
+            version = version_coverage_sort_key(leased_class.code.version or "")
+            return (
+                peaks[leased_class.id],
+                leased_class.id in self.leased,
+                version,
+                leased_class.licensed,
+            )
 
-        counted = (each for each in self.feature.classes if not each.code.is_uncounted)
+        counted = (
+            leased_class
+            for leased_class in self.feature.classes
+            if not leased_class.code.is_uncounted
+        )
         sizes = {c.id: c.licensed for c in sorted(counted, key=importance, reverse=True)}
         floor = left = self.feature.limits.floor
         found, licensed = Counter[str](), max(1, sum(sizes.values()))
@@ -92,15 +101,15 @@ class ClassMix:
         """Return the seats of these classes that no holder needs for their terms."""
         return Counter(self.leased) - Counter(self.shrink(MAX_SEATS, list(ids), {}))
 
-    def find_substitutes(self, ids: Sequence[str], most: int) -> Wish:
-        """Return other seats to which holders could move, to vacate up to `most` of one class."""
+    def find_substitutes(self, ids: Sequence[str], maximum: int) -> Wish:
+        """Return other seats to which holders could move, to vacate up to `maximum` of a class."""
         if len(ids) >= len(self.feature.classes) or not any(map(self.leased.get, ids)):
             return Wish((), 0)
         vacated = {}
         for id in [id for id in self.rank_by_use() if id not in ids][:_MAX_SUBSTITUTES]:
             if unleased := self.count_unleased([id]):
                 larger = replace(self, leased=Counter(self.leased) + Counter({id: unleased}))
-                vacated[id] = min(most, max(larger.find_spare(ids).values(), default=0))
+                vacated[id] = min(maximum, max(larger.find_spare(ids).values(), default=0))
         best = max(vacated.values(), default=0)
         return Wish(tuple(id for id, count in vacated.items() if 0 < count == best), best)
 
@@ -128,12 +137,17 @@ class ClassMix:
         for protected in (preferred, {}) if preferred else ({},):
             for id in filter(lower.get, order):
 
-                def is_enough(kept: int, id: str = id) -> bool:
-                    return not self.is_mixed or self.list_shortfalls(lower | {id: kept}) == before
+                def is_enough(retained_seats: int, id: str = id) -> bool:
+                    return (
+                        not self.is_mixed
+                        or self.list_shortfalls(lower | {id: retained_seats}) == before
+                    )
 
                 has = lower[id]
-                least = max(protected.get(id, 0), has - count)
-                lower[id] = min(has, least + bisect_left(range(least, has), True, key=is_enough))
+                minimum = max(protected.get(id, 0), has - count)
+                lower[id] = min(
+                    has, minimum + bisect_left(range(minimum, has), True, key=is_enough)
+                )
                 count -= has - lower[id]
         return lower
 
@@ -143,8 +157,8 @@ class ClassMix:
 
     def list_shortfalls(self, leased: Mapping[str, int]) -> list[int]:
         """Return how many seats the holders need beyond `leased`, in each way of counting them."""
-        rights, name, versions = self.state.rights, self.seats.feature, self.seats.versions
-        held = rights.terms.get(name, {})
+        quotas, name, versions = self.state.quotas, self.seats.feature, self.seats.versions
+        held = quotas.terms.get(name, {})
         by_terms, by_options, by_place = Counter[str](), Counter[str](), Counter[int]()
         signed: dict[str, dict[str, int]] = {}
         for each in self.feature.classes:
@@ -161,10 +175,10 @@ class ClassMix:
         found = [
             sum(max(0, held.get(terms, 0) - count) for terms, count in by_terms.items()),
             (-by_options).total(),
-            rights.proofs.get(name, 0) - bound if self.feature.classes else 0,
-            count_uncovered_proofs(rights, name, signed),
+            quotas.proofs.get(name, 0) - bound if self.feature.classes else 0,
+            count_uncovered_proofs(quotas, name, signed),
         ]
         for place in range(1, len(versions)):
             newer = sum(count for its, count in by_place.items() if its >= place)
-            found.append(rights.count_newer_version_seats(name, versions, place) - newer)
+            found.append(quotas.count_newer_version_seats(name, versions, place) - newer)
         return [max(0, count) for count in found]

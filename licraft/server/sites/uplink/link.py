@@ -72,15 +72,15 @@ class ParentLink:
     def __init__(
         self,
         context: ServerContext,
-        leased: LeasedSeats,
-        rules: PolicyEvaluator,
-        client: ParentClient,
+        leased_seats: LeasedSeats,
+        policy_evaluator: PolicyEvaluator,
+        parent_client: ParentClient,
         planner: LeasePlanner,
     ) -> None:
         self._context = context
-        self._leased = leased
-        self._rules = rules
-        self._client = client
+        self._leased_seats = leased_seats
+        self._policy_evaluator = policy_evaluator
+        self._parent_client = parent_client
         self._planner = planner
         self.start_calls: Callable[[list[SiteCall]], None] = unset_hook
         self._reported_use: dict[str, int] = {}
@@ -99,18 +99,18 @@ class ParentLink:
         self._error = self._error_code = ""
         self._answered = 0
         """The serial number of the last request that was answered, unless one has failed since."""
-        self._short: list[str] = []
+        self._short_features: list[str] = []
         self._queued: dict[str, Wish] = {}
         """The requests that are waiting in the parent's queue, by feature."""
         self._refusals: dict[str, tuple[float, float]] = {}
         """For features of which it got too few seats: when to ask again, and after what pause."""
 
-    def tick(self, *, leads: bool) -> None:
+    def tick(self, *, is_leader: bool) -> None:
         """Start a request if one is due, or else a poll."""
         context, uplink = self._context, self._context.state.uplink
         if (
             uplink is None
-            or not leads
+            or not is_leader
             or context.state.restore_parts
             or context.state.site_membership.has_left
         ):
@@ -133,7 +133,7 @@ class ParentLink:
         is_planned = self._planned[0] == context.state.index and now < self._planned[1]
         if is_watching and is_planned and not is_due:
             return
-        plan = self._planner.plan(self._short, self._turns.contested)
+        plan = self._planner.plan(self._short_features, self._turns.contested)
         pause_s = _REPLAN_S + _REPLAN_PER_FEATURE_S * len(plan.reports)
         self._planned = context.state.index, now + pause_s
         if is_due or self._has_changes(plan):
@@ -143,7 +143,7 @@ class ParentLink:
 
     def _forget_earlier_connection(self) -> None:
         """After a join, try at once, and do not report the last error as the new connection's."""
-        if self._joined != (joined := self._leased.uplink.joined):
+        if self._joined != (joined := self._leased_seats.uplink.joined):
             self._joined, self._failures, self._not_before_s = joined, 0, 0.0
             self._error = self._error_code = ""
 
@@ -157,7 +157,7 @@ class ParentLink:
         uplink = context.state.uplink
         if (
             uplink
-            and _list_use(self._planner.plan(self._short, self._turns.contested).reports)
+            and _list_use(self._planner.plan(self._short_features, self._turns.contested).reports)
             != self._reported_use
         ):
             serial = self._due_serial = uplink.serial + 1
@@ -176,7 +176,7 @@ class ParentLink:
             or any(now >= self._refusals.get(name, (now, 0.0))[0] for name in wants)
             or any(
                 count > (reports[name].holds.get(id, 0) if name in reports else 0)
-                for name, lease in self._leased.uplink.leases.items()
+                for name, lease in self._leased_seats.uplink.leases.items()
                 for id, count in lease.kept.items()
             )
         )
@@ -189,15 +189,15 @@ class ParentLink:
         try:
             if plan.shrink_to and is_connected and not self._turns.probe_if_needed():
                 await self._retire_seats(plan.shrink_to)
-            elif lapsing := self._leased.list_lapsing_classes():
+            elif lapsing := self._leased_seats.list_lapsing_classes():
                 await self._retire_seats(lapsing)
             await self._exchange()
         except ParentChanged:
             pass
-        except ParentError as fault:
-            pause_s = self._record_failure(str(fault), fault.code)
-        except TooLarge as fault:
-            pause_s = self._record_failure(f"the parent's license or policy is too large: {fault}")
+        except ParentError as error:
+            pause_s = self._record_failure(str(error), error.code)
+        except TooLarge as error:
+            pause_s = self._record_failure(f"the parent's license or policy is too large: {error}")
         except ProposalError:
             pause_s = _FIRST_RETRY_S
         self._not_before_s = self._context.now() + pause_s
@@ -205,7 +205,7 @@ class ParentLink:
     def _record_failure(self, error: str, code: str = "") -> float:
         """Count a failed request, and return the pause before the next one."""
         self._failures += 1
-        rounds, rest = divmod(self._failures, len(self._leased.uplink.connection.urls))
+        rounds, rest = divmod(self._failures, len(self._leased_seats.uplink.connection.urls))
         if rest:
             return _PAUSE_S  # Another of the parent's servers is next.
         if not self._error:
@@ -227,50 +227,50 @@ class ParentLink:
 
     async def _exchange(self) -> None:
         self._forget_earlier_connection()
-        serial = self._leased.uplink.serial + 1
+        serial = self._leased_seats.uplink.serial + 1
         if not await self._commit(BeginExchange(serial, self._error, self._error_code)):
             return
-        uplink = self._leased.uplink
+        uplink = self._leased_seats.uplink
         if not is_awaited(uplink, serial):
             return
         # From here on, only the answer to this request can raise what the site holds.
-        reports = self._planner.plan(self._short, self._turns.contested).reports
+        reports = self._planner.plan(self._short_features, self._turns.contested).reports
         request = self._build_request(serial, reports)
         # A slow link needs longer for a large catalog, but a dead one must not block every attempt.
         is_patient = not uplink.accepted or self._failures % 8 == 7
-        self._leased.clock.note_request(serial)
+        self._leased_seats.clock.note_request(serial)
         self._turns.record_request()
         sent_s = self._context.now()
-        answer = await self._client.call(
+        response = await self._parent_client.call(
             "lease", request, LeaseAnswer, _CATALOG_TIMEOUT_S if is_patient else _TIMEOUT_S
         )
-        self.start_calls(answer.calls)
-        catalog = await self._read_catalog(serial, answer.catalog) if answer.catalog else None
+        self.start_calls(response.calls)
+        catalog = await self._read_catalog(serial, response.catalog) if response.catalog else None
         accept = AcceptLease(
             serial,
-            answer.leases,
-            answer.length_s,
-            answer.delegation,
-            tuple(answer.scarce),
+            response.leases,
+            response.length_s,
+            response.delegation,
+            tuple(response.scarce),
             catalog,
-            tuple(answer.taken.items()),
-            grace_s=answer.grace_s,
+            tuple(response.taken.items()),
+            grace_s=response.grace_s,
         )
         if not await self._commit(accept):
             return
         if self._error:
             log.info("the parent pool answers again")
         self._answered, self._failures, self._error = serial, 0, ""
-        self._renew_at_s, self._renew_s = sent_s + answer.renew_s, answer.renew_s
+        self._renew_at_s, self._renew_s = sent_s + response.renew_s, response.renew_s
         self._reported_use, self._reported_closed = _list_use(reports), request.is_closed
-        if answer.catalog is not None and any(report.in_use for report in reports.values()):
+        if response.catalog is not None and any(report.in_use for report in reports.values()):
             self._renew_at_s = 0.0  # The parent needs to know the holders' classes in this catalog.
-        self._record_refusals(request, answer)
-        self._turns.record_answer(request, answer)
+        self._record_refusals(request, response)
+        self._turns.record_answer(request, response)
         self._turns.publish()
 
     def _build_request(self, serial: int, reports: dict[str, FeatureReport]) -> LeaseRequest:
-        state, uplink = self._context.state, self._leased.uplink
+        state, uplink = self._context.state, self._leased_seats.uplink
         is_from_before_upgrade = state.version >= admission.SINCE and not uplink.catalog.is_complete
         return LeaseRequest(
             serial,
@@ -284,21 +284,21 @@ class ParentLink:
             takes_calls=True,
         )
 
-    def _record_refusals(self, request: LeaseRequest, answer: LeaseAnswer) -> None:
+    def _record_refusals(self, request: LeaseRequest, response: LeaseAnswer) -> None:
         now, before, self._refusals = self._context.now(), self._refusals, {}
         self._queued = {}
         for name, report in request.features.items():
-            lease = answer.leases.get(name)
+            lease = response.leases.get(name)
             gained = sum(lease.seats.values() if lease else ()) - sum(report.keeps.values())
             if report.first is not None and gained < report.first.count:
                 self._queued[name] = report.first
-            if answer.catalog is None and gained < sum(wish.count for wish in report.more):
-                is_swap = answer.contested and answer.contested.get(name)
+            if response.catalog is None and gained < sum(wish.count for wish in report.more):
+                is_swap = response.contested and response.contested.get(name)
                 pause_s = _FIRST_SWAP_AGAIN_S if is_swap else _FIRST_ASK_AGAIN_S
                 if name in before:
                     pause_s = min(2 * before[name][1], _LAST_ASK_AGAIN_S)
                 self._refusals[name] = now + pause_s, pause_s
-        self._short = answer.short
+        self._short_features = response.short
 
     async def _commit(self, command: Command) -> bool:
         outcome = await asyncio.shield(self._context.proposer.submit(command))
@@ -309,16 +309,20 @@ class ParentLink:
         state = self._context.state
         try:
             shared = msgspec.json.decode(update.shared, type=SharedCatalog)
-            policy = await self._rules.preload(shared.policy) if shared.policy else EMPTY_POLICY
-        except (msgspec.DecodeError, TextError) as fault:
+            policy = (
+                await self._policy_evaluator.preload(shared.policy)
+                if shared.policy
+                else EMPTY_POLICY
+            )
+        except (msgspec.DecodeError, TextError) as error:
             raise ParentError(
-                f"upgrade this site: it cannot read the parent's policy: {fault}"
+                f"upgrade this site: it cannot read the parent's policy: {error}"
             ) from None
         file = PolicyFile(shared.policy_number, shared.policy, (), tuple(shared.groups))
         members = {name: group.members for name, group in state.ldap.groups.items()}
         if (file, shared.groups) != (state.policy, members):
             await self._adopt_policy(serial, file, policy, shared.groups)
-        keys = self._leased.uplink.connection.parent_key, state.pool_key
+        keys = self._leased_seats.uplink.connection.parent_key, state.pool_key
         return await asyncio.to_thread(_convert_catalog, update, shared, *keys, state.version)
 
     async def _adopt_policy(
@@ -331,35 +335,37 @@ class ParentLink:
     # -- the long poll ------------------------------------------------------------------------
 
     async def _watch(self, serial: int) -> None:
-        digest, number = self._leased.uplink.catalog.digest, next(self._watch_numbers)
-        request = WatchRequest(serial, number, digest, self._short)
+        digest, number = self._leased_seats.uplink.catalog.digest, next(self._watch_numbers)
+        request = WatchRequest(serial, number, digest, self._short_features)
         request.takes_calls = True
         request.contested, request.waiting = self._turns.contested, list(self._queued)
         try:
-            answer = await self._client.call("watch", request, WatchAnswer, WATCH_S + _TIMEOUT_S)
-            self.start_calls(answer.calls)
+            response = await self._parent_client.call(
+                "watch", request, WatchAnswer, WATCH_S + _TIMEOUT_S
+            )
+            self.start_calls(response.calls)
         except ParentError:
-            answer = None
+            response = None
         if serial != self._answered:
             return
-        if answer is None:
+        if response is None:
             # A proxy may end every poll early, so this must not cause a flood of requests.
             self._not_before_s = self._context.now() + _FIRST_RETRY_S
         else:
-            for name in set(self._short) - set(answer.short):
+            for name in set(self._short_features) - set(response.short):
                 self._refusals.pop(name, None)
-            if answer.contested != self._turns.contested:
+            if response.contested != self._turns.contested:
                 self._refusals.clear()
-            self._turns.record_contested(answer.contested)
-            self._short = answer.short
-        if answer is None or answer.should_renew:
+            self._turns.record_contested(response.contested)
+            self._short_features = response.short
+        if response is None or response.should_renew:
             self._renew_at_s = 0.0
         self._context.tasks.start_detached(self._continue())
 
     async def _continue(self) -> None:
         """React to a poll's answer without waiting for the next tick of an idle server."""
         await asyncio.sleep(max(0.0, self._not_before_s - self._context.now()))
-        self.tick(leads=self._is_leading)
+        self.tick(is_leader=self._is_leading)
 
 
 def _convert_catalog(
@@ -399,8 +405,8 @@ def _read_codes(
     for each in rows:
         try:
             found.append((each, read_code(each.text, keys)))
-        except LicenseError as fault:
-            log.warning("a license code of the parent pool cannot be used here: %s", fault)
+        except LicenseError as error:
+            log.warning("a license code of the parent pool cannot be used here: %s", error)
     return found
 
 

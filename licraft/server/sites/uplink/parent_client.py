@@ -58,13 +58,13 @@ TransportFactory = Callable[[ParentConnection], ParentTransport]
 class ParentClient:
     """Sends requests to one of the parent's servers, and moves on if that fails or is slow."""
 
-    def __init__(self, context: ServerContext, signer: ProofSigner) -> None:
+    def __init__(self, context: ServerContext, proof_signer: ProofSigner) -> None:
         self._context = context
-        self._signer = signer
+        self._proof_signer = proof_signer
         self.connect: TransportFactory | None = None
         """Set by whoever runs the server, because tests use no sockets."""
         self._open: tuple[ParentConnection, ParentTransport] | None = None
-        self._place = 0
+        self._url_index = 0
         self._parent_instance = ""
 
     async def call(
@@ -74,7 +74,7 @@ class ParentClient:
 
         `answer_type` must be a tagged struct.
         """
-        state, key = self._context.state, self._signer.key
+        state, key = self._context.state, self._proof_signer.key
         if state.uplink is None:
             raise ParentError("this pool is not a site")
         link = state.uplink.connection
@@ -83,23 +83,23 @@ class ParentClient:
         signature = key.sign(request_text(kind, link.parent_key, link.site, body))
         message = SiteMessage(link.site, key.public, link.certificate, body, signature)
         # Sites start at different servers, which spreads their load.
-        place, sent_s = self._place, self._context.now()
-        url = link.urls[(place + int(request.instance, 16)) % len(link.urls)]
+        url_index, sent_s = self._url_index, self._context.now()
+        url = link.urls[(url_index + int(request.instance, 16)) % len(link.urls)]
         try:
             response = await self._get_transport(link).post(
                 url, f"/v1/site/{kind}", msgspec.json.encode(message), timeout_s
             )
-            answer = read_reply(*response, link.parent_key, signature, answer_type)
-        except ParentError as fault:
-            self._place = place + 1 if place == self._place else self._place
-            message_text = to_safe_line(f"{url}: {fault}")[:_MAX_ERROR_CHARS]
-            raise ParentError(message_text, fault.code[:_MAX_ERROR_CHARS]) from None
+            reply = read_reply(*response, link.parent_key, signature, answer_type)
+        except ParentError as error:
+            self._url_index = url_index + 1 if url_index == self._url_index else self._url_index
+            message_text = to_safe_line(f"{url}: {error}")[:_MAX_ERROR_CHARS]
+            raise ParentError(message_text, error.code[:_MAX_ERROR_CHARS]) from None
         if kind == "lease" and self._context.now() - sent_s > _SLOW_S:
-            self._place = place + 1
-        if isinstance(answer, WrongInstance):
-            self._parent_instance = answer.parent_instance
+            self._url_index = url_index + 1
+        if isinstance(reply, WrongInstance):
+            self._parent_instance = reply.parent_instance
             raise ParentChanged("the parent pool has been restored")
-        return answer
+        return reply
 
     def open_transport(self, link: ParentConnection) -> ParentTransport:
         """Return new connections to the parent. Raises ParentError."""
@@ -134,11 +134,11 @@ def read_reply(
         reply = msgspec.json.decode(body, type=SiteReply)
         if not is_signed_by(parent_key, reply_text(signature, reply.body), reply.signature):
             raise ParentError("the answer is not signed by the parent pool's key")
-        answer: AnswerT | WrongInstance = msgspec.json.decode(
+        response: AnswerT | WrongInstance = msgspec.json.decode(
             reply.body, type=answer_type | WrongInstance
         )
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         raise ParentError(
             f"the response (HTTP status {status}) is not from a parent pool"
         ) from None
-    return answer
+    return response

@@ -84,25 +84,25 @@ class LeasePlanner:
     def __init__(
         self,
         context: ServerContext,
-        leased: LeasedSeats,
+        leased_seats: LeasedSeats,
         grants: GrantManager,
-        demand: DemandPublisher,
+        demand_publisher: DemandPublisher,
     ) -> None:
-        self._demand = demand
+        self._demand_publisher = demand_publisher
         self._context = context
         self._grants = grants
-        self._leased = leased
+        self._leased_seats = leased_seats
         self._trends: dict[str, _Trend] = {}
 
-    def plan(self, short: Container[str], contested: Contested | None) -> LeasePlan:
-        """Plan the next request. Requests have lately waited for the features in `short`."""
+    def plan(self, short_features: Container[str], contested: Contested | None) -> LeasePlan:
+        """Plan the next request. Requests have lately waited for `short_features`."""
         state, plan = self._context.state, LeasePlan()
         demand: dict[str, dict[str, list[SeatDemand]]] = {}
         for server in state.servers.values():
             for row in server.demand:
                 demand.setdefault(row.feature, {}).setdefault(server.name, []).append(row)
-        features, left_s = self._leased.features(), _list_remaining_promises(state)
-        leases = self._leased.uplink.leases
+        features, left_s = self._leased_seats.features(), _list_remaining_promises(state)
+        leases = self._leased_seats.uplink.leases
         for name, seats in state.table.features.items():
             feature = features.get(name, _NOT_OFFERED)
             # Leased seats that are out of service can come back without a word from the parent.
@@ -114,19 +114,23 @@ class LeasePlanner:
                 report = plan.reports[name] = self._report_holdings(seats, feature, left_s[name])
                 if not seats.is_unlimited or len(feature.classes) > 1:
                     mix = ClassMix(state, seats, feature, report.keeps)
-                    self._plan_feature(plan, mix, demand.get(name, {}), name in short, contested)
+                    self._plan_feature(
+                        plan, mix, demand.get(name, {}), name in short_features, contested
+                    )
                 report.in_use = min(report.in_use, sum(report.holds.values()))
                 self._queue_for_excess(report, name)
-        age_s = self._leased.clock.age_s()
+        age_s = self._leased_seats.clock.age_s()
         for name, report in plan.reports.items():
-            report.may_have_ended = age_s is None or age_s >= self._leased.uplink.length_for(name)
+            report.may_have_ended = age_s is None or age_s >= self._leased_seats.uplink.length_for(
+                name
+            )
         return plan
 
     def _queue_for_excess(self, report: FeatureReport, name: str) -> None:
         """Wait at the head of the parent's queue for holders who would lose their seats."""
-        if name not in self._leased.list_overdrawn():
+        if name not in self._leased_seats.list_overdrawn():
             return
-        if report.more and report.in_use > self._leased.count_kept(name):
+        if report.more and report.in_use > self._leased_seats.count_kept(name):
             report.first, report.waited_s = Wish(report.more[0].classes, 1), MAX_LEASE_S
 
     def _is_idle(self, seats: FeatureSeats, feature: LeasableFeature, lease: FeatureLease) -> bool:
@@ -138,7 +142,7 @@ class LeasePlanner:
         return (
             len(feature.classes) == 1
             and lease.seats == lease.kept == {feature.classes[0].id: floor}
-            and 0 < seats.deployed == floor <= feature.most
+            and 0 < seats.deployed == floor <= feature.max_seats
             and trend is not None
             and (trend.leased, trend.least_in_use, trend.spare_since_s) == (floor, 0, math.inf)
             and not self._count_in_use(seats, {})
@@ -148,7 +152,7 @@ class LeasePlanner:
         self, seats: FeatureSeats, feature: LeasableFeature, promised_s: int
     ) -> FeatureReport:
         """Report every seat that may be in use, under the class that it was leased as."""
-        state, uplink = self._context.state, self._leased.uplink
+        state, uplink = self._context.state, self._leased_seats.uplink
         lease = uplink.leases.get(seats.feature, _NO_LEASE)
         holds = Counter(lease.seats)
         ids = [*dict.fromkeys([*lease.kept, *(each.id for each in feature.classes)])]
@@ -161,7 +165,9 @@ class LeasePlanner:
 
     def _count_seconds_left(self, feature: str, promised_s: int) -> int:
         """Return for how long the site may go on using a feature's seats without an answer."""
-        left_s = self._leased.uplink.length_for(feature) - (self._leased.clock.age_s() or 0.0)
+        left_s = self._leased_seats.uplink.length_for(feature) - (
+            self._leased_seats.clock.age_s() or 0.0
+        )
         longest_s = max(left_s, promised_s, self._context.state.longest_ttl_s)
         return min(MAX_LEASE_S, math.ceil(longest_s))
 
@@ -187,7 +193,7 @@ class LeasePlanner:
             trend.floor = mix.spread_floor(trend.peaks)
         if mix.is_mixed:
             report.spare = dict(mix.find_spare(mix.leased))
-        if name in self._leased.uplink.turns and not mix.seats.is_unlimited:
+        if name in self._leased_seats.uplink.turns and not mix.seats.is_unlimited:
             wanted = _find_wanted_classes(mix, (contested or {}).get(name, ()))
             self._plan_contested(plan, mix, demand, wanted)
             return
@@ -200,16 +206,16 @@ class LeasePlanner:
             if not is_short:
                 self._complete_floor(plan, mix)
             elif contested is None and mix.total <= max(mix.feature.limits.floor, report.in_use):
-                room = mix.feature.most - mix.total
-                report.more = list(limit_wishes(_swap_rare_seats(mix), room))
+                headroom = mix.feature.max_seats - mix.total
+                report.more = list(limit_wishes(_swap_rare_seats(mix), headroom))
 
     def _is_returning_parts(self, name: str, report: FeatureReport) -> bool:
         """Return whether a report gives up seats that its first request could not combine.
 
         The parent must free them before the site asks again, or it would offer the same ones.
         """
-        kept = Counter(self._leased.uplink.leases.get(name, _NO_LEASE).kept)
-        first, returned = report.first, kept - Counter(report.holds)
+        holding = Counter(self._leased_seats.uplink.leases.get(name, _NO_LEASE).kept)
+        first, returned = report.first, holding - Counter(report.holds)
         return (
             first is not None and first.count > 1 and not returned.keys().isdisjoint(first.classes)
         )
@@ -230,7 +236,7 @@ class LeasePlanner:
         rows = sorted(_list_waiting_rows(demand), key=lambda row: row.since_s)
         if mix.is_mixed and now < trend.grown_s + _ARRIVAL_S:
             rows = []
-        waiting, room = sum(row.seats for row in rows), feature.most - leased
+        waiting, headroom = sum(row.seats for row in rows), feature.max_seats - leased
         wanted = self._count_wanted_seats(
             mix.seats, feature, trend, in_use + waiting, is_short, rows
         )
@@ -249,12 +255,12 @@ class LeasePlanner:
             more += _wish_for_seats(
                 mix, trend.floor, absent if insists else mix.rank_by_use(), rest
             )
-        report.more = list(limit_wishes(more[:MAX_WISHES], room))
+        report.more = list(limit_wishes(more[:MAX_WISHES], headroom))
         missing = first.count if first else 0
-        if 0 < missing <= room:
+        if 0 < missing <= headroom:
             report.first = first
             report.waited_s = min(MAX_LEASE_S, max(0, state.time_s - rows[0].since_s))
-        needs_other_class = mix.is_mixed and bool(rows) and (is_short or room < missing)
+        needs_other_class = mix.is_mixed and bool(rows) and (is_short or headroom < missing)
         order = mix.rank_by_rarity() if is_short else mix.rank_by_use()[::-1]
         preferred = trend.floor
         if takes_turns and mix.is_mixed and report.first and rows[0].first > missing:
@@ -266,14 +272,14 @@ class LeasePlanner:
             # Other servers report their use with a delay, so new seats may only seem to be unused.
             delay_s = state.lease_s / 2 if len(state.servers) > 1 else _ARRIVAL_S
             needed = max(floor, in_use + (0 if mix.is_mixed or report.first else waiting))
-            kept = needed if now > trend.grown_s + delay_s else leased
+            retained = needed if now > trend.grown_s + delay_s else leased
         else:
-            kept = _count_seats_to_keep(trend, wanted, in_use, now)
-        if kept >= leased and needs_other_class:
+            retained = _count_seats_to_keep(trend, wanted, in_use, now)
+        if retained >= leased and needs_other_class:
             # The site exchanges even the seats of its floor for some that will do.
-            kept = max(in_use, (floor if leased <= floor else feature.most) - missing)
+            retained = max(in_use, (floor if leased <= floor else feature.max_seats) - missing)
             order = tuple(id for id in order if id not in rows[0].classes)
-        _shrink_to(plan, mix, kept, order, preferred)
+        _shrink_to(plan, mix, retained, order, preferred)
 
     def _plan_contested(
         self,
@@ -285,41 +291,41 @@ class LeasePlanner:
         """Queue all requests at the parent, and return unused seats, `wanted` classes first."""
         name, feature, leased = mix.seats.feature, mix.feature, mix.total
         report, requests = plan.reports[name], self._list_requests(demand)
-        served = [each for each in requests if each.ticket in self._leased.uplink.turns[name]]
+        served = [each for each in requests if each.ticket in self._leased_seats.uplink.turns[name]]
         in_use = report.in_use
-        if mix.is_mixed and not (requests or mix.seats.commuters):
+        if mix.is_mixed and not (requests or mix.seats.pool_held):
             # Holders of seats that the parent keeps, but no longer offers, need no leased ones.
-            unoffered = self._leased.count_kept(name) - leased
+            unoffered = self._leased_seats.count_kept(name) - leased
             in_use -= max(0, min(in_use, unoffered, mix.count_uncovered()))
         busy = in_use + sum(each.count for each in served)
-        floor = min(feature.limits.floor, feature.most)
+        floor = min(feature.limits.floor, feature.max_seats)
         needed = {id for each in served for id in each.classes} if mix.is_mixed else set()
         if mix.is_mixed and requests and not served and leased <= floor:
             # At its cap, the site exchanges even the seats of its floor for some that will do.
-            floor = min(floor, feature.most - requests[0].count)
+            floor = min(floor, feature.max_seats - requests[0].count)
             needed = set(requests[0].classes)
-        kept, rows = max(floor, busy), _list_waiting_rows(demand)
+        retained, rows = max(floor, busy), _list_waiting_rows(demand)
         idle = max(0, min(leased, feature.limits.floor) - busy)
         queue = list_unserved_requests(
             mix, rows, requests, served, idle, feature.limits.cap - leased
         )
         report.queue = list(islice(queue, MAX_QUEUED))
-        if report.queue and leased <= kept and not (served or wanted):
+        if report.queue and leased <= retained and not (served or wanted):
             # Seats that other pools wait for must go through the parent's queue instead.
             report.queue[0] = _widen_request(mix, report.queue[0], requests)
         others = [id for id in mix.rank_by_use() if id not in wanted]
         spread = Counter({id: n for id, n in self._trends[name].floor.items() if id in others})
         missing, order = max(floor, in_use) - leased, [*wanted, *others[::-1]]
-        if wanted and leased <= kept and not served:
+        if wanted and leased <= retained and not served:
             swapped = min(mix.find_spare(wanted).total(), mix.count_unleased(others))
             if not (swapped or missing) and (moved := mix.find_substitutes(wanted, leased)).count:
                 swapped, others = moved.count, list(moved.classes)
             missing += swapped
-            if swapped and leased >= feature.most:
-                kept, order = max(busy, leased - swapped), wanted
+            if swapped and leased >= feature.max_seats:
+                retained, order = max(busy, leased - swapped), wanted
         ids = [*dict.fromkeys([*others, *wanted])] if in_use > leased else others
-        report.more = _wish_for_seats(mix, spread, ids, min(missing, feature.most - leased))
-        _shrink_to(plan, mix, kept, [id for id in order if id not in needed], spread)
+        report.more = _wish_for_seats(mix, spread, ids, min(missing, feature.max_seats - leased))
+        _shrink_to(plan, mix, retained, [id for id in order if id not in needed], spread)
 
     def _list_requests(self, demand: Mapping[str, list[SeatDemand]]) -> list[QueuedRequest]:
         """Return the requests that the site's servers have published, in the order of the queue."""
@@ -328,7 +334,10 @@ class LeasePlanner:
                 each.ticket,
                 row.classes,
                 each.count,
-                min(MAX_LEASE_S, each.waited_ms / 1000 + self._demand.age_of_demand_s(server)),
+                min(
+                    MAX_LEASE_S,
+                    each.waited_ms / 1000 + self._demand_publisher.age_of_demand_s(server),
+                ),
                 each.priority,
                 each.overtakes,
                 each.needs_proof,
@@ -346,18 +355,20 @@ class LeasePlanner:
         absent = [id for id in trend.floor if id not in mix.leased][:MAX_WISHES]
         if not absent or mix.seats.is_unlimited:
             return
-        room = mix.feature.most - mix.total
-        if now > trend.completed_s + (SPARE_FOR_S if room > 0 else _COMPLETE_AT_CAP_S):
+        headroom = mix.feature.max_seats - mix.total
+        if now > trend.completed_s + (SPARE_FOR_S if headroom > 0 else _COMPLETE_AT_CAP_S):
             trend.completed_s = now
         if now < trend.completed_s + _COMPLETION_S:
-            report.more = list(limit_wishes((Wish((id,), trend.floor[id]) for id in absent), room))
-            if room <= 0 and trend.grown_s < trend.completed_s:
-                kept = max(report.in_use, mix.total - len(absent))
-                _shrink_to(plan, mix, kept, list(mix.leased), trend.floor)
+            report.more = list(
+                limit_wishes((Wish((id,), trend.floor[id]) for id in absent), headroom)
+            )
+            if headroom <= 0 and trend.grown_s < trend.completed_s:
+                retained = max(report.in_use, mix.total - len(absent))
+                _shrink_to(plan, mix, retained, list(mix.leased), trend.floor)
 
     def _count_in_use(self, seats: FeatureSeats, demand: Mapping[str, list[SeatDemand]]) -> int:
         """Return the seats that no new checkout can get, as far as the servers have reported."""
-        total = seats.commuters
+        total = seats.pool_held
         for name, allocated in seats.allocations.items():
             server = self._context.state.servers[name]
             if name in demand:
@@ -387,24 +398,24 @@ class LeasePlanner:
             needed = min_allocation_within_threshold(
                 needed + growth, seats.borrowing_threshold_at("", own)
             )
-        return min(feature.most, max(feature.limits.floor, needed))
+        return min(feature.max_seats, max(feature.limits.floor, needed))
 
 
-def _count_held_seats(mix: ClassMix, kept: Mapping[str, int]) -> Counter[str]:
-    """Return the leased seats, and those of the others in `kept` that holders may be using."""
+def _count_held_seats(mix: ClassMix, retained: Mapping[str, int]) -> Counter[str]:
+    """Return the leased seats, and those of the others in `retained` that holders may be using."""
     seats, holds = mix.seats, Counter(mix.leased)
     if not (seats.excess_seats or is_recounting(seats) or mix.count_uncovered()):
         return holds
-    holds |= Counter({id: min(count, seats.deployed) for id, count in kept.items()})
+    holds |= Counter({id: min(count, seats.deployed) for id, count in retained.items()})
     # A code that was removed for a while may still have holders here.
     terms = {each.id: each.terms for each in mix.feature.classes if not each.code.is_uncounted}
-    if (claimed := count_claimed_seats(mix.state.rights, seats.feature, terms)) - holds:
-        return holds | claimed | Counter(kept)
+    if (claimed := count_claimed_seats(mix.state.quotas, seats.feature, terms)) - holds:
+        return holds | claimed | Counter(retained)
     if not mix.is_mixed:
         return holds
     # This can last until the holders have finished, so it must not tie up seats that none needs.
     ids = [id for id, count in holds.items() if count > mix.leased.get(id, 0)]
-    has_old_terms = mix.state.rights.terms.get(seats.feature, {}).keys() - terms.values()
+    has_old_terms = mix.state.quotas.terms.get(seats.feature, {}).keys() - terms.values()
     if has_old_terms or replace(mix, leased=holds).count_uncovered():
         ids = [id for id in ids if id in terms]  # The classes that are gone still have holders.
     for id in sorted(ids, key=terms.__contains__):
@@ -437,8 +448,8 @@ def _list_waiting_rows(demand: Mapping[str, list[SeatDemand]]) -> list[SeatDeman
 def _list_remaining_promises(state: PoolState) -> Counter[str]:
     """Return the seconds until the last offline checkout or booking of each feature ends."""
     found = Counter[str]()
-    for kept in state.kept.values():
-        found[kept.feature] = max(found[kept.feature], kept.until_s - state.time_s)
+    for holding in state.pool_held.values():
+        found[holding.feature] = max(found[holding.feature], holding.until_s - state.time_s)
     return found
 
 
@@ -470,10 +481,10 @@ def _find_wanted_classes(mix: ClassMix, kinds: Sequence[Sequence[str]]) -> list[
 
 def _find_missing_seats(mix: ClassMix, row: SeatDemand, idle: int) -> Wish:
     """Return the seats that the first request of a row needs beyond the site's `idle` ones."""
-    room = mix.feature.most - mix.total
+    headroom = mix.feature.max_seats - mix.total
     if not mix.is_mixed:
         # If the rest must come from checkins here, the request still needs its place there.
-        return Wish(row.classes, min(row.first - idle, room))
+        return Wish(row.classes, min(row.first - idle, headroom))
     spare = mix.find_spare(row.classes)
     if (usable := min(idle, spare.total())) < row.first:
         return Wish(row.classes, row.first - usable)
@@ -495,7 +506,14 @@ def _widen_request(
 
 
 def _shrink_to(
-    plan: LeasePlan, mix: ClassMix, kept: int, order: Sequence[str], floor: Mapping[str, int]
+    plan: LeasePlan,
+    mix: ClassMix,
+    retained_seats: int,
+    order: Sequence[str],
+    floor: Mapping[str, int],
 ) -> None:
-    if kept < mix.total and (lower := mix.shrink(mix.total - kept, order, floor)) != mix.leased:
+    if (
+        retained_seats < mix.total
+        and (lower := mix.shrink(mix.total - retained_seats, order, floor)) != mix.leased
+    ):
         plan.shrink_to[mix.seats.feature] = lower

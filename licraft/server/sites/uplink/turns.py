@@ -63,19 +63,19 @@ class TurnTracker:
         self.contested = contested if self._context.state.version >= SetTurns.SINCE else None
         self._heard_s, self._silent_since_s = self._context.now(), math.inf
 
-    def record_answer(self, request: LeaseRequest, answer: LeaseAnswer) -> None:
+    def record_answer(self, request: LeaseRequest, response: LeaseAnswer) -> None:
         """Start the turns of the requests for which an answer has seats."""
-        self.record_contested(answer.contested)
+        self.record_contested(response.contested)
         self._queued = _index_queues(request.features)
-        for name, tickets in answer.served.items():
+        for name, tickets in response.served.items():
             ends_s = self._context.now() + _TURN_S
             self._turns.setdefault(name, {}).update(dict.fromkeys(tickets, ends_s))
         self._queued = {
             (name, each)
             for name, each in self._queued
-            if each.ticket not in answer.served.get(name, ())
+            if each.ticket not in response.served.get(name, ())
         }
-        for name, lease in answer.leases.items() if self.contested else ():
+        for name, lease in response.leases.items() if self.contested else ():
             report = request.features.get(name)
             if self.contested and report and report.first and lease.seats != report.keeps:
                 # A request without a ticket has got its seats. The next poll repeats the news.
@@ -122,9 +122,9 @@ def list_unserved_requests(
     requests: Sequence[QueuedRequest],
     served: Sequence[QueuedRequest],
     idle: int,
-    room: int,
+    headroom: int,
 ) -> Iterator[QueuedRequest]:
-    """Yield what the `requests` need beyond the floor's `idle` seats, within the cap's `room`.
+    """Yield what the `requests` need beyond the floor's `idle` seats, within the cap's `headroom`.
 
     A few ever larger requests stand for the rest of a long queue, so that later requests in other
     pools do not get its seats first.
@@ -139,15 +139,15 @@ def list_unserved_requests(
             continue
         own = min(idle, count, mix.find_spare(kind).total()) if idle else 0
         idle, count = idle - own, count - own
-        if count > room and not request.overtakes:
+        if count > headroom and not request.overtakes:
             return
-        if not 0 < count <= room:
+        if not 0 < count <= headroom:
             continue
         yield structs.replace(request, count=count)
-        listed[kind], room = listed[kind] + 1, room - count
+        listed[kind], headroom = listed[kind] + 1, headroom - count
         if listed[kind] == MAX_LISTED_REQUESTS:
             licensed = sum(each.licensed for each in mix.feature.classes if each.id in kind)
             size, rest = count * MAX_LISTED_REQUESTS, min(left[kind], licensed)
-            while rest > 0 and (size := min(size, max(count, licensed // 2), room)) >= count:
-                yield structs.replace(request, ticket=f"{request.ticket}+{room}", count=size)
-                size, rest, room = 2 * size, rest - size, room - size
+            while rest > 0 and (size := min(size, max(count, licensed // 2), headroom)) >= count:
+                yield structs.replace(request, ticket=f"{request.ticket}+{headroom}", count=size)
+                size, rest, headroom = 2 * size, rest - size, headroom - size

@@ -9,7 +9,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from licraft.cli.common.errors import exit_status_for, print_error
+from licraft.cli.common.terminal.errors import exit_status_for, print_error
 from licraft.cli.main import _SUBCOMMAND_SUGGESTIONS, COMMANDS, cli
 from licraft.errors import (
     ClientError,

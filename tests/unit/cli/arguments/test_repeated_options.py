@@ -3,7 +3,7 @@
 import click
 from click.testing import CliRunner
 
-from licraft.cli.common.repeated_options import NOT_OVERRIDABLE
+from licraft.cli.common.parameters.repeated_options import NOT_OVERRIDABLE
 from licraft.cli.exec.fast_args import parse_exec_args
 from licraft.cli.main import cli
 

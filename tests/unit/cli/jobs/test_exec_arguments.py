@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from licraft.cli.common import feature_arguments
+from licraft.cli.common.parameters import feature_arguments
 from licraft.cli.exec import command as command_line
 
 

@@ -5,7 +5,7 @@ import sys
 
 from click.testing import CliRunner
 
-from licraft.cli.common.fast_http import FastResponse
+from licraft.cli.common.connection.fast_http import FastResponse
 from licraft.cli.main import cli
 
 

@@ -46,7 +46,7 @@ def limits_of(done):
     return [(code.max_ttl, code.no_write_off, code.grace_days) for code in codes_of(done)]
 
 
-def most_seats(day):
+def max_leasable_seats(day):
     """Return the most seats that any choice of the codes in the register grants on a day."""
     codes = [sale.code for sale in Register("sales.csv").sales()]
     return max(
@@ -179,7 +179,7 @@ def test_a_reissued_code_and_its_future_renewal_never_add_up(new_key, starts):
     assert codes_of(run(REISSUE)) == [current, renewal]
     run(f"upgrade {renewal.id} --key new/vendor.key --version 2028")
     days = (date(2090, 6, 1), date(2090, 12, 15), date(2091, 6, 1))
-    assert [most_seats(day) for day in days] == [5, 5, 5]
+    assert [max_leasable_seats(day) for day in days] == [5, 5, 5]
 
 
 def test_reissue_does_not_revive_a_code_of_the_first_release(key, new_key):
@@ -187,7 +187,7 @@ def test_reissue_does_not_revive_a_code_of_the_first_release(key, new_key):
         code = old_code(key, feature="cad", count=5, id=f"v{version}", version=version)
         Register("sales.csv").record("Acme", read_code(code, [key.public]))
     assert [code.version for code in codes_of(run(REISSUE))] == ["2"]
-    assert most_seats(date(2090, 1, 1)) == 5
+    assert max_leasable_seats(date(2090, 1, 1)) == 5
 
 
 def test_reissue_signs_only_what_the_old_key_has_signed(new_key):

@@ -7,7 +7,7 @@ import pytest
 from support.lmstat_readers import check
 
 import licraft.client
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.unattended_connections import connect_to_each_pool, connect_with_leader
 from licraft.cli.flexnet import formatting as names
 from licraft.cli.flexnet import report

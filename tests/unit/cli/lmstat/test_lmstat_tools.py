@@ -7,7 +7,7 @@ import pytest
 
 from licraft.cli import lmutil
 from licraft.cli.common import unattended_connections
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.flexnet.server_option import LicensePathError, resolve_flexnet_servers
 from licraft.errors import NotAuthorized
 

@@ -122,7 +122,7 @@ async def test_clients_are_served_only_after_the_policy_is_loaded(tmp_path, monk
     )
     write_keys(tmp_path)
     running, api = await served(tmp_path / "alpha.yaml")
-    installed = await running.server.admin.changes.install_policy(
+    installed = await running.server.admin.change_handlers.install_policy(
         PolicyRequest("number: 1\nrules: []")
     )
     assert isinstance(installed, PolicyInstalled)

@@ -6,7 +6,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from licraft.cli.common.plain_http import PlainHttp
+from licraft.cli.common.connection.plain_http import PlainHttp
 
 HTTP = PlainHttp(ssl.create_default_context, 30.0, 30.0)
 

@@ -7,8 +7,8 @@ import click
 from click.testing import CliRunner
 
 from licraft.alerts.pool_alerts import collect_health_items
-from licraft.cli.common.options import DEFAULT_URL, PoolOptions, pool_options
-from licraft.cli.common.output import print_json, print_table
+from licraft.cli.common.parameters.options import DEFAULT_URL, PoolOptions, pool_options
+from licraft.cli.common.terminal.output import print_json, print_table
 from licraft.cli.main import cli
 from licraft.schema.licenses import LicenseView
 from licraft.schema.pool import PoolView

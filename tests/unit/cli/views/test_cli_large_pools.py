@@ -9,7 +9,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.main import cli
 from licraft.schema.features import AllocationView, BorrowingView, FeatureView
 from licraft.schema.licenses import CodeView, LicenseDocument, LicenseView

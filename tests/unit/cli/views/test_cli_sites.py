@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 from status_views import pool, seats
 
-from licraft.cli.common.errors import CommandError
-from licraft.cli.common.site_summary import describe_site
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.views.site_summary import describe_site
 from licraft.cli.main import cli
 from licraft.cli.site.limit_options import apply_changes, find_ineffective_limits
 from licraft.cli.site.site_file import format_site_file, read_ca_certificates, read_site_file

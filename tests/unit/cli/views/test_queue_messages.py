@@ -4,7 +4,7 @@ from importlib.resources import files
 
 import pytest
 
-from licraft.cli.common.queue_messages import format_queue_position, format_wait_reason
+from licraft.cli.common.views.queue_messages import format_queue_position, format_wait_reason
 from licraft.schema.queue import QueuePosition, WaitReason
 
 USUAL = "; recent waits were about 5s"

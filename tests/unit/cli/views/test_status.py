@@ -5,8 +5,8 @@ from click.testing import CliRunner
 from status_views import pool, seats
 
 from licraft.alerts.pool_alerts import collect_alerts, servers_for_display
-from licraft.cli.common.output import join_names, wrap_to_terminal
-from licraft.cli.common.pool_summary import format_pool_summary
+from licraft.cli.common.terminal.output import join_names, wrap_to_terminal
+from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.cli.main import cli
 from licraft.schema.features import ProductView
 from licraft.schema.pool import PoolView

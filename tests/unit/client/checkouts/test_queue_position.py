@@ -43,7 +43,7 @@ def test_client_is_notified_of_a_new_reason_at_the_same_position():
             waiting = asyncio.create_task(client.checkout("cad", wait=60, on_waiting=tell))
             await pool.advance(5)
             policy = f"number: 1\nrules:\n- limit: cad\n  for: everyone\n  together: {CAD}\n"
-            await pool.server("alpha").admin.changes.install_policy(PolicyRequest(policy))
+            await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(policy))
             await pool.advance(20)
             assert told == [(1, "seats", 0), (1, "limit", 0)]
             await seat.checkin()

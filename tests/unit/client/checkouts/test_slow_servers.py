@@ -44,7 +44,7 @@ def test_distant_pool_grants_while_its_first_server_is_drained(round_trip_s):
     async def run():
         async with WholePool() as pool, pool.client() as client:
             pool.line.way_s = round_trip_s / 2
-            await pool.server("alpha").admin.changes.drain("alpha", on=True)
+            await pool.server("alpha").admin.change_handlers.drain("alpha", on=True)
             await pool.advance(2)
             assert (await client.checkout("cad")).server == "beta"
 
@@ -96,7 +96,7 @@ def test_hanging_first_server_delays_neither_checkout_nor_checkin(has_asked):
             client = pool.client()
             pool.line.takes_s = 1000.0
             if has_asked:
-                client._granter.already_sent_to.append(pool.urls[0])
+                client._requester.already_sent_to.append(pool.urls[0])
             began_s = pool.now()
             seat = await client.checkout("cad")
             assert seat.server == "beta"

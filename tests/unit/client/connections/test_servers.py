@@ -127,7 +127,7 @@ def test_the_list_comes_first_and_the_given_urls_stay():
     assert routes.failover_order(0) == (C, B, A)
     routes.prefer_server(B)
     assert routes.failover_order(0) == (B, C, A)
-    assert routes.failover_order(0, home=A) == (A, C, B)
+    assert routes.failover_order(0, owner_url=A) == (A, C, B)
 
 
 def test_only_a_newer_list_is_adopted():
@@ -191,8 +191,8 @@ def test_failed_server_is_tried_last_for_a_while():
     routes = ServerSelector([A, B, C])
     routes.record_failure(A, now=10)
     assert routes.failover_order(10) == (B, C, A)
-    assert routes.failover_order(10, home=A) == (B, C, A)
-    assert routes.failover_order(10, home=A, trust_home=True) == (A, B, C)
+    assert routes.failover_order(10, owner_url=A) == (B, C, A)
+    assert routes.failover_order(10, owner_url=A, trust_home=True) == (A, B, C)
     assert routes.failover_order(10 + SUSPECT_S) == (A, B, C)
     assert routes.failover_order(10 + SUSPECT_S, suspect_s=2 * SUSPECT_S) == (B, C, A)
     routes.record_failure(A, now=20)
@@ -204,7 +204,7 @@ def test_servers_are_tried_in_rotation_if_all_have_failed():
     routes = ServerSelector([A, B, C])
     asked = []
     for now in range(6):
-        asked.append(routes.failover_order(now, home=A)[0])
+        asked.append(routes.failover_order(now, owner_url=A)[0])
         routes.record_failure(asked[-1], now)
     assert asked == [A, B, C, A, B, C]
 
@@ -213,7 +213,7 @@ def test_a_home_that_left_the_list_is_remembered_too():
     routes = ServerSelector([A])
     routes.update_server_list(servers(1, B), A)
     routes.record_failure(D, now=10)
-    assert routes.failover_order(10, home=D) == (B, A, D)
+    assert routes.failover_order(10, owner_url=D) == (B, A, D)
 
 
 def test_what_is_remembered_of_servers_is_bounded():
@@ -228,7 +228,7 @@ def test_a_checkout_stays_with_the_pool_that_granted_it():
     routes = ServerSelector([A, C])
     routes.update_server_list(servers(3, A, B), A)
     routes.update_server_list(servers(9, C, D), C)
-    assert routes.failover_order(0, home=B) == (B, A, C, D)
+    assert routes.failover_order(0, owner_url=B) == (B, A, C, D)
     assert routes.server_list_for(A).version == 3
     routes.update_server_list(servers(4, B), B)
     assert routes.server_list_for(B).urls == (B,)

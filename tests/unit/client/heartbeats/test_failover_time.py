@@ -64,7 +64,7 @@ async def check_out_at(pool, name):
 async def time_next_renewal(pool, line, seat):
     """Return the seconds from the next heartbeat until the seat is renewed."""
     since_s, line.heartbeats_s = pool.now(), []
-    while seat.valid and seat._hold.current_validity().sent_at < since_s:
+    while seat.valid and seat._checkout.current_validity().sent_at < since_s:
         await pool.advance(POLL_S)
     assert seat.valid
     return pool.now() - line.heartbeats_s[0]

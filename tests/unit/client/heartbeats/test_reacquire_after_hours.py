@@ -11,7 +11,7 @@ CLOSED = "number: 1\nrules:\n- deny: cad\n  for: everyone\n"
 
 
 async def close(pool):
-    answer = await pool.server(pool.leader).admin.changes.install_policy(
+    answer = await pool.server(pool.leader).admin.change_handlers.install_policy(
         PolicyRequest(CLOSED, anyway=True)
     )
     assert answer.number == 1

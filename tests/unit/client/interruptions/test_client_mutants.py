@@ -40,9 +40,9 @@ async def released_by_its_caller(self, hold, *others):
     """Mutant: a checkin runs only as long as its caller waits."""
     held = [each for each in (hold, *others) if each.mark_checked_in()]
     for each in held:
-        self._keeper.stop_renewing(each)
+        self._checkout_manager.stop_renewing(each)
     homes = group_tokens_by_server(held).items()
-    return all(await asyncio.gather(*(self._keeper.check_in(t, url) for url, t in homes)))
+    return all(await asyncio.gather(*(self._checkout_manager.check_in(t, url) for url, t in homes)))
 
 
 def not_taken_back(self, granting):
@@ -50,9 +50,9 @@ def not_taken_back(self, granting):
     granting.cancel()
 
 
-def cancelled_too_late(self, asked):
+def cancelled_too_late(self, call):
     """Mutant: a call is only cancelled, although it may already have completed."""
-    self._call_soon(lambda: asked.task.cancel())
+    self._call_soon(lambda: call.task.cancel())
 
 
 def logged_at_once(self, level, text, args, context):
@@ -77,10 +77,10 @@ def looked_at_no_more(self):
         raise
 
 
-def reported_twice(self, hold, refusal=None):
+def reported_twice(self, checkout, refusal=None):
     """Mutant: a loss is reported twice."""
-    _report(self, hold, refusal)
-    _report(self, hold, refusal)
+    _report(self, checkout, refusal)
+    _report(self, checkout, refusal)
 
 
 def read_with_a_lock(self):
@@ -139,14 +139,14 @@ def never_finished(self):
     """Mutant: an interrupted offline operation is never completed."""
 
 
-async def forgotten(self, asked):
+async def forgotten(self, pending_seat):
     """Mutant: the pool holds seats for a machine that has forgotten them."""
-    self.files.forget(asked.ticket.id)
+    self.files.forget(pending_seat.ticket.id)
 
 
-async def read_on(self, work):
+async def read_on(self, coroutine):
     """Mutant: a closed client keeps reading events."""
-    return await work
+    return await coroutine
 
 
 MUTANTS = [

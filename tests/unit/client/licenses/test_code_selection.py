@@ -21,7 +21,7 @@ async def install(pool, *terms):
     ]
     pool.sequence += 1
     codes = [read_code(text, [pool.key.public]) for text in texts]
-    answer = await server.admin.changes.install_license(
+    answer = await server.admin.change_handlers.install_license(
         write_license_file(None, pool.sequence, codes)
     )
     assert answer.sequence == pool.sequence

@@ -35,7 +35,9 @@ async def install(pool, *orders):
         terms = {"feature": "cad", "count": 9, "pool_key": server.state.pool_key} | order | dates
         codes.append(read_code(make_code(pool.key, **terms), [pool.key.public]))
     pool.sequence += 1
-    await server.admin.changes.install_license(write_license_file(None, pool.sequence, codes))
+    await server.admin.change_handlers.install_license(
+        write_license_file(None, pool.sequence, codes)
+    )
     await pool.advance(TTL_S / 2)
 
 

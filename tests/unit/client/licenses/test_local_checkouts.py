@@ -349,7 +349,7 @@ async def install_for_proofs(pool, *features):
     texts = [make_code(pool.key, feature=name, count=2, pool_key=bound) for name in features]
     codes = [read_code(text, [pool.key.public]) for text in texts]
     text = write_license_file(None, pool.sequence + 1, codes)
-    await pool.server(pool.leader).admin.changes.install_license(text, alone=True)
+    await pool.server(pool.leader).admin.change_handlers.install_license(text, alone=True)
     await pool.advance(1.0)
     return pool.client(vendor_key=[PUBLIC, public_text(pool.key.public)])
 

@@ -58,7 +58,7 @@ class Customer(WholePool):
     async def install_code(self, code):
         self.sequence += 1
         text = write_license_file(None, self.sequence, [read_code(code, [self.key.public])])
-        answer = await self.server(self.leader).admin.changes.install_license(text)
+        answer = await self.server(self.leader).admin.change_handlers.install_license(text)
         assert answer.sequence == self.sequence
         await self.advance(2)
 

@@ -1,0 +1,1 @@
+"""The options, arguments and parameter types that several commands have in common."""

@@ -1,0 +1,146 @@
+"""Shared click options for connecting to a pool and for requesting seats."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+import click
+
+from licraft.cli.common.connection.connection_settings import DEFAULT_URL as DEFAULT_URL
+from licraft.cli.common.connection.connection_settings import PoolOptions as PoolOptions
+from licraft.cli.common.connection.connection_settings import read_token as read_token
+from licraft.cli.common.connection.connection_settings import resolve_server_urls, resolve_token
+from licraft.cli.common.parameters.param_types import CountParam, DurationParam
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+as_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON, for scripts.")
+display_option = click.option(
+    "--display",
+    metavar="DISPLAY",
+    help="Query for this display; default: your display, unless --host is given.",
+)
+
+_POOL_OPTIONS = (
+    click.option(
+        "--server",
+        "servers",
+        metavar="URL",
+        multiple=True,
+        help="A license server of the pool, as URL or port@host; repeat for more. Default:"
+        f" LICRAFT_SERVERS, or {DEFAULT_URL}.",
+    ),
+    click.option(
+        "--token",
+        metavar="TOKEN",
+        help=(
+            "The access token. A file or LICRAFT_TOKEN is safer, because other users can see "
+            "command-line arguments."
+        ),
+    ),
+    click.option(
+        "--token-file",
+        type=click.Path(path_type=Path, dir_okay=False),
+        help="The file with the access token. Default: the token in LICRAFT_TOKEN.",
+    ),
+    click.option(
+        "--ca",
+        type=click.Path(path_type=Path, exists=True, dir_okay=False),
+        envvar="LICRAFT_CA",
+        show_envvar=True,
+        help="The CA certificates (PEM) to verify https servers with. Default: the system's.",
+    ),
+    as_json_option,
+)
+
+
+def pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[..., R]:
+    """Add the pool connection options to a click command.
+
+    The command receives them as a `PoolOptions` in its first argument.
+    """
+
+    @functools.wraps(command)
+    def with_pool(
+        *args: Any,
+        servers: tuple[str, ...],
+        token: str | None,
+        token_file: Path | None,
+        ca: Path | None,
+        as_json: bool,
+        **options: Any,
+    ) -> R:
+        if token is not None and token_file is not None:
+            raise click.UsageError("--token and --token-file cannot be used together")
+        pool = PoolOptions(
+            resolve_server_urls(servers), as_json, ca, token or resolve_token(token_file)
+        )
+        return command(pool, *args, **options)
+
+    wrapped: Callable[..., R] = with_pool
+    for option in reversed(_POOL_OPTIONS):
+        wrapped = option(wrapped)
+    return wrapped
+
+
+def _parse_license_options(
+    _context: click.Context, _parameter: click.Parameter, values: tuple[str, ...]
+) -> dict[str, str]:
+    options: dict[str, str] = {}
+    for text in values:
+        name, equals, value = text.partition("=")
+        if not (name and equals):
+            raise click.BadParameter(f"{text!r}: expected NAME=VALUE, such as edition=pro")
+        if options.setdefault(name, value) != value:
+            raise click.BadParameter(f"{name} is given twice, with different values")
+    return options
+
+
+license_option = click.option(
+    "--option",
+    "options",
+    metavar="NAME=VALUE",
+    multiple=True,
+    callback=_parse_license_options,
+    help="Use only seats whose license code has this option; repeat for more.",
+)
+
+
+alternatives_option = click.option(
+    "--or",
+    "alternatives",
+    metavar="FEATURE",
+    multiple=True,
+    help="Take this feature if the ones before it are not available; repeat for more.",
+)
+
+
+def seat_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --count, --wait, --version and --option to a command that checks out seats."""
+    for option in (
+        license_option,
+        click.option(
+            "--version", metavar="V", help="The version of the application that needs the seats."
+        ),
+        click.option(
+            "--wait",
+            type=DurationParam(),
+            default=0.0,
+            metavar="TIME",
+            help="Wait up to this long for free seats: 90 (seconds), 30m, 12h.",
+        ),
+        click.option(
+            "-n",
+            "--count",
+            type=CountParam(1),
+            default=1,
+            show_default=True,
+            help="The number of seats.",
+        ),
+    ):
+        command = option(command)
+    return command

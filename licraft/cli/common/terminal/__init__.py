@@ -1,0 +1,1 @@
+"""Tables, messages, prompts and error reports. Nothing here knows about seats."""

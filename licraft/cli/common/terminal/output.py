@@ -1,0 +1,228 @@
+"""Table, JSON and text output for commands.
+
+Results go to standard output; all other messages go to standard error.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import repeat
+from operator import attrgetter
+from typing import Literal, NamedTuple, TypeVar
+
+from licraft.cli.common.terminal.messages import format_seats as format_seats
+from licraft.cli.common.terminal.messages import is_stderr_terminal as is_stderr_terminal
+from licraft.cli.common.terminal.messages import print_message as print_message
+from licraft.cli.common.terminal.messages import sanitize_for_terminal as sanitize_for_terminal
+
+T = TypeVar("T")
+
+Columns = Mapping[str, Callable[[T], object]]
+"""Maps each column heading of a table to a function that returns a row's value for that column."""
+
+_INVISIBLE = re.compile("[\x7f-\x9f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]")
+"""Terminal control and text-direction characters, which are escaped in JSON output."""
+
+
+def print_json(value: object) -> None:
+    """Print an API response or a dict as indented JSON."""
+    import click
+    import msgspec
+
+    text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
+    text = _INVISIBLE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    try:
+        text.encode(sys.stdout.encoding or "utf-8")
+    except UnicodeEncodeError:
+        import json
+
+        text = json.dumps(json.loads(text), indent=2)  # in ASCII
+    click.echo(text)
+
+
+def wrap_to_terminal(text: str) -> str:
+    """Sanitize `text` and wrap it to the terminal's width.
+
+    If the output is not a terminal, the text stays on one line for scripts.
+    """
+    text = sanitize_for_terminal(text)
+    if not sys.stdout.isatty():
+        return text
+    from shutil import get_terminal_size
+    from textwrap import fill
+
+    width = max(20, get_terminal_size().columns)
+    return fill(text, width, subsequent_indent="  ", break_on_hyphens=False)
+
+
+class TableColumn(NamedTuple):
+    """A table column whose values have been converted to text.
+
+    Numeric columns are right-aligned.
+    """
+
+    name: str
+    texts: list[str]
+    numeric: bool
+    width: int
+
+    def pad_cell(self, text: str) -> str:
+        """Pad `text` to the width of the column."""
+        blank = " " * (self.width - _display_width(text))
+        return blank + text if self.numeric else text + blank
+
+    def pad_cells(self) -> Iterable[str]:
+        """Pad the heading and all texts to the width of the column."""
+        texts = [self.name, *self.texts]
+        if not "".join(texts).isascii():
+            return map(self.pad_cell, texts)
+        return map(str.rjust if self.numeric else str.ljust, texts, repeat(self.width))
+
+
+def lay_out_columns(
+    columns: Columns[T], rows: Iterable[T], missing: str = "-"
+) -> list[TableColumn]:
+    """Convert `rows` to text columns that are wide enough for their contents.
+
+    A value of None is shown as the text `missing`.
+    """
+    items = list(rows)
+    found = []
+    for name, value_of in columns.items():
+        values = [value_of(row) for row in items]
+        texts = [missing if value is None else str(value) for value in values]
+        whole = "".join(texts)  # One check per column, since a report can have 100,000 rows.
+        if not whole.isprintable():
+            texts = list(map(sanitize_for_terminal, texts))
+        width = max(
+            _display_width(name), *map(len if whole.isascii() else _display_width, texts), 0
+        )
+        found.append(TableColumn(name, texts, _is_numeric_column(values), width))
+    return found
+
+
+def fit_columns(
+    columns: Sequence[TableColumn],
+    optional: Sequence[str],
+    max_width: int,
+    min_width: Callable[[TableColumn], int] = attrgetter("width"),
+) -> list[TableColumn]:
+    """Drop optional columns from a table until the table fits within `max_width`.
+
+    `optional` names the columns that may be dropped, in the order in which they are dropped.
+    `min_width` is a function that returns the smallest acceptable width of a column.
+    """
+    shown = list(columns)
+    for name in optional:
+        if sum(min_width(column) + 2 for column in shown) - 2 <= max_width:
+            break
+        shown = [column for column in shown if column.name != name]
+    return shown
+
+
+def format_table_lines(columns: Sequence[TableColumn]) -> list[str]:
+    """Return the lines of a table, starting with the headings."""
+    return list(map("  ".join, zip(*(column.pad_cells() for column in columns), strict=True)))
+
+
+def print_table(columns: Columns[T], rows: Iterable[T], optional: Sequence[str] = ()) -> None:
+    """Print a table: in color on a terminal, otherwise as plain text with all columns.
+
+    If the terminal is too narrow, the columns named in `optional` are dropped in that order.
+    """
+    import click
+
+    table = lay_out_columns(columns, rows)
+    if sys.stdout.isatty():
+        _print_table_on_terminal(table, optional)
+        return
+    for line in format_table_lines(table):
+        click.echo(line.rstrip())
+
+
+def join_names(names: Sequence[str], limit: int = 9) -> str:
+    """Join names for use in a sentence, for example `cad, cam and 3 more`."""
+    left = len(names) - limit
+    parts = [*names[:limit], f"{left} more"] if left > 0 else list(names)
+    return " and ".join(filter(None, (", ".join(parts[:-1]), parts[-1]))) if parts else ""
+
+
+def format_age(time: str) -> str:
+    """Format the time elapsed since an API timestamp, for example `3h12m` or `2d4h`."""
+    from datetime import UTC, datetime
+
+    from licraft.util.value_parsing import format_duration
+
+    try:
+        seconds = (datetime.now(UTC) - datetime.fromisoformat(time)).total_seconds()
+    except (ValueError, TypeError):
+        return "?"
+    unit_s = next((unit for minimum, unit in _AGE_PRECISION_S if seconds >= minimum), 1)
+    return format_duration(max(0, int(seconds / unit_s) * unit_s))
+
+
+_AGE_PRECISION_S = ((86_400, 3600), (600, 60))
+
+
+def select_columns(columns: Columns[T], *headings: str) -> Columns[T]:
+    """Return the columns with the given `headings`, in that order."""
+    return {heading: columns[heading] for heading in headings}
+
+
+def _display_width(text: str) -> int:
+    """Return the number of terminal cells that `text` occupies. Chinese characters take two."""
+    if text.isascii():
+        return len(text)
+    from rich.cells import cell_len
+
+    return cell_len(text)
+
+
+def _is_numeric_column(column: Sequence[object]) -> bool:
+    """Return whether all values in a column are numbers, ignoring missing values."""
+    known = set(map(type, column)) - {type(None)}
+    return all(issubclass(kind, int | float) for kind in known) and bool(known or not column)
+
+
+_COLORS = {
+    **dict.fromkeys(("up", "valid", "serving", "leader"), "green"),
+    **dict.fromkeys(("down", "no_quorum", "expired", "bad_signature", "other_pool"), "red"),
+    **dict.fromkeys(("draining", "recovering", "starting", "not_started", "new"), "yellow"),
+}
+_MIN_WRAP_WIDTH = 16
+"""Longer texts may be wrapped on a narrow terminal, except for IDs, which users copy."""
+
+
+def _min_column_width(column: TableColumn) -> int:
+    """Return the smallest acceptable width of a column on a terminal."""
+    return column.width if _must_not_wrap_column(column) else min(_MIN_WRAP_WIDTH, column.width)
+
+
+def _must_not_wrap_column(column: TableColumn) -> bool:
+    return column.numeric or column.name == "ID"
+
+
+def _print_table_on_terminal(columns: Sequence[TableColumn], optional: Sequence[str]) -> None:
+    from rich import box
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
+
+    console = Console()
+    shown = fit_columns(columns, optional, console.width, _min_column_width)
+    table = Table(box=box.SIMPLE_HEAD, show_edge=False, padding=(0, 1, 0, 0), pad_edge=False)
+    for column in shown:
+        justify: Literal["left", "right"] = "right" if column.numeric else "left"
+        table.add_column(
+            column.name, justify=justify, overflow="fold", no_wrap=_must_not_wrap_column(column)
+        )
+    for row in zip(*(column.texts for column in shown), strict=True):
+        table.add_row(*(Text(text, style=_COLORS.get(text, "")) for text in row))
+    console.print(table)
+    names = {column.name for column in shown}
+    if left_out := [name for name in optional if name not in names]:
+        print_message(
+            f"the terminal is too narrow for {', '.join(left_out)}: widen it, or pipe to `less -S`"
+        )

@@ -1,0 +1,1 @@
+"""How commands describe pools, sites, seats, products, queues and usage statements."""

@@ -1,0 +1,147 @@
+"""The one-line pool summary that `licraft status` and `licraft top` show."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import cast
+
+from licraft.alerts.pool_alerts import is_electing_leader, list_voting_servers
+from licraft.alerts.verdict import SUMMARIES, read_verdict
+from licraft.cli.common.terminal.output import join_names
+from licraft.core.seat_counts import SeatCounts
+from licraft.schema.features import FeatureView
+from licraft.schema.pool import PoolView
+from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
+from licraft.util.plurals import format_count
+
+NO_LIMIT = "no limit"
+
+
+def count_needed_seats(feature: FeatureView) -> int:
+    """Return the total number of seats that a feature's queued requests are waiting for.
+
+    The count covers the whole pool, as far as the server that reported the feature knows.
+    """
+    if feature.pool_waiting is not None:
+        return feature.wanted
+    own = feature.wanted if feature.waiting_for else feature.waiting
+    return max(own, sum(borrow.need for borrow in feature.borrowing.open))
+
+
+def count_waiting_requests(feature: FeatureView) -> int:
+    """Return the number of requests that are waiting for a feature in the whole pool.
+
+    Normally the server reports this total. Servers of earlier releases do not, so a lower bound is
+    returned instead.
+    """
+    if feature.pool_waiting is not None:
+        return feature.pool_waiting
+    return max(feature.waiting, sum(borrow.need > 0 for borrow in feature.borrowing.open))
+
+
+def count_blocked_requests(feature: FeatureView) -> int:
+    """Count the checkout requests that are waiting for something other than free seats.
+
+    Such a request waits because of a usage limit in the policy, because the feature is outside its
+    opening hours, or for the seats of its job's booking.
+    """
+    requests = cast("dict[str, int]", feature.waiting_for)
+    return sum(requests.get(reason, 0) for reason in NON_COMPETING_REASONS)
+
+
+def count_used_seats(feature: FeatureView) -> int:
+    """Return the number of seats that clients hold, online, offline and at the pool's sites."""
+    return feature.seat_counts.in_use
+
+
+def count_reserved_seats(feature: FeatureView) -> int:
+    """Return the number of idle seats that are reserved, booked or held for a down server."""
+    return feature.seat_counts.set_aside
+
+
+def format_use(features: Sequence[FeatureView]) -> str:
+    """Return `3 of 10 seats in use`. Units and uncounted seats are named separately."""
+    groups: dict[tuple[bool, str], list[SeatCounts]] = {}
+    for counts in [feature.seat_counts for feature in features] or [SeatCounts()]:
+        groups.setdefault((not counts.is_counted, counts.unit), []).append(counts)
+    parts = []
+    for (is_uncounted, unit), group in sorted(groups.items()):
+        used, total = sum(each.in_use for each in group), sum(each.total or 0 for each in group)
+        counted = f"{used} of {format_count(total, unit)}"
+        parts.append(format_count(used, f"uncounted {unit}") if is_uncounted else counted)
+    return f"{join_names(parts)} in use"
+
+
+def _format_needed(features: Sequence[FeatureView]) -> str:
+    """Return what the waiting requests need, such as `2 seats and 25 units`."""
+    needed = Counter[str]()
+    for feature in features:
+        needed[feature.seat_counts.unit] += count_needed_seats(feature)
+    return " and ".join(format_count(count, unit) for unit, count in sorted(needed.items()))
+
+
+def format_pool_summary(pool: PoolView, features: Sequence[FeatureView]) -> str:
+    """Return a one-line summary of the pool.
+
+    It starts with the health verdict, or with a seat shortage if the verdict is not critical.
+    """
+    if outage := _describe_outage(pool, features):
+        return outage
+    verdict, figures = read_verdict(pool), f"{_format_servers(pool)}, {format_use(features)}"
+    if verdict.code == "server_down":
+        return f"{verdict.summary}, the pool is still serving: {figures}"
+    if verdict.severity == "critical":
+        return f"{verdict.summary}: {figures}"
+    if is_electing_leader(pool):
+        return f"Electing a leader, still granting seats: {figures}"
+    if waited := [feature for feature in features if count_needed_seats(feature)]:
+        return f"{_describe_shortage(waited)}: {figures}"
+    if verdict.severity == "warning":
+        return f"{verdict.summary}: {figures}"
+    if count := sum(map(count_blocked_requests, features)):
+        requests = format_count(count, "request is", "requests are")
+        return f"{verdict.summary}: {figures}, {requests} waiting, but not for free seats"
+    return f"{verdict.summary}: {figures}, no requests waiting"
+
+
+def _describe_outage(pool: PoolView, features: Sequence[FeatureView]) -> str:
+    """Return why the whole pool grants no seats, in which case figures would mislead, or ""."""
+    if pool.leader is None and not is_electing_leader(pool):
+        return "No leader: seats cannot move between servers, and checkouts will soon fail"
+    if any(alert.code == "restore_pending" for alert in pool.concerns):
+        return "A backup is being restored: no seats are granted until that is done"
+    if not pool.license.sequence:
+        code = "parent_not_reached" if pool.site else "no_license"
+    elif pool.site and features and all(each.status == "expired" for each in features):
+        code = "parent_lease_expiry"
+    else:
+        return ""
+    return f"{SUMMARIES[code].format(names=pool.parent)}: no seats can be granted"
+
+
+def _format_servers(pool: PoolView) -> str:
+    servers = list_voting_servers(pool)
+    up = sum(server.state != "down" for server in servers)
+    witnesses = sum(server.witness for server in servers)
+    roles = f" ({format_count(witnesses, 'witness', 'witnesses')})" if witnesses else ""
+    return f"{up} of {format_count(len(servers), 'server')}{roles}"
+
+
+def _describe_shortage(waited: Sequence[FeatureView]) -> str:
+    units = " and ".join(sorted({f"{each.seat_counts.unit}s" for each in waited}))
+    names = join_names([each.feature for each in waited], 3)
+    state = "full" if all(map(_is_feature_exhausted, waited)) else f"short of {units}"
+    return f"{names} {'are' if len(waited) > 1 else 'is'} {state}, {_format_needed(waited)} needed"
+
+
+def _is_feature_exhausted(feature: FeatureView) -> bool:
+    """Return whether a feature that users are waiting for has run out of seats.
+
+    Return False if some requests wait only because the idle seats are reserved for other users or
+    licensed for other versions, or if units are left over that are too few for a product.
+    """
+    counts = feature.seat_counts
+    if counts.kind == "units" and counts.reachable > counts.reserved:
+        return False
+    return not {WaitReason.RESERVATION, WaitReason.VERSION} & feature.waiting_for.keys()

@@ -1,0 +1,1 @@
+"""Reconstruction of checkouts, licensed seats, prices and outages from events."""
