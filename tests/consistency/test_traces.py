@@ -5,6 +5,7 @@ from math import inf
 import pytest
 
 from consistency import vocabulary as v
+from consistency.driver import Driver, make_pool
 from consistency.generator import Configuration
 from consistency.run import Run
 from consistency.vocabulary import RESELLER, VENDOR, Code
@@ -71,3 +72,19 @@ TRACES = {
 def test_a_trace_agrees_with_the_model(name):
     servers, *operations = TRACES[name]
     Run(Configuration(0, servers, tuple(operations))).play()
+
+
+async def test_a_step_that_is_counted_per_code_does_not_overtake_a_waiting_step():
+    async with make_pool(3, seed=0) as pool:
+        driver = Driver(pool)
+        for operation in (
+            install(Code("a", "cad", 1, edition="pro"), Code("b", "cad", 1)),
+            v.Book(0, "job", ANN, {"cad": 1}, hours=10),
+            v.Checkout(0, "running", ANN, {"cad": 1}, job="job"),
+            v.Checkout(1, "early", ANN, {"cad": 1}, job="job", waits=True),
+            v.Checkout(0, "late", ANN, {"cad": 1}, job="job", waits=True),
+            v.Checkin(0, "running"),
+        ):
+            await driver.perform(operation)
+            await pool.advance(2.0)
+        assert [each.id for each in driver.events] == ["job", "running", "early"]

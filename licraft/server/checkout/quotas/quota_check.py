@@ -118,7 +118,7 @@ class QuotaChecker:
                 blocker = name, quota.needed, may_pass
                 names = (name,) if _can_ever_fit(quota, demand) else ()
                 return QuotaCheckResult(names, blocker, _wait_reason(quota), quota.kind in _CAPS)
-        for name in quotas:
+        for name, quota in quotas.items():
             if not self._quota_waiters.has_waiters(name):
                 continue
             if plan.kind is GrantKind.BOOKED and _wait_reason(quota) != WaitReason.BOOKING:
