@@ -306,8 +306,9 @@ class WaitQueue:
         """Keep the seats collected for the first request while it asks peers for lingering ones."""
         queue = self.queue(waiter.condition.feature)
         is_ahead = len(queue.ready) > 1 and queue.ready[0] is waiter
-        if is_ahead and waiter.count > 1:
-            queue.paused_until_s = self._clock.now() + _SETTLE_S
+        now = self._clock.now()
+        if is_ahead and waiter.count > 1 and now > queue.paused_until_s + _SETTLE_S:
+            queue.paused_until_s = now + _SETTLE_S
 
     def reevaluate_seat_groups(self, *groups: str) -> None:
         """Re-evaluate the first waiting request of each group that may now reuse a seat.
