@@ -126,7 +126,7 @@ def iter_quotas(
     if claim.terms is not None:
         free = list_free_terms(state, other_claims, seats, claim)
         headroom = count_choosable_seats(free, proved=claim.proofs is not None)
-        # The claim lists only the terms that have a free seat, so `most` is their sum.
+        # The claim lists only the terms that have a free seat, so `limit` is their sum.
         yield Quota(QuotaKind.TERMS, "", sum(count for _, count in free), 0, headroom, claim.count)
 
 

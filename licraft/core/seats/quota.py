@@ -46,7 +46,7 @@ def unreserved_counter(feature: str) -> str:
 
 
 def group_cache_key(feature: str) -> str:
-    """Return the key whose `cached_counter` counts the claims of groups that pay with `feature`."""
+    """Return the key that counts the cached claims of groups that pay with `feature`."""
     return f" groups {feature}"
 
 

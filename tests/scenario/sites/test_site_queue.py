@@ -211,15 +211,15 @@ async def test_a_small_floor_has_the_class_that_the_site_uses():
 @pytest.mark.plain
 async def test_seats_that_come_back_just_after_a_failed_search_are_granted(monkeypatch):
     async with Company({"cad": 3}, servers=1) as company:
-        lyon, is_denial_final = await company.add_site(floor=2), SeatAcquirer._is_denial_final
+        lyon, confirm_denial = await company.add_site(floor=2), SeatAcquirer._confirm_denial
 
         async def return_the_seats_first(self, attempt, denied):
             if company.leased():
                 await company.admin.sites.set_limits("lyon", SiteSettings(SiteLimitsBody(cap=0)))
                 await lyon.until(lambda: not company.leased())
-            return await is_denial_final(self, attempt, denied)
+            return await confirm_denial(self, attempt, denied)
 
-        monkeypatch.setattr(SeatAcquirer, "_is_denial_final", return_the_seats_first)
+        monkeypatch.setattr(SeatAcquirer, "_confirm_denial", return_the_seats_first)
         assert isinstance(await ask(company.parent, 3), Authorization)
 
 

@@ -150,7 +150,7 @@ class SeatAcquirer:
                     return result
                 if attempt.withdrawal is not None:
                     return _superseded(attempt)
-                if isinstance(result, Denied) and await self._is_denial_final(attempt, result):
+                if isinstance(result, Denied) and await self._confirm_denial(attempt, result):
                     attempt.denial = result
                     return result
                 if self._context.now() > attempt.timeouts.search_s:
@@ -163,7 +163,7 @@ class SeatAcquirer:
         detail = "the quotas changed while this server was granting the seats: try again"
         return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
 
-    async def _is_denial_final(self, attempt: AcquireAttempt, denied: Denied) -> bool:
+    async def _confirm_denial(self, attempt: AcquireAttempt, denied: Denied) -> bool:
         """Return False, and prepare another pass, if other pools or a second look may help."""
         is_step = bool(denied.request.booking and self._job_steps.find_booked_entry(denied.request))
         # Other pools cannot enlarge a booking, but may have the version or edition for its step.
@@ -174,10 +174,10 @@ class SeatAcquirer:
             return False
         if attempt.is_final_check or not denied.is_for_capacity:
             return True
-        attempt.is_final_check = not await self._have_groups_changed(attempt, denied.request)
+        attempt.is_final_check = not await self._await_group_changes(attempt, denied.request)
         return False
 
-    async def _have_groups_changed(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
+    async def _await_group_changes(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
         """Before a denial, wait for changes to groups that are under way on other servers.
 
         The search for seats does not reveal those. Return whether units have become free, or the
@@ -326,7 +326,7 @@ class SeatAcquirer:
         if needed or not attempt.is_final_check:
             self._wait_queue.pause_waiting(attempt.waiter)
         attempt.set_aside(needed)
-        return await self._commit_prerequisites_then_grant(attempt, plans)
+        return await self._grant_unless_superseded(attempt, plans)
 
     def _is_short(self, attempt: AcquireAttempt, needed: Sequence[SeatRequest]) -> bool:
         return any(self.wait_evaluator.is_short_of_seats(attempt.waiter, each) for each in needed)
@@ -364,7 +364,7 @@ class SeatAcquirer:
         needed = list_needed_seats(plans)
         if not (needed and all(map(attempt.has_seats_for, needed))):
             return RETRY
-        return await self._commit_prerequisites_then_grant(attempt, plans)
+        return await self._grant_unless_superseded(attempt, plans)
 
     def _deny_part(self, attempt: AcquireAttempt, feature: str, code: DenialCode) -> Denied:
         """Build the denial for all the seats of `feature` that a request has waited for."""
@@ -376,7 +376,7 @@ class SeatAcquirer:
         request = next((part for part in parts if part.feature == feature), parts[0])
         return Denied(request, self._admission.build_denial(code, request))
 
-    async def _commit_prerequisites_then_grant(
+    async def _grant_unless_superseded(
         self, attempt: AcquireAttempt, plans: GrantPlans
     ) -> Granted | Setback:
         race = attempt.acquire_request.race
@@ -540,9 +540,9 @@ class SeatAcquirer:
         """Return the quota counters that include cached claims, for each blocked part."""
         keys: list[str] = []
         for request, plan in plans:
-            shared = self._quota_claimer.claim_cache.cached_counters(plan.demand)
-            if shared and self.wait_evaluator.check_quotas(attempt.waiter, request, plan).blocker:
-                keys += shared
+            cached = self._quota_claimer.claim_cache.cached_counters(plan.demand)
+            if cached and self.wait_evaluator.check_quotas(attempt.waiter, request, plan).blocker:
+                keys += cached
         return keys
 
     async def _check_quotas_at_deadline(
@@ -565,7 +565,7 @@ class SeatAcquirer:
         is_informed = (
             attempt.has_waited
             or attempt.is_final_check
-            or attempt.was_rejected
+            or attempt.has_fresh_quotas
             or plan.demand is None
         )
         if is_informed or self.wait_evaluator.has_earlier_quota_waiter(
@@ -575,7 +575,7 @@ class SeatAcquirer:
         # The log may contain checkins that this server has not applied yet, so propose the claim
         # and let the state machine decide. A leveled claim cannot be made without its seats.
         if request.is_leveled or plan.earlier or plan.takeover.ended:
-            attempt.was_rejected = True
+            attempt.has_fresh_quotas = True
             await self._quota_claimer.catch_up()
             return RETRY
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
@@ -622,9 +622,9 @@ class SeatAcquirer:
             ids = [id, *old_ids]
             attempt.pinned_claim_ids += ids
             self._quota_claimer.pin_claims(ids)
-            may_share = plan.cacheable_demand(attempt.acquire_request.options) is not None
+            may_cache = plan.cacheable_demand(attempt.acquire_request.options) is not None
             effect = await self._quota_claimer.commit_claim(
-                request, plan.demand, old_ids, may_cache=may_share
+                request, plan.demand, old_ids, may_cache=may_cache
             )
             if id in self._context.state.pool_held and plan.demand.terms is not None:
                 # A retry has taken the seats offline, so no server can get a claim with this ID.
@@ -657,10 +657,10 @@ class SeatAcquirer:
     ) -> Setback:
         """Start over after the state machine has refused a claim, unless the time is up."""
         now = self._context.now()
-        if attempt.was_rejected and not attempt.is_final_check:
+        if attempt.has_fresh_quotas and not attempt.is_final_check:
             # Avoid spinning if the local view of the quotas stays stale.
             await asyncio.sleep(_RETRY_DELAY_S)
-        attempt.recount_since_s, attempt.was_rejected = None, True
+        attempt.recount_since_s, attempt.has_fresh_quotas = None, True
         if now < attempt.timeouts.blocked_s and not attempt.is_final_check:
             return RETRY
         denial = self.wait_evaluator.quota_checker.find_denial(request, plan)

@@ -137,8 +137,8 @@ class AcquireAttempt:
         self._capped_until_s = 0.0
         self.withdrawal: asyncio.Event | None = None
         """Created when a retry withdraws this attempt, and set when the attempt has ended."""
-        self.was_rejected = False
-        """Whether the state machine has rejected a quota claim for this request."""
+        self.has_fresh_quotas = False
+        """Whether a commit, such as a rejected claim, has brought the quota counters up to date."""
         self.has_recalled_claims = False
         """Whether the request has already waited for a recall of cached claims."""
         self.has_caught_up = False

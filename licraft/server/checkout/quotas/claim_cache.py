@@ -7,8 +7,8 @@ counts a cached claim whether or not it is in use, so no limit can be exceeded.
 An idle cached claim must not get a request denied, so cached claims are kept to a minimum:
 
 * A server has cached claims only while it is busy, and returns each after a few idle seconds.
-* A request that a cached claim may be blocking recalls it, and is not denied before it has been
-  returned.
+* A request that a cached claim may be blocking recalls that claim, and is not denied before the
+  claim has been returned.
 * No server keeps a cached claim on a limit for which a request is waiting.
 * Cached claims never cover the last seat of a limit, because a failed server cannot return them.
 

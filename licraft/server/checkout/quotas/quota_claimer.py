@@ -214,7 +214,7 @@ class QuotaClaimer:
         return _with_terms(claim, demand, count_others(state, claim)) if demand.terms else claim
 
     def has_claim(self, id: str, count: int, demand: QuotaDemand) -> bool:
-        """Return whether a committed claim or cached claim is sufficient for the checkout `id`."""
+        """Return whether the checkout `id` has a sufficient claim of its own, or a cached one."""
         if self.claim_cache.covers(id, count, demand):
             return True
         claim = self._state.quotas.claims.get(id, _NO_CLAIM)
@@ -716,8 +716,8 @@ class QuotaClaimer:
         pool_held = self._state.pool_held  # The state machine ends the claims of leased seats.
         some = [id for id in some if not (id in pool_held and id.startswith(SITE_ID_PREFIX))]
         own = [id for id in some if name in claims.get(id, _NO_CLAIM).servers]
-        shares, find = self.claim_cache.by_id, self._grants.ledger.get
-        self.release_stale_claims([id for id in own if id not in shares and find(id) is None])
+        cached, find = self.claim_cache.by_id, self._grants.ledger.get
+        self.release_stale_claims([id for id in own if id not in cached and find(id) is None])
         for id in [id for id in some if claims.get(id, _NO_CLAIM).product is not None]:
             self._grants.update_leveled_units(id)  # A snapshot or a restart brings no events.
 
