@@ -25,7 +25,7 @@ def admin_of(pool):
 
 
 def alerts_of(pool):
-    return {each.code: each for each in admin_of(pool).health.current_alerts()}
+    return {each.code: each for each in admin_of(pool).health_checks.current_alerts()}
 
 
 def severities_of(pool):
