@@ -128,6 +128,8 @@ class _PendingCheckout(Struct):
     * `unconfirmed_servers`: the servers that may have granted seats that the application never
       received, in request order.
     * `hung_servers`: the servers that appear to be hung. Their requests are still open.
+    * `renewing_at`: the servers whose late grant is being renewed. They are not asked again
+      meanwhile, because they would return the same seats, which a failed renewal checks in.
     * `tried`: the servers that were already tried in the current pass through the server list.
     * `maybe_executed`: the URLs at which further requests are marked as a `retry`.
     * `repeats`: how often the request was repeated at each possible load balancer.
@@ -142,6 +144,7 @@ class _PendingCheckout(Struct):
     tasks: list[asyncio.Task[list[HeldCheckout] | None]] = []
     unconfirmed_servers: dict[str, None] = {}
     hung_servers: set[str] = set()
+    renewing_at: set[str] = set()
     tried: set[str] = set()
     refusals: dict[str, RetryableFailure] = {}
     older_servers: set[str] = set()  # servers that reject `_NEWER_FIELDS`
@@ -393,7 +396,7 @@ class CheckoutRequester:
         for count in range(2 * MAX_SERVERS):
             if count >= servers and not pending.referral:
                 break
-            but = pending.tried | pending.hung_servers
+            but = pending.tried | pending.hung_servers | pending.renewing_at
             if pending.referral:
                 but |= self._server_selector.site_urls
             walk = self._server_selector.iter_servers(self._clock, suspect_s=suspect_s, exclude=but)
@@ -621,7 +624,6 @@ class CheckoutRequester:
         the TTL. After such a wait, the seats are renewed before they are returned.
         """
         request, verifier = pending.request_for_server(url), self._verifier
-        tokens = [each.token for each in granted]
         required = required_terms(pending.request)
         if verifier:
             verifier.discard_nonce(pending.nonce_cache_key(url))
@@ -631,46 +633,51 @@ class CheckoutRequester:
                     request.nonce or "", each, request_id=request.id, required=required
                 )
             ):
-                self._checkout_manager.check_in_in_background(tokens, url)
-                pending.record_failure(RetryableFailure(url, fault, NOT_PROVED))
+                self._reject_grant(pending, granted, RetryableFailure(url, fault, NOT_PROVED))
                 return None
         if granted:
             self._server_selector.update_server_list(granted[0].servers, url)
         self._server_selector.prefer_server(url)
         if not is_valid_grant(granted, pending.request):
-            self._checkout_manager.check_in_in_background(tokens, url)
-            pending.record_failure(
-                RetryableFailure(url, "granted seats that do not match the request")
-            )
+            failure = RetryableFailure(url, "granted seats that do not match the request")
+            self._reject_grant(pending, granted, failure)
             return None
         try:
             for each in granted:
                 required.check_options(each.feature, each.options or {})
         except NotLicensed as denial:
             denial.feature, denial.count, denial.server = each.feature, each.count, url
-            self._checkout_manager.check_in_in_background(tokens, url)
+            self._checkout_manager.check_in_in_background([each.token for each in granted], url)
             pending.unconfirmed_servers.pop(url, None)
             raise
         current = granted
         if self._clock() - sent_at > min(each.heartbeat for each in granted):
             # The TTL is measured from when the request was sent, and waiting has used up much of
             # it. Renew the checkouts before returning them to the application.
-            renewal = await self._grant_renewer.renew(url, granted, sent_at)
+            pending.renewing_at.add(url)
+            try:
+                renewal = await self._grant_renewer.renew(url, granted, sent_at)
+            finally:
+                pending.renewing_at.discard(url)
             current = renewal.checkouts
             if renewal.sent_at is None:
-                self._checkout_manager.check_in_in_background([each.token for each in current], url)
-                if not self._server_selector.is_direct(url):
-                    # A retry could get the same seats again before that checkin arrives.
-                    pending.assign_id(url, str(uuid4()))
-                pending.record_failure(
-                    RetryableFailure(url, "granted seats after a wait and did not confirm them")
-                )
+                detail = "granted seats after a wait and did not confirm them"
+                self._reject_grant(pending, current, RetryableFailure(url, detail))
                 return None
             sent_at = renewal.sent_at
         holds = [HeldCheckout(each, url, sent_at, self._clock) for each in current]
         for checkout, each in zip(holds, granted):
             checkout.terms = verifier.terms_of(each) if verifier else None
         return holds
+
+    def _reject_grant(
+        self, pending: _PendingCheckout, granted: list[Authorization], failure: RetryableFailure
+    ) -> None:
+        """Check in seats that the application cannot use, and record why."""
+        self._checkout_manager.check_in_in_background([each.token for each in granted], failure.url)
+        # With the old ID, a retry could get the same seats again before that checkin arrives.
+        pending.assign_id(failure.url, str(uuid4()))
+        pending.record_failure(failure)
 
     async def _send_and_watch_for_hang(
         self, url: str, attempt: _CheckoutAttempt, gate: SingleServerLatch

@@ -351,7 +351,7 @@ class SeatMachine(RuleBasedStateMachine):
         for server in NAMES:
             self.change(server, "up")
         self.odd.clear()
-        self.run(FAILOVER_S)
+        self.run(max(GRACES_S) + FAILOVER_S)  # A seat that expires meanwhile is reacquired.
         owned = {held.account.id for held in self.valid()}
         # The pool keeps a seat for a little longer than its holder relies on it.
         assert owned <= {seat.id for seat in self.pool.alive(self.now())} <= owned | before
@@ -492,6 +492,42 @@ def _json(body: object) -> bytes:
 
 TestSeats = SeatMachine.TestCase
 TestSeats.settings = examples(1)
+
+
+class SlowCheckins(SeatMachine):
+    """Checkins reach their server only after the client has got a seat."""
+
+    def __init__(self):
+        self.has_seat = asyncio.Event()
+        super().__init__()
+
+    async def get(self, wish):
+        await super().get(wish)
+        self.has_seat.set()
+
+    async def request(self, method, url, path, *args, **options):
+        if path == "/v1/checkins":
+            await self.has_seat.wait()
+        return await super().request(method, url, path, *args, **options)
+
+
+def test_the_checkin_of_an_unconfirmed_grant_does_not_end_the_seat_of_its_retry():
+    machine = SlowCheckins()
+    server, *others = NAMES
+    try:
+        machine.change(server, "slow")
+        for other in others:
+            machine.change(other, "refuses")
+        machine.check_out(30.0, None)
+        machine.suspend(10.0)  # The grant is now so late that the client renews it first.
+        machine.wait(2.0)
+        machine.be_odd(server, "one less", 0.0)
+        for _ in range(40):
+            machine.wait(0.5)
+            machine.nobody_relies_on_what_another_may_have()
+        assert machine.valid()
+    finally:
+        machine.teardown()
 
 
 # Mutants that the machine must kill.
