@@ -117,12 +117,12 @@ class AccessControl:
         )  # The tokens may have changed while the body was arriving.
         return future
 
-    def _reject_if_unauthorized(self, future: asyncio.Future[Response]) -> None:
+    def _reject_if_unauthorized(self, pending_response: asyncio.Future[Response]) -> None:
         """Complete a running request's future with an error if it is no longer authorized."""
-        access, authorization, also, reply = self._pending[future]
+        access, authorization, also, reply = self._pending[pending_response]
         refused = self.check_authorization(access, authorization, also)
-        if refused is not None and not future.done():
-            future.set_result(reply(refused))
+        if refused is not None and not pending_response.done():
+            pending_response.set_result(reply(refused))
 
     def check_authorization(
         self,

@@ -590,7 +590,7 @@ class HttpServerConnection:
         self,
         request: Request,
         routed: RoutedRequest,
-        future: asyncio.Future[Response],
+        pending_response: asyncio.Future[Response],
         disconnected: asyncio.Future[None],
         may_wait: bool,
     ) -> None:
@@ -602,12 +602,14 @@ class HttpServerConnection:
         if not (may_wait or refusal.done()):
             refusal.set_result(_build_overloaded_response())
         try:
-            await asyncio.wait((future, refusal, disconnected), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                (pending_response, refusal, disconnected), return_when=asyncio.FIRST_COMPLETED
+            )
             if disconnected.done():
                 return
-            reply = future.result() if future.done() else refusal.result()
+            reply = pending_response.result() if pending_response.done() else refusal.result()
         finally:
-            future.cancel()
+            pending_response.cancel()
             refusal.cancel()
         self._disconnected = None
         if request.answered:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import (
     Columns,
     print_json,
@@ -41,8 +41,8 @@ def admin() -> None:
     required=True,
     help="`reads` is read-only: it can view everything, including reports and the audit log.",
 )
-@pool_options
-def add(pool: PoolOptions, name: str, role: str) -> None:
+@with_pool_options
+def add(pool_options: PoolOptions, name: str, role: str) -> None:
     """Create a personal access token and print it once (administrator).
 
     The token is valid on all servers, for the web UI and for commands. The role `administers` has
@@ -52,24 +52,24 @@ def add(pool: PoolOptions, name: str, role: str) -> None:
     \b
     licraft admin add erika --role administers --token-file admin.token
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         made = client.add_administrator(name, role)
-    pool.print_result(made, made.token)
-    if not pool.as_json:
+    pool_options.print_result(made, made.token)
+    if not pool_options.as_json:
         print_message(f"give this token to {name}: the pool cannot show it again")
 
 
 @admin.command("list")
-@pool_options
-def list_(pool: PoolOptions) -> None:
+@with_pool_options
+def list_(pool_options: PoolOptions) -> None:
     """List the administrators who have a personal access token (administrator).
 
     \b
     licraft admin list
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.administrators()
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({"administrators": found})
     elif found:
         print_table(_COLUMNS, found)
@@ -79,8 +79,8 @@ def list_(pool: PoolOptions) -> None:
 
 @admin.command()
 @click.argument("name")
-@pool_options
-def remove(pool: PoolOptions, name: str) -> None:
+@with_pool_options
+def remove(pool_options: PoolOptions, name: str) -> None:
     """Revoke a personal access token (administrator).
 
     A server that is disconnected from the pool learns of the revocation when it reconnects.
@@ -88,6 +88,8 @@ def remove(pool: PoolOptions, name: str) -> None:
     \b
     licraft admin remove erika
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         client.remove_administrator(name)
-    pool.print_result({"removed": name}, f"revoked the token of {sanitize_for_terminal(name)}")
+    pool_options.print_result(
+        {"removed": name}, f"revoked the token of {sanitize_for_terminal(name)}"
+    )

@@ -7,7 +7,7 @@ from functools import partial
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import sanitize_for_terminal
 from licraft.cli.common.views.site_listings import (
@@ -27,8 +27,8 @@ from licraft.util.user_host_matching import is_same_user
 @click.option(
     "--note", metavar="TEXT", default="", help=("A message to include, at most 200 characters.")
 )
-@pool_options
-def ask(pool: PoolOptions, feature: str, user: str | None, note: str) -> None:
+@with_pool_options
+def ask(pool_options: PoolOptions, feature: str, user: str | None, note: str) -> None:
     """Ask a colleague to release a seat.
 
     The holder's application receives the request with its next heartbeat, and `licraft exec` prints
@@ -41,7 +41,7 @@ def ask(pool: PoolOptions, feature: str, user: str | None, note: str) -> None:
     from licraft.client._client_info import build_client_info
 
     me = build_client_info(None, None, None).user
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
         fetch = partial(client.authorizations, feature, user, limit=1000)
         found = fetch_with_sites(client, "holders", fetch)
@@ -62,7 +62,7 @@ def ask(pool: PoolOptions, feature: str, user: str | None, note: str) -> None:
         made = client.ask(holder.id, note)
     whom = " on ".join(filter(None, (made.client.user, made.client.host))) or "the holder"
     whom += format_site_suffix(made)
-    pool.print_result(
+    pool_options.print_result(
         made,
         sanitize_for_terminal(
             f"asked {whom} to release {feature}; the application receives the request with its "

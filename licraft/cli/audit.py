@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
@@ -37,8 +37,8 @@ def audit() -> None:
 
 @audit.command()
 @click.option("--after", type=CountParam(0), default=0, help="Only changes after this number.")
-@pool_options
-def show(pool: PoolOptions, after: int) -> None:
+@with_pool_options
+def show(pool_options: PoolOptions, after: int) -> None:
     """Show the most recent changes (administrator).
 
     This shows the last 256 changes. The full history is in audit.log in each server's data
@@ -47,9 +47,9 @@ def show(pool: PoolOptions, after: int) -> None:
     \b
     licraft audit show --token-file admin.token
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         seen = client.audit(after)
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(seen)
         return
     for r in seen.records:
@@ -76,8 +76,10 @@ def show(pool: PoolOptions, after: int) -> None:
 @click.option(
     "--against-pool", is_flag=True, help="Also compare the files with the pool's last 256 records."
 )
-@pool_options
-def verify(pool: PoolOptions, files: tuple[Path, ...], first: int, against_pool: bool) -> None:
+@with_pool_options
+def verify(
+    pool_options: PoolOptions, files: tuple[Path, ...], first: int, against_pool: bool
+) -> None:
     """Detect audit records that were altered, removed or reordered.
 
     FILE is audit.log in a server's data directory; its rotated files (audit.log.1, ...) are read
@@ -100,7 +102,7 @@ def verify(pool: PoolOptions, files: tuple[Path, ...], first: int, against_pool:
     missing_ranges: list[MissingRange] = []
     sources = {str(path): _read_audit_files(path, errors, missing_ranges) for path in files}
     if against_pool or not files:
-        with pool.create_client() as client:
+        with pool_options.create_client() as client:
             sources["the pool"] = _verify_audit_response(client.audit().records, errors)
     records = _merge_audit_records(sources, errors)
     if not files:
@@ -116,7 +118,7 @@ def verify(pool: PoolOptions, files: tuple[Path, ...], first: int, against_pool:
         end = max((record.number for record in found), default=0)
         if end < last:
             errors.append(f"{name}: ends at record {end}, but other sources end at {last}")
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({"records": len(records), "last": last, "faults": errors})
     else:
         for error in errors[:_MAX_ERRORS_SHOWN]:

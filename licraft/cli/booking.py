@@ -12,7 +12,7 @@ import click
 
 from licraft.cli.common.client_checkout import clarify_oversized_request
 from licraft.cli.common.parameters.feature_arguments import parse_feature_counts
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.parameters.time_options import DateOrTimeParam
 from licraft.cli.common.terminal.messages import format_paid
@@ -124,9 +124,9 @@ def booking() -> None:
 )
 @_wait_option
 @_user_option
-@pool_options
+@with_pool_options
 def make(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     job: str,
     features: tuple[str, ...],
     lasts: float,
@@ -148,12 +148,12 @@ def make(
     licraft booking make monday cad=10 --from 2026-12-28T08:00 --for 9h
     """
     wanted = parse_feature_counts(features)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         try:
             made = client.book(job, wanted, lasts, begins, wait, user)
         except NoSeatsAvailable as error:
             raise clarify_oversized_request(error, client, wanted) from None
-    pool.print_result(made, _describe_booking(made))
+    pool_options.print_result(made, _describe_booking(made))
     if lasts < _SHORT_BOOKING_S:
         print_message(
             f"the booking lasts only {format_duration(lasts)}: for hours, add `h`, as in --for 8h"
@@ -171,9 +171,9 @@ def make(
 )
 @_wait_option
 @_user_option
-@pool_options
+@with_pool_options
 def change(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     job: str,
     features: tuple[str, ...],
     until: datetime | None,
@@ -194,26 +194,26 @@ def change(
             "nothing to change: give seats, as in cad=3, or an end time with --until"
         )
     wanted = parse_feature_counts(features, minimum=0)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         try:
             changed = client.change_booking(job, wanted, until, wait, user)
         except NoSeatsAvailable as error:
             raise clarify_oversized_request(error, client, wanted) from None
-    pool.print_result(changed, _describe_booking(changed))
+    pool_options.print_result(changed, _describe_booking(changed))
 
 
 @booking.command("list")
-@pool_options
-def show(pool: PoolOptions) -> None:
+@with_pool_options
+def show(pool_options: PoolOptions) -> None:
     """List the bookings of all jobs, sorted by end time.
 
     \b
     licraft booking list
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.bookings()
         note_omitted_sites(client, "bookings")
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(found)
     elif found:
         is_paid = any(each.paid for job in found for each in job.features)
@@ -226,8 +226,8 @@ def show(pool: PoolOptions) -> None:
 @booking.command()
 @click.argument("job", callback=_validate_job_name)
 @_user_option
-@pool_options
-def end(pool: PoolOptions, job: str, user: str | None) -> None:
+@with_pool_options
+def end(pool_options: PoolOptions, job: str, user: str | None) -> None:
     """End JOB's booking early and free its seats.
 
     The job's applications keep the seats that they have checked out. Ending another user's booking
@@ -236,9 +236,9 @@ def end(pool: PoolOptions, job: str, user: str | None) -> None:
     \b
     licraft booking end 4711
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         client.end_booking(job, user)
-    pool.print_result({"ended": job}, f"ended the booking of job {job}")
+    pool_options.print_result({"ended": job}, f"ended the booking of job {job}")
 
 
 def _describe_booking(job: BookingView) -> str:

@@ -24,7 +24,7 @@ from licraft.alerts.alerts import (
 )
 from licraft.alerts.pool_alerts import collect_alerts, collect_health_items
 from licraft.alerts.verdict import judge_health, read_verdict, sort_by_severity
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import DENIED, OK, UNAVAILABLE, CommandError
 from licraft.cli.common.terminal.output import print_json, sanitize_for_terminal
 from licraft.errors import ClientError, LicraftError, PoolUnavailable
@@ -43,8 +43,8 @@ _FAILURE_DETECTION_S = 5.0
     type=click.Path(path_type=Path, dir_okay=False),
     help="The state file that records reported alerts. Default: one per user and pool.",
 )
-@pool_options
-def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
+@with_pool_options
+def check(pool_options: PoolOptions, again: bool, seen: Path | None) -> int:
     """Report new and resolved alerts, for cron jobs and monitoring.
 
     This queries every server: at its own URL or, if the pool has a public URL, through the URL that
@@ -63,8 +63,8 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
     */5 * * * *  licraft check
     licraft check --all
     """
-    found, view = _collect_alerts(pool)
-    path = seen or _default_state_file(pool)
+    found, view = _collect_alerts(pool_options)
+    path = seen or _default_state_file(pool_options)
     reported = {alert_identity_key(alert): alert for alert in _load_reported_alerts(path)}
     current = {alert_identity_key(alert): alert for alert in found}
     problems = [alert for alert in found if needs_attention(alert)]
@@ -78,7 +78,7 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
     gone = {k: c for k, c in reported.items() if k not in current and _is_alert_resolved(c, view)}
     resolved = [alert.text for alert in gone.values() if not alert_type_of(alert).advice]
     verdict = read_verdict(view, found) if view else judge_health(found)
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(
             {
                 "well": not problems,
@@ -122,35 +122,39 @@ def _is_alert_resolved(alert: Concern, view: PoolView | None) -> bool:
     return reporting_servers(alert).isdisjoint(s.name for s in view.servers if s.state == "down")
 
 
-def _collect_alerts(pool: PoolOptions) -> tuple[list[Concern], PoolView | None]:
+def _collect_alerts(pool_options: PoolOptions) -> tuple[list[Concern], PoolView | None]:
     """Return all alerts, and the pool's status if any server responded.
 
     Each unreachable server also produces an alert.
     """
     try:
-        view, found, unreachable = _collect_server_alerts(pool)
+        view, found, unreachable = _collect_server_alerts(pool_options)
         if unreachable:
             # Give the pool time to mark a server that has just failed as down.
             time.sleep(_FAILURE_DETECTION_S)
-            view, found, unreachable = _collect_server_alerts(pool)
+            view, found, unreachable = _collect_server_alerts(pool_options)
     except PoolUnavailable as error:
         return [make_alert("pool_unreachable", str(error))], None
     return deduplicate_alerts([*found, *unreachable]), view
 
 
-def _collect_server_alerts(pool: PoolOptions) -> tuple[PoolView, list[Concern], list[Concern]]:
+def _collect_server_alerts(
+    pool_options: PoolOptions,
+) -> tuple[PoolView, list[Concern], list[Concern]]:
     """Query every server that is up.
 
     Return the pool's status, the alerts that the servers report, and one alert for each server that
     does not respond.
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         seen = client.pool()
     found, unreachable = collect_health_items(seen), []
     others = [server for server in seen.servers if server.state == "up"]
     with ThreadPoolExecutor(_MAX_PARALLEL_REQUESTS) as threads:
         views = list(
-            threads.map(lambda server: _fetch_pool_view(pool.for_server(seen, server.name)), others)
+            threads.map(
+                lambda server: _fetch_pool_view(pool_options.for_server(seen, server.name)), others
+            )
         )
     for server, view in zip(others, views, strict=True):
         if isinstance(view, PoolView):
@@ -170,17 +174,17 @@ def _is_relay_unsupported(error: LicraftError) -> bool:
     )
 
 
-def _fetch_pool_view(pool: PoolOptions) -> PoolView | LicraftError:
+def _fetch_pool_view(pool_options: PoolOptions) -> PoolView | LicraftError:
     """Return the pool's status as one server sees it, or the error if the request fails."""
     try:
-        with pool.create_client() as client:
+        with pool_options.create_client() as client:
             return client.pool()
     except LicraftError as error:
         return error
 
 
-def _default_state_file(pool: PoolOptions) -> Path:
-    name = sha256(" ".join(sorted(pool.urls)).encode()).hexdigest()[:16]
+def _default_state_file(pool_options: PoolOptions) -> Path:
+    name = sha256(" ".join(sorted(pool_options.urls)).encode()).hexdigest()[:16]
     return Path(offline_directory()).parent / "checked" / f"{name}.json"
 
 

@@ -16,8 +16,8 @@ from licraft.cli.common.parameters.feature_arguments import (
 from licraft.cli.common.parameters.options import (
     PoolOptions,
     alternatives_option,
-    pool_options,
     seat_options,
+    with_pool_options,
 )
 from licraft.cli.common.terminal.errors import DENIED, OK, report_checkout_failure
 from licraft.cli.common.terminal.messages import format_paid
@@ -40,9 +40,9 @@ if TYPE_CHECKING:
 @click.argument("more", metavar="[FEATURE[=N]]...", nargs=-1)
 @seat_options
 @alternatives_option
-@pool_options
+@with_pool_options
 def checkout(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     feature: str,
     more: tuple[str, ...],
     count: int,
@@ -70,17 +70,17 @@ def checkout(
     validate_alternatives([feature, *more], alternatives)
     try:
         return call_with_feature_counts(
-            pool,
+            pool_options,
             [feature, *more],
             count,
-            lambda wanted: _hold_seats(pool, wanted, wait, version, options, alternatives),
+            lambda wanted: _hold_seats(pool_options, wanted, wait, version, options, alternatives),
         )
     except ClientError as error:
-        return report_checkout_failure(error, as_json=pool.as_json)
+        return report_checkout_failure(error, as_json=pool_options.as_json)
 
 
 def _hold_seats(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     wanted_seats: dict[str, int],
     wait_s: float,
     version: str | None,
@@ -89,7 +89,7 @@ def _hold_seats(
 ) -> int:
     lost: SimpleQueue[Seat] = SimpleQueue()
     with (
-        pool.create_client() as client,
+        pool_options.create_client() as client,
         exit_on_signals(),
         check_out(
             client,
@@ -102,20 +102,20 @@ def _hold_seats(
         ) as seats,
     ):
         try:
-            _print_held_seats(pool, seats)
+            _print_held_seats(pool_options, seats)
             seat = _wait_until_lost(seats, lost)
         except (KeyboardInterrupt, SystemExit):
             return OK
-        report_lost_seat(seat, pool.as_json)
+        report_lost_seat(seat, pool_options.as_json)
         return DENIED
 
 
-def _print_held_seats(pool: PoolOptions, seats: Seats) -> None:
+def _print_held_seats(pool_options: PoolOptions, seats: Seats) -> None:
     for seat in seats.values():
         where = f"offline until {seat.until}" if seat.offline else f"at {seat.server}"
         text = f"holding {describe_checkout(seat)}{format_paid(seat.paid)} {where}, id {seat.id}"
-        click.echo(format_checkout_json(seat) if pool.as_json else text)
-    if not pool.as_json:
+        click.echo(format_checkout_json(seat) if pool_options.as_json else text)
+    if not pool_options.as_json:
         print_message("Ctrl-C checks them in")
 
 

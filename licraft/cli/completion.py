@@ -14,7 +14,7 @@ import signal
 import click
 from click.shell_completion import CompletionItem
 
-from licraft.cli.common.parameters.options import pool_options
+from licraft.cli.common.parameters.options import with_pool_options
 
 LOOKUP_TIMEOUT_S = 1.0
 
@@ -31,7 +31,7 @@ _COMPLETED_PARAMETERS = {
 }
 """Maps the name of each completed argument or option to the kind of name that it takes."""
 
-_build_pool_options = pool_options(lambda pool: pool)
+_build_pool_options = with_pool_options(lambda pool: pool)
 
 
 def enable_name_completion(command: click.Command) -> None:

@@ -9,7 +9,7 @@ import click
 from msgspec import UNSET
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT
 from licraft.cli.common.terminal.output import (
@@ -92,9 +92,11 @@ PRODUCT_COLUMNS: Columns[ProductView] = {
     is_flag=True,
     help="Only features with a warning or with waiting requests.",
 )
-@pool_options
+@with_pool_options
 @watch_option
-def features(pool: PoolOptions, feature: str | None, match: str | None, troubled: bool) -> None:
+def features(
+    pool_options: PoolOptions, feature: str | None, match: str | None, troubled: bool
+) -> None:
     """Show the seat counts of every feature.
 
     VERSION is the newest licensed version, or the seats per version if there are several. LICENSED
@@ -125,12 +127,12 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
             "FEATURE cannot be combined with --match or --trouble, which filter the list of all "
             "features"
         )
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         if feature is not None:
-            _print_feature_details(pool, client.feature(feature))
+            _print_feature_details(pool_options, client.feature(feature))
             return
         everything = client.features()
-        parent = None if everything or pool.as_json else client.pool().parent
+        parent = None if everything or pool_options.as_json else client.pool().parent
     found = [
         seats
         for seats in everything
@@ -146,7 +148,7 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
             or seats.status != "valid"
         )
     ]
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(FeatureList(found))
         return
     print_features(
@@ -228,8 +230,8 @@ def _format_license_status(seats: FeatureView) -> str:
     return seats.status
 
 
-def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
-    if pool.as_json:
+def _print_feature_details(pool_options: PoolOptions, seats: FeatureView) -> None:
+    if pool_options.as_json:
         print_json(seats)
         return
     if seats.prices and not seats.servers:

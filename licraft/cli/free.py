@@ -9,7 +9,7 @@ import click
 
 from licraft.cli.common.connection.fast_http import send_request
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, display_option, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, display_option, with_pool_options
 from licraft.cli.common.terminal.errors import OK
 from licraft.errors import UnknownFeature
 from licraft.util.process_identity import detect_identity
@@ -20,9 +20,9 @@ from licraft.util.process_identity import detect_identity
 @click.option("--user", metavar="USER", help="Check for this user; default: you.")
 @click.option("--host", metavar="HOST", help="Check for this host; default: this machine.")
 @display_option
-@pool_options
+@with_pool_options
 def free(
-    pool: PoolOptions, feature: str, user: str | None, host: str | None, display: str | None
+    pool_options: PoolOptions, feature: str, user: str | None, host: str | None, display: str | None
 ) -> int:
     """Print the number of available seats, for scripts.
 
@@ -45,18 +45,22 @@ def free(
     """
     if display is None and host not in (None, detect_identity()["host"]):
         display = ""  # The local display does not apply to another host.
-    unused = _fetch_free_seat_count(pool, feature, detect_identity(user, host, display=display))
+    unused = _fetch_free_seat_count(
+        pool_options, feature, detect_identity(user, host, display=display)
+    )
     if unused is None:
-        with pool.create_client() as client:
+        with pool_options.create_client() as client:
             check = client.check(feature, user=user, host=host, display=display)
         if check.reason == "unknown_feature":
             raise UnknownFeature(check.detail, check.reason, check.cause)
         unused = check.unused
-    pool.print_result({"feature": feature, "free": unused}, str(unused))
+    pool_options.print_result({"feature": feature, "free": unused}, str(unused))
     return OK
 
 
-def _fetch_free_seat_count(pool: PoolOptions, feature: str, identity: dict[str, Any]) -> int | None:
+def _fetch_free_seat_count(
+    pool_options: PoolOptions, feature: str, identity: dict[str, Any]
+) -> int | None:
     """Fetch the number of available seats from the first server with the fast HTTP client.
 
     Return None if the response contains no number. The caller then falls back to the full client,
@@ -64,7 +68,7 @@ def _fetch_free_seat_count(pool: PoolOptions, feature: str, identity: dict[str, 
     """
     query = urlencode({name: value for name, value in identity.items() if name != "pid"})
     reply = send_request(
-        pool, "GET", f"/v1/features/{quote(feature, safe='')}/check?count=1&{query}"
+        pool_options, "GET", f"/v1/features/{quote(feature, safe='')}/check?count=1&{query}"
     )
     facts = reply.json_body if reply else {}
     unused = facts.get("unused")

@@ -12,7 +12,7 @@ from licraft.cli.common.checkout_filters import (
     list_names,
     warn_if_incomplete,
 )
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.output import Columns, print_json, print_table
 from licraft.cli.common.views.products import add_product_column
@@ -56,10 +56,10 @@ _COLUMNS: Columns[AuthorizationView] = {
     help="Only checkouts on this host; repeat for more.",
 )
 @click.option("--at", "server", metavar="SERVER", help="Only checkouts on this server or site.")
-@pool_options
+@with_pool_options
 @watch_option
 def holders(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     more_features: tuple[str, ...],
     features: tuple[str, ...],
     users: tuple[str, ...],
@@ -79,14 +79,14 @@ def holders(
     """
     filters = combine_filters(*map(list_names, (hosts, users, features + more_features)))
     site, slash, _ = (server or "").partition("/")
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         lists = [
             checkout_filter.fetch(client, "holders", site or server) for checkout_filter in filters
         ]
     listing = _merge(lists) if len(lists) > 1 or filters[0].host else lists[0]
     if slash:  # SITE/SERVER, as the table prints it
         listing.authorizations = [each for each in listing.authorizations if each.server == server]
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(listing)
     else:
         columns = add_product_column(_COLUMNS, listing.authorizations)

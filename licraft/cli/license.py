@@ -25,7 +25,7 @@ from licraft.cli.common.parameters.input_files import (
     prefix_license_errors,
     read_license,
 )
-from licraft.cli.common.parameters.options import PoolOptions, as_json_option, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, as_json_option, with_pool_options
 from licraft.cli.common.parameters.param_types import FractionParam
 from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT, CommandError
 from licraft.cli.common.terminal.output import (
@@ -77,8 +77,8 @@ def license() -> None:
 
 
 @license.command()
-@pool_options
-def request(pool: PoolOptions) -> None:
+@with_pool_options
+def request(pool_options: PoolOptions) -> None:
     """Print the request that a vendor needs to bind licenses to this pool.
 
     Email the request to your vendor; it contains no secrets. License codes that are bound to the
@@ -94,7 +94,7 @@ def request(pool: PoolOptions) -> None:
     """
     from licraft.licensing.pool_history import format_history_lines
 
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         seen = client.pool()
     _refuse_at_site(seen)
     if not seen.pool_key:
@@ -103,7 +103,7 @@ def request(pool: PoolOptions) -> None:
         )
     name, key = sanitize_for_terminal(seen.pool), sanitize_for_terminal(seen.pool_key)
     history = format_history_lines(seen.instances).splitlines()
-    pool.print_result(
+    pool_options.print_result(
         {"pool": seen.pool, "pool_key": seen.pool_key, "pool_history": seen.instances},
         "Request for license codes that are bound to this pool\n"
         f"  pool      {name}\n"
@@ -127,8 +127,8 @@ def _refuse_at_site(pool_view: PoolView) -> None:
 @license.command()
 @click.option("--text", "as_text", is_flag=True, help="Print the license file itself.")
 @feature_parameter("Only the codes of this feature, and those that are paid with it.")
-@pool_options
-def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
+@with_pool_options
+def show(pool_options: PoolOptions, as_text: bool, feature: str | None) -> None:
     """Show the installed license file.
 
     A code grants seats only if its STATUS is `valid`. Otherwise STATUS gives the reason:
@@ -140,10 +140,10 @@ def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
     licraft license show --feature cad
     licraft license show --text > acme.lic
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.license()
-        seen = None if found.text or pool.as_json else client.pool()
-    if pool.as_json:
+        seen = None if found.text or pool_options.as_json else client.pool()
+    if pool_options.as_json:
         print_json(found)
     elif as_text:
         if seen is not None:
@@ -262,8 +262,8 @@ _yes_option = click.option(
     help="Install the file even if its sequence number is too low, as it can be after add-code.",
 )
 @_yes_option
-@pool_options
-def install(pool: PoolOptions, file: str, alone: bool, renumber: bool, yes: bool) -> None:
+@with_pool_options
+def install(pool_options: PoolOptions, file: str, alone: bool, renumber: bool, yes: bool) -> None:
     """Install what a vendor sent on the whole pool (administrator).
 
     FILE is a license file, license codes, or a saved email with either. If FILE is `-`, it is read
@@ -286,19 +286,19 @@ def install(pool: PoolOptions, file: str, alone: bool, renumber: bool, yes: bool
     received = _read_received_license(file, is_text="LIC1." in file and not isfile(file))
     if received.is_additive and not alone:
         with prefix_license_errors(file) if isfile(file) else nullcontext():
-            if not _save_node_locked_license(pool, received.codes):
-                _add_codes(pool, received.codes, yes)
+            if not _save_node_locked_license(pool_options, received.codes):
+                _add_codes(pool_options, received.codes, yes)
         return
     if (text := received.file) is None:
         raise click.UsageError("--alone needs a license file, not only license codes")
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         with prefix_license_errors(file), _explain_older_servers(text):
             try:
                 installed = _install_file(client, text, yes, alone)
             except LicenseError as error:
                 text = _renumber_or_raise(file, text, error, renumber)
                 installed = _install_file(client, text, yes, alone)
-        pool.print_result(installed, _format_install_result(text, installed.sequence))
+        pool_options.print_result(installed, _format_install_result(text, installed.sequence))
         with suppress(ClientError):
             codes = client.license(installed.index).codes
             _warn_of_codes_for_other_pools(codes, client.pool().pool)
@@ -338,7 +338,7 @@ def _renumber_or_raise(file: str, text: str, error: LicenseError, renumber: bool
     return write_license_file(read.pool, int(found[1]) + 1, read.codes)
 
 
-def _save_node_locked_license(pool: PoolOptions, texts: Sequence[str]) -> bool:
+def _save_node_locked_license(pool_options: PoolOptions, texts: Sequence[str]) -> bool:
     """Save local codes where applications find them. Return False if any code is for a pool."""
     from licraft.client.local_codes import is_for_this_machine
     from licraft.licensing.codes import read_code
@@ -368,7 +368,9 @@ def _save_node_locked_license(pool: PoolOptions, texts: Sequence[str]) -> bool:
     except OSError as error:
         raise CommandError(f"{path} cannot be written: {error.strerror}") from None
     features = join_names(sorted({code.feature for code in own}))
-    pool.print_result({"path": str(path)}, f"saved this machine's license for {features} as {path}")
+    pool_options.print_result(
+        {"path": str(path)}, f"saved this machine's license for {features} as {path}"
+    )
     return True
 
 
@@ -394,9 +396,13 @@ def _has_expired(code: LicenseCode) -> bool:
     ),
 )
 @_yes_option
-@pool_options
+@with_pool_options
 def add_code(
-    pool: PoolOptions, code: str, distribution: str | None, threshold: float | None, yes: bool
+    pool_options: PoolOptions,
+    code: str,
+    distribution: str | None,
+    threshold: float | None,
+    yes: bool,
 ) -> None:
     """Add a license code to the pool's license file (administrator).
 
@@ -419,7 +425,7 @@ def add_code(
             f"found {len(codes)} license codes: with --distribution or --threshold, add one code "
             "at a time"
         )
-    _add_codes(pool, codes, yes, distribution, threshold)
+    _add_codes(pool_options, codes, yes, distribution, threshold)
 
 
 def _select_codes_to_add(texts: Sequence[str]) -> list[str]:
@@ -441,7 +447,7 @@ def _select_codes_to_add(texts: Sequence[str]) -> list[str]:
 
 
 def _add_codes(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     texts: Sequence[str],
     yes: bool,
     distribution: str | None = None,
@@ -451,11 +457,11 @@ def _add_codes(
 
     codes = _select_codes_to_add(texts) if texts[1:] else texts
     what = "the code is" if len(codes) == 1 else f"{len(codes)} codes are"
-    with pool.create_client() as client, _explain_older_servers("\n".join(codes)):
+    with pool_options.create_client() as client, _explain_older_servers("\n".join(codes)):
         _confirm_seat_reductions(client, "\n".join(codes), yes)
         for text in codes:
             installed = client.add_code(text.strip(), distribution, threshold)
-        pool.print_result(
+        pool_options.print_result(
             installed, f"{what} in license file number {installed.sequence} of the pool"
         )
         with suppress(ClientError):
@@ -545,8 +551,8 @@ def _confirm_seat_reductions(client: Client, text: str, yes: bool, *, alone: boo
 
 
 @license.command("set-clock")
-@pool_options
-def set_clock(pool: PoolOptions) -> None:
+@with_pool_options
+def set_clock(pool_options: PoolOptions) -> None:
     """Reset a pool clock that has jumped ahead (administrator).
 
     Licenses expire according to the pool clock. If a server's clock was wrong for hours, the pool
@@ -560,14 +566,14 @@ def set_clock(pool: PoolOptions) -> None:
     \b
     licraft license set-clock --server http://alpha:7700
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         answer = client.set_clock()
     text = f"the pool's clock says {sanitize_for_terminal(answer.clock)}"
     if answer.set_back:
         text += f": it was set back by {format_duration(answer.set_back)}"
     elif answer.set_back == 0:
         text += ": nothing was changed"
-    pool.print_result(answer, text)
+    pool_options.print_result(answer, text)
     if answer.ahead:
         print_message(
             f"the pool clock is still {format_duration(answer.ahead)} ahead of this server's "
@@ -578,8 +584,8 @@ def set_clock(pool: PoolOptions) -> None:
 
 @license.command()
 @click.argument("files", metavar="[FILE [FILE]]", nargs=-1)
-@pool_options
-def diff(pool: PoolOptions, files: tuple[str, ...]) -> None:
+@with_pool_options
+def diff(pool_options: PoolOptions, files: tuple[str, ...]) -> None:
     """Compare two license files.
 
     This lists the codes that appear in only one of the files. A single FILE is compared with the
@@ -603,14 +609,14 @@ def diff(pool: PoolOptions, files: tuple[str, ...]) -> None:
     if len(read) == 2:
         pairs = [(read[0], read[1])]
     else:
-        installed, refused = _fetch_license_files(pool, with_refused=not read)
+        installed, refused = _fetch_license_files(pool_options, with_refused=not read)
         pairs = [(installed, other) for other in read or refused]
     differences = [
         [*_diff_license_codes(one, other), *_diff_license_codes(other, one)] for one, other in pairs
     ]
     for rows in differences:
         rows.sort(key=lambda row: (str(row["feature"]), str(row["id"])))
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({"differences": differences})
         return
     if not pairs:
@@ -636,7 +642,7 @@ def diff(pool: PoolOptions, files: tuple[str, ...]) -> None:
     if len(read) == 1:
         # Codes from other vendors are kept, so only the pool can compute the resulting totals. The
         # preview requires an administrator token.
-        with suppress(ClientError, LicenseError), pool.create_client() as client:
+        with suppress(ClientError, LicenseError), pool_options.create_client() as client:
             for line in client.preview_license(read[0][1].text).lines:
                 click.echo(sanitize_for_terminal(line))
 
@@ -687,7 +693,7 @@ def _parse_license_unverified(file: str) -> LicenseFile:
 
 
 def _fetch_license_files(
-    pool: PoolOptions, *, with_refused: bool
+    pool_options: PoolOptions, *, with_refused: bool
 ) -> tuple[NamedFile, list[NamedFile]]:
     """Fetch the installed license file and, if `with_refused`, any files the pool rejected.
 
@@ -697,14 +703,14 @@ def _fetch_license_files(
     from licraft.core.licenses.license import NO_LICENSE
     from licraft.licensing.license_file import parse_license_file
 
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.license()
         view = client.pool()
     _refuse_at_site(view)
     installed = parse_license_file(found.text, ()) if found.sequence else NO_LICENSE
     others = []
     for conflict in found.conflicts if with_refused else ():
-        with pool.for_server(view, conflict.server).create_client() as client:
+        with pool_options.for_server(view, conflict.server).create_client() as client:
             refused = client.license().refused
         if refused is None:
             print_message(

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from licraft import __version__
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import connect_to_each_pool
@@ -81,9 +81,9 @@ def _optional_value_option(name: str, field: str, metavar: str, help: str) -> Ca
 @click.option("-old", is_flag=True, expose_value=False, hidden=True)
 @click.option("-proj", is_flag=True, expose_value=False, hidden=True)
 @click.option("--no-user-info", is_flag=True, expose_value=False, hidden=True)
-@pool_options
+@with_pool_options
 def lmstat(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     /,
     places: tuple[str, ...],
     timeout_s: float,
@@ -99,7 +99,7 @@ def lmstat(
     licraft lmstat -a
     licraft lmstat -f cad -c 7700@alpha,7700@beta
     """
-    if pool.as_json:
+    if pool_options.as_json:
         raise click.UsageError("lmstat has no JSON output: use `licraft features --json`")
     if tell_version:
         arch = f"{platform.machine()}_lsb".replace("x86_64", "x64")
@@ -111,7 +111,7 @@ def lmstat(
         )
     now, what = datetime.now(), LmstatSelection(**wanted)
     try:
-        pools = connect_to_each_pool(resolve_flexnet_servers(pool, places), timeout_s)
+        pools = connect_to_each_pool(resolve_flexnet_servers(pool_options, places), timeout_s)
         sections = [_build_pool_report(client, view, what) for client, view in pools]
     except LicraftError as error:
         line, status = report_flexnet_error(error)

@@ -9,7 +9,7 @@ import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.input_files import display_path, read_bytes
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import (
     Columns,
@@ -60,8 +60,8 @@ def named_users() -> None:
 
 @named_users.command("list")
 @feature_parameter()
-@pool_options
-def list_(pool: PoolOptions, feature: str | None) -> None:
+@with_pool_options
+def list_(pool_options: PoolOptions, feature: str | None) -> None:
     """List the named users of one feature, or of all features.
 
     IN USE counts the user's seats, including offline ones. REASSIGNABLE is when a removed user's
@@ -74,10 +74,10 @@ def list_(pool: PoolOptions, feature: str | None) -> None:
     licraft named-users list
     licraft named-users list cad --json
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         names = [feature] if feature else [f.feature for f in client.features() if f.named_users]
         lists = [client.named_users(name) for name in names]
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({"features": lists})
         return
     if not lists:
@@ -109,8 +109,10 @@ def _summarize_list(view: NamedUsersView) -> str:
 @click.argument("feature")
 @click.argument("users", metavar="[USER]...", nargs=-1)
 @_file_option
-@pool_options
-def add(pool: PoolOptions, feature: str, users: tuple[str, ...], files: tuple[str, ...]) -> None:
+@with_pool_options
+def add(
+    pool_options: PoolOptions, feature: str, users: tuple[str, ...], files: tuple[str, ...]
+) -> None:
     """Assign places to users, or undo their removal (administrator).
 
     Separate names with spaces, commas or semicolons. A file with several columns needs a heading
@@ -123,16 +125,18 @@ def add(pool: PoolOptions, feature: str, users: tuple[str, ...], files: tuple[st
     licraft named-users add cad --file users.csv
     """
     names = _collect_users(users, files, {})
-    with pool.create_client() as client:
-        _change_each(pool, names, lambda user: client.add_named_user(feature, user))
+    with pool_options.create_client() as client:
+        _change_each(pool_options, names, lambda user: client.add_named_user(feature, user))
 
 
 @named_users.command()
 @click.argument("feature")
 @click.argument("users", metavar="[USER]...", nargs=-1)
 @_file_option
-@pool_options
-def remove(pool: PoolOptions, feature: str, users: tuple[str, ...], files: tuple[str, ...]) -> None:
+@with_pool_options
+def remove(
+    pool_options: PoolOptions, feature: str, users: tuple[str, ...], files: tuple[str, ...]
+) -> None:
     """Remove users, and end their checkouts (administrator).
 
     A place that was never used is free at once. Any other place stays taken until the user's seats
@@ -143,13 +147,15 @@ def remove(pool: PoolOptions, feature: str, users: tuple[str, ...], files: tuple
     \b
     licraft named-users remove cad bob
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         listed = [each.user for each in client.named_users(feature).users] if users else []
         printed = {sanitize_for_terminal(name): name for name in listed}
         literal = printed | {name: name for name in listed}
         names = _collect_users(users, files, literal)
         unique = {name if name in literal else user_key(name): name for name in names}
-        _change_each(pool, [*unique.values()], lambda user: client.remove_named_user(feature, user))
+        _change_each(
+            pool_options, [*unique.values()], lambda user: client.remove_named_user(feature, user)
+        )
 
 
 def _collect_users(
@@ -189,17 +195,17 @@ def _read_user_file(path: str) -> list[str]:
 
 
 def _change_each(
-    pool: PoolOptions, users: Sequence[str], change: Callable[[str], NamedUserChange]
+    pool_options: PoolOptions, users: Sequence[str], change: Callable[[str], NamedUserChange]
 ) -> None:
     """Change one user after another. If one fails, the earlier changes are still reported."""
     done = []
     try:
         for user in users:
             done.append(change(user))
-            if not pool.as_json:
+            if not pool_options.as_json:
                 click.echo(wrap_to_terminal(_describe_change(done[-1])))
     finally:
-        if pool.as_json and done:
+        if pool_options.as_json and done:
             print_json({"changes": done})
         if untried := users[len(done) + 1 :]:
             print_message(f"stopped at {users[len(done)]}, and skipped {join_names(untried)}")

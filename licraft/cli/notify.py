@@ -16,7 +16,7 @@ import msgspec
 
 from licraft.cli.common.connection.connection_settings import PoolOptions
 from licraft.cli.common.connection.plain_http import PlainHttp
-from licraft.cli.common.parameters.options import pool_options
+from licraft.cli.common.parameters.options import with_pool_options
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.client.faults import describe_connection_error
@@ -48,8 +48,8 @@ _MAX_WAIT_S = 15.0
     type=click.Path(path_type=Path, dir_okay=False),
     help="Test the server configured in this file (YAML), using its admin token.",
 )
-@pool_options
-def notify(pool: PoolOptions, config: Path | None) -> int:
+@with_pool_options
+def notify(pool_options: PoolOptions, config: Path | None) -> int:
     """Send a test notification (administrator).
 
     The running server sends the test through each email, webhook or other channel under `notify` in
@@ -64,21 +64,23 @@ def notify(pool: PoolOptions, config: Path | None) -> int:
     licraft notify --config /etc/licraft/alpha.yaml
     """
     tested = (
-        _send_test_via_pool(pool)
+        _send_test_via_pool(pool_options)
         if config is None
-        else _send_test_via_configured_server(config, pool)
+        else _send_test_via_configured_server(config, pool_options)
     )
     lines = (
         sanitize_for_terminal(f"{_format_channel_label(each)}: {each.fault or 'sent'}")
         for each in tested.channels
     )
-    pool.print_result(tested, "\n".join(lines))
+    pool_options.print_result(tested, "\n".join(lines))
     return DENIED if any(each.fault for each in tested.channels) else OK
 
 
-def _send_test_via_pool(pool: PoolOptions) -> NoticeList:
+def _send_test_via_pool(pool_options: PoolOptions) -> NoticeList:
     """Send a test notification through the first server that responds."""
-    server, _ = _find_responding_server(pool.urls, [pool.token or ""], [pool.ca])
+    server, _ = _find_responding_server(
+        pool_options.urls, [pool_options.token or ""], [pool_options.ca]
+    )
     return server.send_test()
 
 
@@ -96,7 +98,7 @@ def _find_responding_server(
     raise PoolUnavailable("; ".join(reasons))
 
 
-def _send_test_via_configured_server(config: Path, pool: PoolOptions) -> NoticeList:
+def _send_test_via_configured_server(config: Path, pool_options: PoolOptions) -> NoticeList:
     """Send a test notification through the server that `config` describes.
 
     If that server is unavailable or uses different channels, send the test from this process.
@@ -111,12 +113,12 @@ def _send_test_via_configured_server(config: Path, pool: PoolOptions) -> NoticeL
         )
     views = [ChannelView(channel_kind(each), describe_destination(each), "") for each in channels]
     tls, peer_tls = settings.api.tls, settings.peer_tls
-    trusted = [pool.ca, config.parent / CA_FILE, config.parent / COMBINED_CA_FILE]
+    trusted = [pool_options.ca, config.parent / CA_FILE, config.parent / COMBINED_CA_FILE]
     trusted += [tls.cert if tls else None, peer_tls.ca if peer_tls else None]
     urls = settings.list_urls_of(settings.server, settings.own_server_entry.api)
     try:
         server, running = _find_responding_server(
-            urls, _list_admin_tokens_to_try(settings, pool.token), trusted
+            urls, _list_admin_tokens_to_try(settings, pool_options.token), trusted
         )
     except PoolUnavailable as error:
         reason = f"is not running or cannot be reached ({error})"

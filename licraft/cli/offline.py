@@ -17,7 +17,7 @@ from licraft.cli.common.parameters.options import (
     PoolOptions,
     as_json_option,
     license_option,
-    pool_options,
+    with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
@@ -107,9 +107,9 @@ _version_option = click.option("--version", metavar="V", help="The version of th
 @_count_option
 @_version_option
 @license_option
-@pool_options
+@with_pool_options
 def take(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     feature: str,
     days: float | None,
     count: int,
@@ -125,17 +125,17 @@ def take(
     \b
     licraft offline take cad --days 14
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         seat = client.take_offline(feature, days, count, version, options)
-        _print_offline_seat(pool, seat)
+        _print_offline_seat(pool_options, seat)
         _warn_if_unproved(seat.ticket)
 
 
 @offline.command()
 @click.argument("name", metavar="FEATURE|ID")
 @_days_option("the same as before")
-@pool_options
-def renew(pool: PoolOptions, name: str, days: float | None) -> None:
+@with_pool_options
+def renew(pool_options: PoolOptions, name: str, days: float | None) -> None:
     """Renew offline seats for their previous duration, or for --days, starting now.
 
     Applications that use the seats renew them automatically when a server is reachable.
@@ -144,8 +144,8 @@ def renew(pool: PoolOptions, name: str, days: float | None) -> None:
     licraft offline renew cad
     licraft offline renew cad --days 30
     """
-    with pool.create_client() as client:
-        _print_offline_seat(pool, client.renew_offline(name, days))
+    with pool_options.create_client() as client:
+        _print_offline_seat(pool_options, client.renew_offline(name, days))
 
 
 @offline.command("return")
@@ -162,9 +162,9 @@ def renew(pool: PoolOptions, name: str, days: float | None) -> None:
     is_flag=True,
     help=("Return all offline seats that this machine has from the pool."),
 )
-@pool_options
+@with_pool_options
 def give_back(
-    pool: PoolOptions, words: tuple[str, ...], for_other: bool, everything: bool
+    pool_options: PoolOptions, words: tuple[str, ...], for_other: bool, everything: bool
 ) -> int | None:
     """Return offline seats before they expire.
 
@@ -179,18 +179,18 @@ def give_back(
     if bool(words or for_other) is everything:
         raise click.UsageError("give either a feature, an ID, a return code, or --all")
     if everything:
-        return _return_all_seats(pool)
+        return _return_all_seats(pool_options)
     name = " ".join(words)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         if for_other:
             client.hand_in_offline(_read_transfer_code(words))
             text = None
         else:
             text = client.return_offline(name)
     if text is None:
-        pool.print_result({"returned": True}, "checked in")
+        pool_options.print_result({"returned": True}, "checked in")
         return None
-    pool.print_result({"text": text}, text)
+    pool_options.print_result({"text": text}, text)
     print_message(
         "to free the seats, pass this code to `licraft offline return --text` on a machine "
         "that can reach the pool"
@@ -198,12 +198,12 @@ def give_back(
     return None
 
 
-def _return_all_seats(pool: PoolOptions) -> int:
+def _return_all_seats(pool_options: PoolOptions) -> int:
     """Check in all offline seats on this machine that belong to the selected pool."""
     from licraft.client._parent_pool import list_pools
 
     returned, failed = [], False
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         keys = [each.key for each in client._run_blocking(list_pools)]
         for seat in _open_offline_store().all():
             if not seat.ours or seat.saved is None or seat.saved.by_text:
@@ -216,7 +216,7 @@ def _return_all_seats(pool: PoolOptions) -> int:
             except LicraftError as error:
                 failed = True
                 print_message(str(error))
-    pool.print_result({"returned": returned}, f"{len(returned)} checked in")
+    pool_options.print_result({"returned": returned}, f"{len(returned)} checked in")
     return DENIED if failed else OK
 
 
@@ -227,8 +227,8 @@ def _return_all_seats(pool: PoolOptions) -> int:
     is_flag=True,
     help=("Query the pool for the offline seats of all machines."),
 )
-@pool_options
-def show(pool: PoolOptions, whole_pool: bool) -> None:
+@with_pool_options
+def show(pool_options: PoolOptions, whole_pool: bool) -> None:
     """List the offline seats on this machine or on all machines.
 
     \b
@@ -236,10 +236,10 @@ def show(pool: PoolOptions, whole_pool: bool) -> None:
     licraft offline list --all-machines
     """
     if whole_pool:
-        with pool.create_client() as client:
+        with pool_options.create_client() as client:
             away = client.offline()
             note_omitted_sites(client, "offline seats")
-        if pool.as_json:
+        if pool_options.as_json:
             print_json(away)
         elif away:
             print_table(add_product_column(_POOL_SEAT_COLUMNS, away), away, ("HOST",))
@@ -248,8 +248,8 @@ def show(pool: PoolOptions, whole_pool: bool) -> None:
         return
     here = _open_offline_store().all()
     if any(seat.old for seat in here):
-        here = asyncio.run(_refresh_local_seats(pool))
-    if pool.as_json:
+        here = asyncio.run(_refresh_local_seats(pool_options))
+    if pool_options.as_json:
         print_json([_seat_to_json(seat) for seat in here])
     elif here:
         print_table(_LOCAL_SEAT_COLUMNS, here)
@@ -261,8 +261,8 @@ def show(pool: PoolOptions, whole_pool: bool) -> None:
 
 @offline.command("write-off")
 @click.argument("id")
-@pool_options
-def write_off(pool: PoolOptions, id: str) -> None:
+@with_pool_options
+def write_off(pool_options: PoolOptions, id: str) -> None:
     """Free the offline seats of a lost machine (administrator).
 
     The lost machine can still use the seats until they expire. Until then, `licraft status` warns
@@ -271,9 +271,11 @@ def write_off(pool: PoolOptions, id: str) -> None:
     \b
     licraft offline write-off k3m97qpx --token-file admin.token
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         client.write_off(id)
-    pool.print_result({"written_off": id}, f"{id} is written off: its seats are free for others")
+    pool_options.print_result(
+        {"written_off": id}, f"{id} is written off: its seats are free for others"
+    )
 
 
 @offline.command()
@@ -310,8 +312,8 @@ def request(
 @click.option(
     "--proof", is_flag=True, help=("Print a long response code that includes a license proof.")
 )
-@pool_options
-def answer(pool: PoolOptions, text: tuple[str, ...], proof: bool) -> None:
+@with_pool_options
+def answer(pool_options: PoolOptions, text: tuple[str, ...], proof: bool) -> None:
     """Check out seats for an air-gapped machine and print the response code.
 
     TEXT is the request code from `licraft offline request`, or a file or saved email that has it.
@@ -321,9 +323,11 @@ def answer(pool: PoolOptions, text: tuple[str, ...], proof: bool) -> None:
     \b
     licraft offline answer A6CCC 81AW6 3G310 MV645 1YGVK 5GX19 PB1TY 3CP33 M6SC9 78DJ2
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.answer_offline(_read_transfer_code(text), proof=proof)
-    _print_transfer_code(found, pool.as_json, "accept", "on the machine that made the request")
+    _print_transfer_code(
+        found, pool_options.as_json, "accept", "on the machine that made the request"
+    )
     if proof:
         _warn_if_unproved(found)
 
@@ -387,12 +391,12 @@ def _open_offline_store() -> OfflineSeatStore:
     return OfflineSeatStore()
 
 
-async def _refresh_local_seats(pool: PoolOptions) -> list[SeatFileStatus]:
+async def _refresh_local_seats(pool_options: PoolOptions) -> list[SeatFileStatus]:
     """Return this machine's offline seats after checking with the pool which are still valid."""
     from licraft.client import AsyncClient
     from licraft.client.offline import OfflineSeatManager
 
-    async with AsyncClient(pool.urls, pool.token, verify=pool.ca) as client:
+    async with AsyncClient(pool_options.urls, pool_options.token, verify=pool_options.ca) as client:
         return await OfflineSeatManager(client, boottime, None).list_seats()
 
 
@@ -421,12 +425,12 @@ def _describe_status(seat: SeatFileStatus) -> str:
     return seat.fault or seat.hint or ("from a site: no license proof" if is_unproved else "good")
 
 
-def _print_offline_seat(pool: PoolOptions, seat: OfflineSeat) -> None:
+def _print_offline_seat(pool_options: PoolOptions, seat: OfflineSeat) -> None:
     facts = {"id": seat.id, "feature": seat.feature, "count": seat.count, "until": seat.until}
     if seat.paid:
         facts["paid"] = seat.paid
     text = _describe_offline_seat(seat.count, seat.feature, seat.until, seat.id, seat.paid or None)
-    pool.print_result(facts, text)
+    pool_options.print_result(facts, text)
 
 
 def _describe_offline_seat(

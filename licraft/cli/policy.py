@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from licraft.cli.common.parameters.input_files import display_path, read_bytes, read_text
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.output import (
@@ -62,14 +62,14 @@ def policy() -> None:
 
 
 @policy.command()
-@pool_options
-def show(pool: PoolOptions) -> None:
+@with_pool_options
+def show(pool_options: PoolOptions) -> None:
     """Print the installed policy.
 
     \b
     licraft policy show > policy.yaml
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.policy()
         parent = _fetch_parent_name(client) if found.number else ""
     if parent:
@@ -77,7 +77,7 @@ def show(pool: PoolOptions) -> None:
             f"this is the policy of the parent pool {parent}; `licraft site show` lists the rules "
             "that a site cannot enforce"
         )
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(found)
     elif found.number:
         click.echo(found.text.rstrip("\n"))
@@ -87,8 +87,8 @@ def show(pool: PoolOptions) -> None:
 
 @policy.command()
 @click.argument("file", metavar="FILE")
-@pool_options
-def check(pool: PoolOptions, file: str) -> int:
+@with_pool_options
+def check(pool_options: PoolOptions, file: str) -> int:
     """Preview how a policy would affect the current seat holders.
 
     Nothing is installed. The exit status is 1 if the policy contains a likely mistake.
@@ -99,9 +99,9 @@ def check(pool: PoolOptions, file: str) -> int:
     licraft policy check policy.yaml
     """
     text, read = _read_policy_file(file)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         preview = _preview_policy(client, text, read)
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(preview)
     else:
         _print_policy_preview(preview)
@@ -114,8 +114,8 @@ def check(pool: PoolOptions, file: str) -> int:
 @click.option(
     "--anyway", is_flag=True, help=("Install the policy even if it contains a likely mistake.")
 )
-@pool_options
-def install(pool: PoolOptions, file: str, anyway: bool) -> None:
+@with_pool_options
+def install(pool_options: PoolOptions, file: str, anyway: bool) -> None:
     """Install a policy on the whole pool (administrator).
 
     The policy's `number` must be higher than that of the installed policy. Current holders keep
@@ -128,9 +128,9 @@ def install(pool: PoolOptions, file: str, anyway: bool) -> None:
     licraft policy install policy.yaml --token-file admin.token
     """
     text, read = _read_policy_file(file)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         preview = _preview_policy(client, text, read)
-        if not pool.as_json:
+        if not pool_options.as_json:
             _print_policy_preview(preview)
         else:
             _print_site_exceptions(preview)
@@ -140,26 +140,26 @@ def install(pool: PoolOptions, file: str, anyway: bool) -> None:
                 "nothing was installed; use --anyway to install the policy despite the warnings"
             )
         installed = client.install_policy(text, anyway=anyway)
-    pool.print_result(installed, f"policy {installed.number} is installed on the pool")
+    pool_options.print_result(installed, f"policy {installed.number} is installed on the pool")
 
 
 @policy.command()
 @click.argument("file", metavar="FILE")
-@pool_options
-def diff(pool: PoolOptions, file: str) -> None:
+@with_pool_options
+def diff(pool_options: PoolOptions, file: str) -> None:
     """Compare a policy with the installed one, line by line.
 
     \b
     licraft policy diff policy.yaml
     """
     text, _ = _read_policy_file(file)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         installed = client.policy()
     names = f"installed, number {installed.number}", sanitize_for_terminal(display_path(file))
     lines = list(
         unified_diff(installed.text.splitlines(), text.splitlines(), *names, lineterm="", n=1)
     )
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({"difference": lines})
     else:
         click.echo("\n".join(map(sanitize_for_terminal, lines)) or "the policies are identical")
@@ -167,8 +167,8 @@ def diff(pool: PoolOptions, file: str) -> None:
 
 @policy.command()
 @click.option("--members", is_flag=True, help="List the members of each group (administrator).")
-@pool_options
-def groups(pool: PoolOptions, members: bool) -> int:
+@with_pool_options
+def groups(pool_options: PoolOptions, members: bool) -> int:
     """List the policy's LDAP groups, with their sizes and last synchronization.
 
     The exit status is 1 if a group is not up to date.
@@ -179,12 +179,12 @@ def groups(pool: PoolOptions, members: bool) -> int:
     licraft policy groups
     licraft policy groups --members | grep ann
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         listing = _fetch_ldap_groups(client)
         if not members:
-            return _print_ldap_groups(pool, listing)
+            return _print_ldap_groups(pool_options, listing)
         names = client.ldap_members()
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({"members": names})
     else:
         for group, users in sorted(names.items()):
@@ -205,8 +205,8 @@ def groups(pool: PoolOptions, members: bool) -> int:
     is_flag=True,
     help="Send a password that the directory has rejected once more. This can lock the account.",
 )
-@pool_options
-def sync(pool: PoolOptions, accept: tuple[str, ...], retry_password: bool) -> int:
+@with_pool_options
+def sync(pool_options: PoolOptions, accept: tuple[str, ...], retry_password: bool) -> int:
     """Synchronize the policy's LDAP groups now (administrator).
 
     The exit status is 1 if a group is still not up to date.
@@ -217,10 +217,10 @@ def sync(pool: PoolOptions, accept: tuple[str, ...], retry_password: bool) -> in
     licraft policy sync
     licraft policy sync --accept "CAD Designers"
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         _fetch_ldap_groups(client)
         groups = client.sync_ldap_groups(accept=accept, retry_password=retry_password)
-        return _print_ldap_groups(pool, groups)
+        return _print_ldap_groups(pool_options, groups)
 
 
 def _fetch_ldap_groups(client: Client) -> LdapGroupList:
@@ -234,10 +234,10 @@ def _fetch_ldap_groups(client: Client) -> LdapGroupList:
         ) from None
 
 
-def _print_ldap_groups(pool: PoolOptions, listing: LdapGroupList) -> int:
+def _print_ldap_groups(pool_options: PoolOptions, listing: LdapGroupList) -> int:
     problems = [f"{group.name}: {group.problem}" for group in listing.groups if group.problem]
     problems += [f"the directory cannot be read: {listing.error}"] if listing.error else []
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(listing)
     elif not listing.groups:
         print_message("the installed policy has no LDAP groups")

@@ -7,7 +7,7 @@ from functools import partial
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.output import (
     Columns,
@@ -47,9 +47,9 @@ _COLUMNS: Columns[QueuedView] = {
 @click.option(
     "--first", metavar="ID", help=("Move this request to the front of the queue (administrator).")
 )
-@pool_options
+@with_pool_options
 @watch_option
-def queue(pool: PoolOptions, feature: str | None, first: str | None) -> None:
+def queue(pool_options: PoolOptions, feature: str | None, first: str | None) -> None:
     """Show the requests that are waiting for seats.
 
     The whole pool shares one queue. Requests with a lower PRIORITY value, which the policy sets,
@@ -61,13 +61,13 @@ def queue(pool: PoolOptions, feature: str | None, first: str | None) -> None:
     licraft queue cad --watch
     licraft queue --first a209f514b8473486 --token-file admin.token
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         if first is not None:
             client.serve_first(first)
-            pool.print_result({"first": first}, f"moved {first} to the front of the queue")
+            pool_options.print_result({"first": first}, f"moved {first} to the front of the queue")
             return
         found = fetch_with_sites(client, "requests", partial(client.queue, feature))
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(found)
         return
     columns = add_product_column(_COLUMNS, found.waiting)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import format_seats, print_message, sanitize_for_terminal
 from licraft.cli.common.views.site_listings import (
@@ -31,9 +31,9 @@ _MAX_CHECKOUTS_SHOWN = 10
 @click.option("--host", metavar="HOST", help="Release all your seats of FEATURE on this machine.")
 @click.option("--id", metavar="ID", help="Release this checkout; `licraft holders` lists the IDs.")
 @click.option("--no-wait", is_flag=True, help="Do not wait until the seats are free.")
-@pool_options
+@with_pool_options
 def release(
-    pool: PoolOptions, feature: str, host: str | None, id: str | None, no_wait: bool
+    pool_options: PoolOptions, feature: str, host: str | None, id: str | None, no_wait: bool
 ) -> None:
     """Release a seat that you left on another machine.
 
@@ -52,7 +52,7 @@ def release(
     if host and id:
         raise click.UsageError("give --host or --id, not both")
     own_client = build_client_info(None, None, None)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
         note_omitted_sites(client, "your seats")
         chosen = _select_checkouts(client.own_seats(feature), feature, own_client, host, id)
@@ -68,7 +68,7 @@ def release(
             _wait_until_seats_free(client, feature, released)
     later = ": free once the application there has been notified" if no_wait and released else ""
     ids = [each.checkout for each in chosen]
-    pool.print_result(
+    pool_options.print_result(
         {"released": ids, "free": not later}, sanitize_for_terminal(f"released {what}{later}")
     )
 

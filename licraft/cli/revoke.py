@@ -14,7 +14,7 @@ from licraft.cli.common.checkout_filters import (
     list_names,
     warn_if_incomplete,
 )
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK
 from licraft.cli.common.terminal.output import print_message
@@ -52,9 +52,9 @@ if TYPE_CHECKING:
     help="With --host or --user: only this feature or product; repeat for more.",
 )
 @yes_option
-@pool_options
+@with_pool_options
 def revoke(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     id: str | None,
     hosts: tuple[str, ...],
     users: tuple[str, ...],
@@ -86,10 +86,10 @@ def revoke(
         confirm_if_interactive(
             f"Revoke all checkouts of {whose}? Their applications will lose their seats."
         )
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         if id is not None:
             client.remove(id)
-            pool.print_result({"removed": id}, f"checkout {id} is revoked")
+            pool_options.print_result({"removed": id}, f"checkout {id} is revoked")
             return OK
         revoked: dict[str, AuthorizationView] = {}
         failed_sites = set[str]()
@@ -100,7 +100,7 @@ def revoke(
     warn_if_incomplete(listing)
     _note_unmatched_names(hosts, users, revoked.values())
     ids = list(revoked)
-    pool.print_result(
+    pool_options.print_result(
         {"removed": ids},
         format_count(
             len(ids), f"checkout of {whose} is revoked", f"checkouts of {whose} are revoked"

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.output import Columns, print_json, select_columns
 from licraft.cli.features import ALLOCATION_COLUMNS, print_allocations
@@ -90,9 +90,9 @@ _parse_seat_limit = _make_borrowing_limit_parser(
     metavar="SERVER",
     help="Set the limits for this server only; default: for all servers.",
 )
-@pool_options
+@with_pool_options
 def borrowing(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     feature: str,
     enabled: bool | None,
     word: str | None,
@@ -127,10 +127,10 @@ def borrowing(
     limits = {name: None if v == DEFAULT else v for name, v in given.items() if v is not None}
     if not limits:
         raise click.UsageError("give --on, --off, --borrowing, --threshold, --floor or --cap")
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         # mypy cannot match a dict's values to keywords; the callbacks have checked each type.
         seats = client.set_borrowing(feature, server, **limits)  # type: ignore[arg-type]
-    pool.print_result(seats, f"{seats.feature}: {_format_borrowing_limits(seats, server)}")
+    pool_options.print_result(seats, f"{seats.feature}: {_format_borrowing_limits(seats, server)}")
 
 
 def _format_borrowing_limits(seats: FeatureView, server: str | None) -> str:
@@ -171,8 +171,8 @@ def seats() -> None:
 
 @seats.command(short_help="Show each server's current and target allocation.")
 @feature_parameter(required=True)
-@pool_options
-def show(pool: PoolOptions, feature: str) -> None:
+@with_pool_options
+def show(pool_options: PoolOptions, feature: str) -> None:
     """Show each server's current and target allocation of FEATURE.
 
     TARGET is the number of seats that a server should have, and ALLOCATED is the number that it
@@ -184,9 +184,9 @@ def show(pool: PoolOptions, feature: str) -> None:
     \b
     licraft seats show cad
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         view = client.feature(feature)
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(view)
         return
     print_allocations(_COLUMNS, view)
@@ -202,8 +202,8 @@ def show(pool: PoolOptions, feature: str) -> None:
 @seats.command(short_help="Set how many seats each server should have (administrator).")
 @click.argument("feature", metavar="FEATURE")
 @click.argument("criteria", metavar="CRITERIA", callback=validate_distribution)
-@pool_options
-def distribute(pool: PoolOptions, feature: str, criteria: str) -> None:
+@with_pool_options
+def distribute(pool_options: PoolOptions, feature: str, criteria: str) -> None:
     """Set how many seats of FEATURE each server should have (administrator).
 
     CRITERIA has the form SERVER:SEATS^SERVER:SEATS, such as alpha:10^beta:20. Unused seats move
@@ -216,9 +216,9 @@ def distribute(pool: PoolOptions, feature: str, criteria: str) -> None:
     \b
     licraft seats distribute cad alpha:10^beta:20
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         view = client.distribute(feature, None if criteria == "none" else criteria)
-    pool.print_result(view, f"{view.feature}: {_describe_distribution_progress(view)}")
+    pool_options.print_result(view, f"{view.feature}: {_describe_distribution_progress(view)}")
 
 
 @seats.command(short_help="Take seats out of service (administrator).")
@@ -227,8 +227,8 @@ def distribute(pool: PoolOptions, feature: str, criteria: str) -> None:
 @click.option(
     "--at", "server", metavar="SERVER", help="The server to take the seats from; default: any."
 )
-@pool_options
-def retire(pool: PoolOptions, feature: str, count: int, server: str | None) -> None:
+@with_pool_options
+def retire(pool_options: PoolOptions, feature: str, count: int, server: str | None) -> None:
     """Take COUNT seats of FEATURE out of service (administrator).
 
     Retired seats cannot be checked out until `licraft seats add` returns them to service. Seats in
@@ -240,7 +240,7 @@ def retire(pool: PoolOptions, feature: str, count: int, server: str | None) -> N
     \b
     licraft seats retire cad 5
     """
-    _change_seats_in_service(pool, feature, -count, server)
+    _change_seats_in_service(pool_options, feature, -count, server)
 
 
 @seats.command(
@@ -252,8 +252,8 @@ def retire(pool: PoolOptions, feature: str, count: int, server: str | None) -> N
 @click.option(
     "--at", "server", metavar="SERVER", help=("The server to allocate the seats to; default: any.")
 )
-@pool_options
-def add(pool: PoolOptions, feature: str, count: int, server: str | None) -> None:
+@with_pool_options
+def add(pool_options: PoolOptions, feature: str, count: int, server: str | None) -> None:
     """Return COUNT retired seats of FEATURE to service (administrator).
 
     The exit status is 1 if not enough seats are licensed. To license more, use `licraft license
@@ -264,19 +264,19 @@ def add(pool: PoolOptions, feature: str, count: int, server: str | None) -> None
     \b
     licraft seats add cad 5 --at beta
     """
-    _change_seats_in_service(pool, feature, count, server)
+    _change_seats_in_service(pool_options, feature, count, server)
 
 
 def _change_seats_in_service(
-    pool: PoolOptions, feature: str, count: int, server: str | None
+    pool_options: PoolOptions, feature: str, count: int, server: str | None
 ) -> None:
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         view = client.add_allocations(feature, count, server)
     retiring = view.over + sum(part.retiring for part in view.servers.values())
     unit = view.seat_counts.unit
     licensed = format_count(view.entitled, f"licensed {unit} is", f"licensed {unit}s are")
     text = f"{view.feature}: {view.deployed} of {licensed} in service"
-    pool.print_result(
+    pool_options.print_result(
         view, text + (f"; {retiring} of them will be retired at checkin" if retiring else "")
     )
 

@@ -11,7 +11,7 @@ from licraft.alerts.alerts import alert_type_of, needs_attention
 from licraft.alerts.pool_alerts import collect_health_items, servers_for_display
 from licraft.alerts.verdict import read_verdict, sort_by_severity
 from licraft.cli.common.connection.fast_http import fetch_json
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.errors import QUORUM_HINT
 from licraft.cli.common.terminal.output import (
@@ -53,9 +53,9 @@ _FEATURE_COLUMNS = select_columns(
 
 
 @click.command()
-@pool_options
+@with_pool_options
 @watch_option
-def status(pool: PoolOptions) -> None:
+def status(pool_options: PoolOptions) -> None:
     """Show the pool's servers, seats and alerts.
 
     The first server that responds reports for the whole pool. Lines that begin with `!` are alerts.
@@ -72,14 +72,14 @@ def status(pool: PoolOptions) -> None:
     licraft status
     licraft status --server http://alpha:7700 --json
     """
-    print_status(pool)
+    print_status(pool_options)
 
 
-def print_status(pool: PoolOptions) -> None:
+def print_status(pool_options: PoolOptions) -> None:
     """Fetch and print the pool's current status."""
-    seen, features = _fetch_status(pool)
-    found, ends = collect_health_items(seen), _fetch_sites(pool, seen)
-    if pool.as_json:
+    seen, features = _fetch_status(pool_options)
+    found, ends = collect_health_items(seen), _fetch_sites(pool_options, seen)
+    if pool_options.as_json:
         alerts = [alert.text for alert in found if not alert_type_of(alert).advice]
         more: dict[str, object] = {"features": features, "trouble": alerts, "concerns": found}
         more["health"] = read_verdict(seen)
@@ -115,21 +115,21 @@ def print_status(pool: PoolOptions) -> None:
         print_message(QUORUM_HINT)
 
 
-def _fetch_status(pool: PoolOptions) -> tuple[PoolView, list[FeatureView]]:
+def _fetch_status(pool_options: PoolOptions) -> tuple[PoolView, list[FeatureView]]:
     """Fetch the pool's status and features from the first server that responds."""
-    seen = fetch_json(pool, "/v1/pool", PoolView)
-    listed = fetch_json(pool, "/v1/features", FeatureList) if seen else None
+    seen = fetch_json(pool_options, "/v1/pool", PoolView)
+    listed = fetch_json(pool_options, "/v1/features", FeatureList) if seen else None
     if seen and listed:
         return seen, listed.features
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         return client.pool(), client.features()
 
 
-def _fetch_sites(pool: PoolOptions, pool_view: PoolView) -> ParentView | SiteList | None:
+def _fetch_sites(pool_options: PoolOptions, pool_view: PoolView) -> ParentView | SiteList | None:
     """Fetch a site's connection to its parent, or a parent's sites. Guests may see neither."""
     if not (pool_view.site or pool_view.sites):
         return None
-    with suppress(NotAuthorized), pool.create_client() as client:
+    with suppress(NotAuthorized), pool_options.create_client() as client:
         return client.parent() if pool_view.site else client.sites()
     return None
 

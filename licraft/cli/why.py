@@ -19,7 +19,7 @@ from licraft.cli.common.parameters.options import (
     PoolOptions,
     display_option,
     license_option,
-    pool_options,
+    with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.errors import DENIED, OK
@@ -83,9 +83,9 @@ _QUOTE_COLUMNS: Columns[Quote] = {
 @click.option("--user", metavar="USER", help="Check for this user; default: you.")
 @click.option("--host", metavar="HOST", help="Check for this host; default: this machine.")
 @display_option
-@pool_options
+@with_pool_options
 def why(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     feature: str,
     count: int,
     version: str | None,
@@ -114,14 +114,18 @@ def why(
     from licraft.client._client_info import build_client_info
 
     requester = build_client_info(user, host, None)
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         check = client.check(
             feature, count, version, requester.user, requester.host, display, options
         )
         sites = check.reason == "no_seats" and _add_holders_at_sites(client, check)
-        queue = _NO_QUEUE if pool.as_json or check.granted else _fetch_queue(client, feature, sites)
-        own = [] if user or pool.as_json else _find_releasable_seats(client, check)
-    if pool.as_json:
+        queue = (
+            _NO_QUEUE
+            if pool_options.as_json or check.granted
+            else _fetch_queue(client, feature, sites)
+        )
+        own = [] if user or pool_options.as_json else _find_releasable_seats(client, check)
+    if pool_options.as_json:
         print_json(check)
         return OK if check.granted else DENIED
     click.echo(wrap_to_terminal(summarize_availability(check)))

@@ -174,13 +174,13 @@ class OfflineSeatManager:
         near = [saved for saved in old if _is_from_any(saved, pools)]
         return {saved.ticket.id: await self._verify_by_renewing(saved) for saved in near}
 
-    async def _verify_by_renewing(self, saved: SavedSeat) -> SeatFileStatus:
+    async def _verify_by_renewing(self, saved_seat: SavedSeat) -> SeatFileStatus:
         try:
-            await self._renew_with_pool(saved, saved.length_s)
+            await self._renew_with_pool(saved_seat, saved_seat.length_s)
         except LicraftError as error:
             if is_checkout_ended(error):
-                return SeatFileStatus(saved.ticket.id, saved, GIVEN_BACK, ours=False)
-        return await asyncio.to_thread(self.files.look, saved.ticket.id)
+                return SeatFileStatus(saved_seat.ticket.id, saved_seat, GIVEN_BACK, ours=False)
+        return await asyncio.to_thread(self.files.look, saved_seat.ticket.id)
 
     def _lock_matching_seats(
         self,
@@ -208,26 +208,26 @@ class OfflineSeatManager:
         return found, "; ".join(faults)
 
     def _lock_seats(
-        self, saved: SavedSeat, count: int, required: RequiredTerms
+        self, saved_seat: SavedSeat, count: int, required: RequiredTerms
     ) -> tuple[_LockedSeats, Authorization] | str:
         """Validate and lock `count` offline seats, or return the reason why they cannot be used."""
-        ticket = saved.ticket
+        ticket = saved_seat.ticket
         granted = Authorization(
             ticket.id,
             str(uuid4()),
             ticket.feature,
             count,
             "",
-            saved.left_s,
+            saved_seat.left_s,
             LOOK_S,
             "",
             ServerList(0, []),
             version=ticket.version or UNSET,
             options=ticket.options,
-            paid=saved.paid or UNSET,
+            paid=saved_seat.paid or UNSET,
         )
         if self._verifier and (
-            fault := self._verifier.verify_offline_seat(saved, granted, required)
+            fault := self._verifier.verify_offline_seat(saved_seat, granted, required)
         ):
             return fault
         if not covers_version(ticket.version or None, required.version):
@@ -238,7 +238,7 @@ class OfflineSeatManager:
         try:
             # With a license proof, the vendor's options decide how many processes share a seat.
             seat_locks = self.files.places(
-                replace(saved, ticket=replace(ticket, options=options)), count
+                replace(saved_seat, ticket=replace(ticket, options=options)), count
             )
         except InvalidRequest as error:
             return str(error)
@@ -250,7 +250,7 @@ class OfflineSeatManager:
         if fault := self.files.look(ticket.id).fault:  # Another process just checked it in.
             seat_locks.free()
             return fault
-        return _LockedSeats(saved, seat_locks), granted
+        return _LockedSeats(saved_seat, seat_locks), granted
 
     def _create_held_checkout(
         self, locked_seats: _LockedSeats, granted: Authorization, now: float
@@ -308,25 +308,25 @@ class OfflineSeatManager:
         to_last_s = saved.left_s - last_s if saved.left_s > last_s else saved.left_s / 4
         renewal.due_at = now + max(LEAST_S, min(LOOK_S, saved.length_s / 20, to_last_s))
 
-    def _save_current_time(self, saved: SavedSeat) -> SavedSeat:
+    def _save_current_time(self, saved_seat: SavedSeat) -> SavedSeat:
         """Save the current time in an offline seat file, to detect a clock that is set back.
 
         The file is read again first, because another process may have renewed the checkout.
         """
         try:
             with self.files.lock() as is_locked:
-                stored = self.files.read(saved.ticket.id)
-                verifier = self._verifier if stored.ticket != saved.ticket else None
+                stored = self.files.read(saved_seat.ticket.id)
+                verifier = self._verifier if stored.ticket != saved_seat.ticket else None
                 if verifier and (violation := verifier.verify_offline_seat(stored)):
                     raise InvalidRequest(f"the renewed offline seat {stored.ticket.id} {violation}")
-                saved = stored
-                saved.moment = saved.moment.advance(self.files.clock)
+                saved_seat = stored
+                saved_seat.moment = saved_seat.moment.advance(self.files.clock)
                 if is_locked:
-                    self.files.save(saved)
+                    self.files.save(saved_seat)
         except (TextError, InvalidRequest) as error:
             log.warning("%s", error)
-            saved.moment = saved.moment.advance(self.files.clock)
-        return saved
+            saved_seat.moment = saved_seat.moment.advance(self.files.clock)
+        return saved_seat
 
     # -- the pool ---------------------------------------------------------------------------
 
@@ -380,13 +380,13 @@ class OfflineSeatManager:
                     return await self._check_out_new(pools[1], feature, days, count, required)
             raise
 
-    async def _is_from_site(self, saved: SavedSeat, parent: ListedPool) -> bool:
+    async def _is_from_site(self, saved_seat: SavedSeat, parent: ListedPool) -> bool:
         """Return whether a site of `parent` issued seats, judging by their code or pool name."""
         if not parent.has_sites:
             return False
-        if is_bound_to(saved.ticket.code, parent.key):
+        if is_bound_to(saved_seat.ticket.code, parent.key):
             return True
-        return any(site.name == saved.ticket.pool for site in (await self._pool.sites()).sites)
+        return any(site.name == saved_seat.ticket.pool for site in (await self._pool.sites()).sites)
 
     async def _check_out_new(
         self,
@@ -512,10 +512,10 @@ class OfflineSeatManager:
         seconds = saved.length_s if days is None else days * DAY_S
         return _to_offline_seat(await self._renew_with_pool(saved, seconds))
 
-    async def _renew_with_pool(self, saved: SavedSeat, seconds: float) -> SavedSeat:
+    async def _renew_with_pool(self, saved_seat: SavedSeat, seconds: float) -> SavedSeat:
         """Ask the pool to extend an offline checkout to `seconds` from now. Raises LicraftError."""
         moment = TrustedTime.from_wall_clock(self.files.clock)
-        ticket = saved.ticket
+        ticket = saved_seat.ticket
         body = OfflineRenewal(ticket.key, self.files.fingerprint_for(ticket), seconds)
         path = f"/v1/offline/{ticket.id}/renewal"
         try:
@@ -524,7 +524,7 @@ class OfflineSeatManager:
             if is_checkout_ended(error):
                 # The checkout has ended even if that cannot be saved.
                 with suppress(InvalidRequest):
-                    self.files.give_up(saved)
+                    self.files.give_up(saved_seat)
             raise add_issuing_pool_to_error(error, ticket) from None
         except BaseException:
             # The pool may have extended the checkout without our knowledge, so verify it later.
@@ -559,13 +559,13 @@ class OfflineSeatManager:
         finally:
             seat_locks.free()
 
-    async def _return_usable_seats(self, name: str, saved: SavedSeat) -> str | None:
-        ticket, held = saved.ticket, self.files.is_held(saved)
+    async def _return_usable_seats(self, name: str, saved_seat: SavedSeat) -> str | None:
+        ticket, held = saved_seat.ticket, self.files.is_held(saved_seat)
         try:
             # Disable the seats locally first, so that no failure leaves them usable after the pool
             # has granted them to someone else.
-            self.files.give_up(saved, RETURNED if saved.by_text else RETURNING_SUFFIX)
-            return await self._return_online_or_by_text(saved)
+            self.files.give_up(saved_seat, RETURNED if saved_seat.by_text else RETURNING_SUFFIX)
+            return await self._return_online_or_by_text(saved_seat)
         except LicraftError as error:
             if getattr(error, "code", "") != "outcome_unknown":
                 self.files.undo_return(ticket.id, was_held=held)
@@ -575,9 +575,9 @@ class OfflineSeatManager:
                 ) from None
             raise add_issuing_pool_to_error(error, ticket) from None
 
-    async def _return_online_or_by_text(self, saved: SavedSeat) -> str | None:
-        id, key = saved.ticket.id, saved.ticket.key
-        if saved.by_text:
+    async def _return_online_or_by_text(self, saved_seat: SavedSeat) -> str | None:
+        id, key = saved_seat.ticket.id, saved_seat.ticket.key
+        if saved_seat.by_text:
             return encode_return_text(id, key)
         await self.send_return_request(id, key)
         self.files.has_heard(id)
@@ -609,14 +609,14 @@ class OfflineSeatManager:
                     seat_locks.free()
         return not any(seat.old for seat in await self.list_seats()) and not left
 
-    async def _finish_operation(self, saved: SavedSeat) -> None:
+    async def _finish_operation(self, saved_seat: SavedSeat) -> None:
         """Complete a return or cancel a request, unless its own process has finished by now."""
-        id = saved.ticket.id
-        if saved.ticket.key:
+        id = saved_seat.ticket.id
+        if saved_seat.ticket.key:
             if self.files.has_file(id, RETURNING_SUFFIX):
-                await self._return_online_or_by_text(saved)
+                await self._return_online_or_by_text(saved_seat)
         elif self.files.is_unanswered(id):
-            await self._return_orphaned_seats(saved)
+            await self._return_orphaned_seats(saved_seat)
         else:
             self.files.remove(id, ASKED_SUFFIX)
 
@@ -720,25 +720,26 @@ class OfflineSeatManager:
         raise unknown
 
 
-def _belongs_to_pool(saved: SavedSeat, pool_key: str) -> bool:
+def _belongs_to_pool(saved_seat: SavedSeat, pool_key: str) -> bool:
     """Return whether offline seats were issued by the pool whose public key is `pool_key`.
 
     Also return True if the seats do not record which pool issued them.
     """
-    return saved.ticket.pool_key in ("", pool_key)
+    return saved_seat.ticket.pool_key in ("", pool_key)
 
 
-def _is_from_any(saved: SavedSeat, pools: Sequence[ListedPool]) -> bool:
+def _is_from_any(saved_seat: SavedSeat, pools: Sequence[ListedPool]) -> bool:
     """Return whether offline seats are from one of `pools`, or from an unreachable parent."""
     return any(
-        _belongs_to_pool(saved, pool.key) or (pool.parent and pool.parent == saved.ticket.pool)
+        _belongs_to_pool(saved_seat, pool.key)
+        or (pool.parent and pool.parent == saved_seat.ticket.pool)
         for pool in pools
     )
 
 
-def _id_and_feature(saved: SavedSeat) -> tuple[str, str]:
+def _id_and_feature(saved_seat: SavedSeat) -> tuple[str, str]:
     """Return the two names by which users can refer to an offline checkout: its ID and feature."""
-    return saved.ticket.id, saved.ticket.feature
+    return saved_seat.ticket.id, saved_seat.ticket.feature
 
 
 def _encode_request(**fields: object) -> bytes:
@@ -749,14 +750,19 @@ def _encode_request(**fields: object) -> bytes:
         raise InvalidRequest(f"offline: {error}", "invalid_request") from None
 
 
-def _to_offline_seat(saved: SavedSeat) -> OfflineSeat:
+def _to_offline_seat(saved_seat: SavedSeat) -> OfflineSeat:
     """Convert the content of a seat file to the `OfflineSeat` that applications see.
 
     The expiry time is given by this machine's wall clock.
     """
-    ticket = saved.ticket
+    ticket = saved_seat.ticket
     return OfflineSeat(
-        ticket.id, ticket.feature, ticket.count, saved.until, saved.signed, saved.paid or UNSET
+        ticket.id,
+        ticket.feature,
+        ticket.count,
+        saved_seat.until,
+        saved_seat.signed,
+        saved_seat.paid or UNSET,
     )
 
 

@@ -29,7 +29,9 @@ _ONE_LINE_BYTES = 4 * 1024 * 1024
 """State version 3 can read a backup only as a single line of at most this size."""
 
 
-def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[PoolState, bytes]]:
+def split_backup(
+    saved_state: PoolState, part_bytes: int = PART_BYTES
+) -> list[tuple[PoolState, bytes]]:
     """Split a backup into pieces that each fit in one Raft command.
 
     The backup's features, contacts, offline and booked seats, and bookings are divided into
@@ -38,10 +40,12 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
 
     A part exceeds `part_bytes` only if it consists of a single item. The head has no size limit.
     """
-    empty = PoolState(version=saved.version)
+    empty = PoolState(version=saved_state.version)
 
     def with_pool_held(pool_held: dict[str, PoolHeldSeats]) -> PoolState:
-        quotas = {id: saved.quotas.claims[id] for id in pool_held if id in saved.quotas.claims}
+        quotas = {
+            id: saved_state.quotas.claims[id] for id in pool_held if id in saved_state.quotas.claims
+        }
         return replace(empty, pool_held=pool_held, quotas=QuotaState(claims=quotas))
 
     def with_named_users(feature: str, users: dict[str, NamedUser]) -> PoolState:
@@ -61,30 +65,35 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
                 yield from cut(some, make, (len(some) + 1) // 2)
 
     head = replace(
-        saved, table=AllocationTable(), contacts={}, pool_held={}, quotas=QuotaState(), bookings={}
+        saved_state,
+        table=AllocationTable(),
+        contacts={},
+        pool_held={},
+        quotas=QuotaState(),
+        bookings={},
     )
-    head.ldap, head.named_users, head.sites = replace(saved.ldap, groups={}), {}, {}
+    head.ldap, head.named_users, head.sites = replace(saved_state.ldap, groups={}), {}, {}
     return [
         (head, encode_state(head)),
-        *cut(saved.table.features, lambda some: replace(empty, table=AllocationTable(some))),
-        *cut(saved.contacts, lambda some: replace(empty, contacts=some)),
-        *cut(saved.ldap.groups, lambda some: replace(empty, ldap=LdapState(some))),
+        *cut(saved_state.table.features, lambda some: replace(empty, table=AllocationTable(some))),
+        *cut(saved_state.contacts, lambda some: replace(empty, contacts=some)),
+        *cut(saved_state.ldap.groups, lambda some: replace(empty, ldap=LdapState(some))),
         *(
             part
-            for feature, names in saved.named_users.items()
+            for feature, names in saved_state.named_users.items()
             for part in cut(names.users, partial(with_named_users, feature))
         ),
-        *cut(saved.pool_held, with_pool_held),
-        *cut(saved.sites, lambda some: replace(empty, sites=some)),
-        *cut(saved.bookings, lambda some: replace(empty, bookings=some)),
+        *cut(saved_state.pool_held, with_pool_held),
+        *cut(saved_state.sites, lambda some: replace(empty, sites=some)),
+        *cut(saved_state.bookings, lambda some: replace(empty, bookings=some)),
     ]
 
 
-def encode_backup(saved: PoolState) -> str:
+def encode_backup(saved_state: PoolState) -> str:
     """Encode a backup of the pool state: as one line if small, or else one line per part."""
-    lines = [data for _, data in split_backup(saved)]
+    lines = [data for _, data in split_backup(saved_state)]
     if sum(map(len, lines)) <= _ONE_LINE_BYTES:
-        return encode_state(saved).decode()
+        return encode_state(saved_state).decode()
     return "\n".join([line.decode() for line in lines])
 
 

@@ -361,11 +361,11 @@ class OfflineSeatStore:
             self.remove(id, ASKED_SUFFIX)
         return True
 
-    def _confirm(self, saved: SavedSeat) -> None:
+    def _confirm(self, saved_seat: SavedSeat) -> None:
         # The marker may exist already. If it cannot be created, the pool is asked again later.
         with suppress(OSError):
-            (self.folder / f"{saved.ticket.id}{HELD_SUFFIX}").touch(0o600, exist_ok=False)
-        saved.held = self._marker_file_identity(saved.ticket.id)
+            (self.folder / f"{saved_seat.ticket.id}{HELD_SUFFIX}").touch(0o600, exist_ok=False)
+        saved_seat.held = self._marker_file_identity(saved_seat.ticket.id)
 
     def is_held(self, saved: SavedSeat) -> bool:
         """Return whether a seat file is the original, and not a copy or a restored backup.

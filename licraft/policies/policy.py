@@ -336,7 +336,7 @@ class Policy:
         moment: datetime,
         versions: int = 1,
         product: str = "",
-        sold: SoldProducts = (),
+        sold_products: SoldProducts = (),
     ) -> QuotaDemand | None:
         """Return the limits and reservations that apply to a checkout, or None if none do.
 
@@ -352,9 +352,13 @@ class Policy:
                 keys[f"{feature}/{whose}"] = None
                 if rule.schedule.is_active(moment):
                     limits.append((f"{feature}/{whose}", rule.seats))
-        reserved = self.list_reservations(feature, moment, versions, sold)
+        reserved = self.list_reservations(feature, moment, versions, sold_products)
         if reserved:
-            usable = (r for r in self._list_reserving(feature, sold) if r.product in ("", product))
+            usable = (
+                r
+                for r in self._list_reserving(feature, sold_products)
+                if r.product in ("", product)
+            )
             own = (r.key for r in usable if r.rule.matches(client))
             keeping = {key for key, seats in reserved if seats}  # Active now, and not lent.
             keys[max(own, key=keeping.__contains__, default=reserved[-1][0])] = None
@@ -368,7 +372,7 @@ class Policy:
         own = set(map(id, index.rules_for(product)))
         return [rule for rule in index.rules_for(feature) if id(rule) not in own]
 
-    def _list_reserving(self, feature: str, sold: SoldProducts) -> list[_Reservation]:
+    def _list_reserving(self, feature: str, sold_products: SoldProducts) -> list[_Reservation]:
         """Return a feature's reservations in order, with the units for those of its products."""
         index = self.index_by_feature("reserve")
         found = [
@@ -376,7 +380,7 @@ class Policy:
             for rule in index.rules_for(feature)
         ]
         own = {id(each.rule) for each in found}
-        for name, price in sold:
+        for name, price in sold_products:
             for rule in index.rules_for(name):
                 if id(rule) not in own:
                     # The seats may be checked out one by one, or all at once.
@@ -386,7 +390,7 @@ class Policy:
                     found.append(
                         _Reservation(f"{feature}/{name}/{rule.counter_name}", rule, units, name)
                     )
-        if sold:
+        if sold_products:
             found.sort(key=lambda each: (each.rule.line, each.rule.index_in_line))
         return found
 
@@ -404,7 +408,7 @@ class Policy:
         client: PolicyClient,
         keys: tuple[str, ...],
         product: str = "",
-        sold: SoldProducts = (),
+        sold_products: SoldProducts = (),
     ) -> tuple[str, ...]:
         """Return the quota counters of an existing checkout, whose user's LDAP groups may differ.
 
@@ -428,7 +432,7 @@ class Policy:
             for rule in self._list_limits(feature, product)
             if applies(rule, key := f"{feature}/{limit_counter_name(rule, client)}")
         ]
-        if reserving := self._list_reserving(feature, sold):
+        if reserving := self._list_reserving(feature, sold_products):
             own = (
                 r.key for r in reserving if r.product in ("", product) and applies(r.rule, r.key)
             )
@@ -436,7 +440,7 @@ class Policy:
         return tuple(dict.fromkeys(found))
 
     def list_reservations(
-        self, feature: str, moment: datetime, versions: int = 1, sold: SoldProducts = ()
+        self, feature: str, moment: datetime, versions: int = 1, sold_products: SoldProducts = ()
     ) -> tuple[tuple[str, int], ...]:
         """Return a feature's reservations in order, as (quota counter key, seats) pairs.
 
@@ -450,7 +454,7 @@ class Policy:
                 if each.rule.schedule.is_active(moment) and not each.rule.lends
                 else 0,
             )
-            for each in self._list_reserving(feature, sold)
+            for each in self._list_reserving(feature, sold_products)
         ]
         return (*found, (unreserved_counter(feature), 0)) if found else ()
 

@@ -19,14 +19,14 @@ MAX_LISTED = 1000
 _CSV_COLUMNS = ("feature", "user", "host", "reason", "times", "first", "last", "text", "help")
 
 
-def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays:
+def build_denial_report(usage_tables: UsageTables, period: ReportPeriod) -> DeniedDays:
     """Return the denials in `period`, with the most frequently denied requesters first.
 
-    The period must be within the period of `tables`.
+    The period must be within the period of `usage_tables`.
     """
-    features, reasons = sorted(tables.features), list(tables.reasons)
+    features, reasons = sorted(usage_tables.features), list(usage_tables.reasons)
     numbers = defaultdict[tuple[str, ...], int](count().__next__)
-    requesters = tables.list_requesters()
+    requesters = usage_tables.list_requesters()
     people = np.fromiter(
         (
             numbers[requester.user, requester.host, requester.product, requester.site]
@@ -37,8 +37,8 @@ def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays
     names = list(numbers)
     groups = [np.empty((0, 8), np.int64)]
     for feature, name in enumerate(features):
-        denials = tables.read_denials(name)
-        asked = denials.asked + tables.begin_ms
+        denials = usage_tables.read_denials(name)
+        asked = denials.asked + usage_tables.begin_ms
         rows = np.flatnonzero(
             (asked >= period.begin_ms) & (asked - period.length_ms < period.begin_ms)
         )
@@ -60,7 +60,7 @@ def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays
     table = np.concatenate(groups)
     totals, first_times, first_numbers, _, last_numbers = table.T[:5]
     listed = np.lexsort((first_numbers, first_times, -totals))[:MAX_LISTED]
-    messages = tables.read_denial_messages(last_numbers[listed].tolist())
+    messages = usage_tables.read_denial_messages(last_numbers[listed].tolist())
 
     def format_time(seconds: int) -> str:
         return datetime.fromtimestamp(seconds, UTC).astimezone(period.zone).isoformat()

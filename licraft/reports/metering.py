@@ -107,11 +107,11 @@ class UsageMeter(CheckoutReplay):
         return super().process_events(self._observe_events(events))
 
     def process_summary(
-        self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
+        self, summary: LogSummary, events: list[UsageEvent], spanning_checkouts: SpanningCheckouts
     ) -> None:
         """Process the other `events` of a summary. Its plain checkouts are outside the period."""
         self._end_unreadable_part(self._to_time(summary.first_ms - self._begin_ms))
-        super().process_summary(summary, events, spanning)
+        super().process_summary(summary, events, spanning_checkouts)
         self._outages.advance(self._to_time(summary.last_ms - self._begin_ms))
 
     def finish(self, now: datetime) -> None:

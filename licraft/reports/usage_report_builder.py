@@ -87,7 +87,7 @@ class UsageReportBuilder(CheckoutReplay):
         """The most recent event that granted or ended a checkout."""
         self._activity_before: dict[datetime, datetime] = {}
         """The pool's last activity before each time at which a server went down or came up."""
-        self.tables = UsageTables(period)
+        self.usage_tables = UsageTables(period)
         self.gaps: list[str] = []
         """The report notes that describe gaps in the log."""
         self._sites: list[UsageReportBuilder] = []
@@ -98,7 +98,7 @@ class UsageReportBuilder(CheckoutReplay):
     ) -> UsageReportBuilder:
         """Return the builder for a site's log, given its `current_checkouts` if they are known."""
         site = UsageReportBuilder(self._period, self._feature, current_checkouts=current_checkouts)
-        site._site_log, site.tables = log, self.tables
+        site._site_log, site.usage_tables = log, self.usage_tables
         site._add_held_products()
         self._sites.append(site)
         return site
@@ -106,7 +106,7 @@ class UsageReportBuilder(CheckoutReplay):
     def _add_held_products(self) -> None:
         for event in self._live.values():
             if event.product is not None:
-                self.tables.products[event.feature].add(event.product.feature)
+                self.usage_tables.products[event.feature].add(event.product.feature)
 
     @property
     def is_feature_a_product(self) -> bool:
@@ -115,7 +115,7 @@ class UsageReportBuilder(CheckoutReplay):
         The report must then be started again with `product`, because it needs the events of the
         counted features, which have been skipped.
         """
-        products = self.tables.products.values()
+        products = self.usage_tables.products.values()
         return bool(self._feature) and any(self._feature in names for names in products)
 
     def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
@@ -139,10 +139,10 @@ class UsageReportBuilder(CheckoutReplay):
         )
 
     def process_summary(
-        self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
+        self, summary: LogSummary, events: list[UsageEvent], spanning_checkouts: SpanningCheckouts
     ) -> None:
         """Process a summary, its other `events`, and the checkouts that end in the next one."""
-        self.tables.add_summary(summary, spanning, self._site)
+        self.usage_tables.add_summary(summary, spanning_checkouts, self._site)
         super().process_events(self._observe_events(events))
 
     def build_report(
@@ -169,31 +169,31 @@ class UsageReportBuilder(CheckoutReplay):
         notes = self.gaps.copy()
         seats, licensed = seats or {}, licensed or {}
         calendar = CalendarAggregator(self._period)
-        estimator = DeniedDemandEstimator(self.tables)
-        used = [name for name in self.tables.features if self._is_selected(name)]
+        estimator = DeniedDemandEstimator(self.usage_tables)
+        used = [name for name in self.usage_tables.features if self._is_selected(name)]
         names = sorted({*used, *(name for name in seats if self._feature in ("", name))})
         if product := self._product:
-            names = [n for n in names if product in (n, *self.tables.products.get(n, ()))]
+            names = [n for n in names if product in (n, *self.usage_tables.products.get(n, ()))]
         features = []
         group_rows: list[UsageRow] = []
         groups = None
         if self._group_by is not None:
-            groups = GroupAggregator(self.tables, names, self._group_by, self._unify_names)
+            groups = GroupAggregator(self.usage_tables, names, self._group_by, self._unify_names)
         for name in names:
-            checkouts: Iterable[Checkouts] = self.tables.read_checkouts(name)
+            checkouts: Iterable[Checkouts] = self.usage_tables.read_checkouts(name)
             only = "" if name == product else product
             if groups is not None:
                 checkouts = list(checkouts)
                 rows = groups.summarize_feature(name, checkouts)
                 group_rows += (row for row in rows if row.product == only) if only else rows
             timeline = FeatureTimeline(
-                self.tables, name, checkouts, calendar.month_starts_ms, estimator
+                self.usage_tables, name, checkouts, calendar.month_starts_ms, estimator
             )
             history = self.licensed.history_for(name, licensed.get(name))
             products = []
-            if name in self.tables.products:
+            if name in self.usage_tables.products:
                 busiest = calendar.find_busiest_time(timeline)
-                products = summarize_products(self.tables, name, timeline, busiest)
+                products = summarize_products(self.usage_tables, name, timeline, busiest)
             features.append(
                 calendar.summarize_feature(
                     name,
@@ -202,10 +202,10 @@ class UsageReportBuilder(CheckoutReplay):
                     history,
                     self._offline_ms[name],
                     products,
-                    in_units=name in self.tables.products,
+                    in_units=name in self.usage_tables.products,
                 )
             )
-            add_named_usage(features[-1], self.tables, self._places, named_users)
+            add_named_usage(features[-1], self.usage_tables, self._places, named_users)
             if only:
                 own = [row for row in products if row.product == only]
                 features[-1].products = own or [ProductUsage(only, 0, 0, 0.0, 0, 0, 0, 0, 0, "")]
@@ -267,7 +267,7 @@ class UsageReportBuilder(CheckoutReplay):
         history: LicensedSeatHistory,
     ) -> Sequence[UsageRow]:
         """Return the selected product's part of a feature's usage, by hour or by month."""
-        tables, product = self.tables, self._product
+        tables, product = self.usage_tables, self._product
         own = tables.read_checkouts(feature, product)
         timeline = FeatureTimeline(
             tables, feature, own, calendar.month_starts_ms, estimator, product
@@ -365,7 +365,7 @@ class UsageReportBuilder(CheckoutReplay):
         server failed if that is longer, but never until others may have had its seats.
         """
         features = {checkout.source_event.feature for checkout, _ in self._unended}
-        usual = {feature: median_duration_ms(self.tables, feature) for feature in features}
+        usual = {feature: median_duration_ms(self.usage_tables, feature) for feature in features}
         for checkout, steps in self._unended:
             seen = checkout.last_seen
             latest = checkout.latest_end or seen
@@ -389,12 +389,12 @@ class UsageReportBuilder(CheckoutReplay):
         end = max(end_ms - self._begin_ms, start if is_exact else start + 1)
         waited_ms = wait_ms(event) if event.kind == "granted" else 0
         if event.product is None:
-            self.tables.add_checkout(event, start, end, waited_ms, self._site)
+            self.usage_tables.add_checkout(event, start, end, waited_ms, self._site)
         else:
             relative = [(step.since_ms - self._begin_ms, step.units) for step in steps]
-            self.tables.add_priced_checkout(event, relative, end, waited_ms, self._site)
+            self.usage_tables.add_priced_checkout(event, relative, end, waited_ms, self._site)
         if checkout.offline:
             if checkout.offline_since is not None:
                 start = unix_ms(checkout.offline_since) - self._begin_ms
-            offline_ms = min(end, self.tables.length_ms) - max(start, 0)
+            offline_ms = min(end, self.usage_tables.length_ms) - max(start, 0)
             self._offline_ms[event.feature] += steps[-1].units * max(0, offline_ms)

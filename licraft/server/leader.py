@@ -412,10 +412,12 @@ class LeaderDuties:
                 Solicit(seats.feature, borrow.server, borrow.id, lender, level)
             )
 
-    def _on_local_lend_done(self, borrow: str, future: asyncio.Future[CommandOutcome]) -> None:
+    def _on_local_lend_done(
+        self, borrow: str, pending_outcome: asyncio.Future[CommandOutcome]
+    ) -> None:
         """Look for more seats for a borrowing server, once this server has finished lending."""
         self._in_flight.discard(borrow)
-        if not future.cancelled() and future.exception() is None:
+        if not pending_outcome.cancelled() and pending_outcome.exception() is None:
             self.find_lenders_for_borrows()
 
     def _slow_lenders(self, borrow: PendingBorrow) -> set[tuple[str, LendLevel]]:

@@ -26,8 +26,8 @@ def unwrap_json(text: str, field: str = "text") -> str:
     return text
 
 
-def find_email_parts(content: bytes, marker: str) -> list[str]:
-    """Return the different parts of a saved email in which the pattern `marker` occurs.
+def find_email_parts(content: bytes, pattern: str) -> list[str]:
+    """Return the different parts of a saved email in which `pattern` occurs.
 
     An HTML body usually repeats a plain one, so it is used only if nothing else matches.
     """
@@ -39,14 +39,14 @@ def find_email_parts(content: bytes, marker: str) -> list[str]:
         parts = [body] if _FIRST_HEADER.match(headers) and _MAIL_HEADER.search(headers) else []
     plain = (unwrap_json(part) for part in parts if not _HTML.search(part))
     for texts in (plain, map(_strip_html, filter(_HTML.search, parts))):
-        if found := {"".join(text.split()): text for text in texts if re.search(marker, text)}:
+        if found := {"".join(text.split()): text for text in texts if re.search(pattern, text)}:
             return list(found.values())
     return []
 
 
-def unwrap_email(text: str, marker: str) -> str:
-    """Return the parts of a saved email in which `marker` occurs, or else the text itself."""
-    return "\n".join(find_email_parts(text.encode(errors="replace"), marker)) or text
+def unwrap_email(text: str, pattern: str) -> str:
+    """Return the parts of a saved email in which `pattern` occurs, or else the text itself."""
+    return "\n".join(find_email_parts(text.encode(errors="replace"), pattern)) or text
 
 
 def _decode(content: bytes) -> str:

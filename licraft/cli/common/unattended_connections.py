@@ -29,12 +29,14 @@ _STATES_WITH_QUORUM = ("serving", "draining", "recovering", "removing", "witness
 """The states of a server that has been in contact with a quorum within its lease."""
 
 
-def with_machine_token(pool: PoolOptions) -> PoolOptions:
+def with_machine_token(pool_options: PoolOptions) -> PoolOptions:
     """Return the options with the machine-wide access token filled in if no token was given."""
-    for path in MACHINE_TOKEN_FILES if pool.token is None else ():
+    for path in MACHINE_TOKEN_FILES if pool_options.token is None else ():
         if os.access(path, os.R_OK):
-            return PoolOptions(pool.urls, pool.as_json, pool.ca, read_token(path))
-    return pool
+            return PoolOptions(
+                pool_options.urls, pool_options.as_json, pool_options.ca, read_token(path)
+            )
+    return pool_options
 
 
 def describe_error(error: Exception) -> str:
@@ -59,7 +61,7 @@ def describe_error(error: Exception) -> str:
 
 @contextmanager
 def connect_with_leader(
-    pool: PoolOptions, timeout_s: float = 5.0
+    pool_options: PoolOptions, timeout_s: float = 5.0
 ) -> Iterator[tuple[Client, PoolView]]:
     """Yield a client and the pool status from a server that is in contact with the leader.
 
@@ -71,13 +73,16 @@ def connect_with_leader(
     def connect(urls: tuple[str, ...]) -> Client:
         return Client(
             urls,
-            pool.token,
-            verify=pool.ca,
+            pool_options.token,
+            verify=pool_options.ca,
             connect_timeout_s=min(1.0, timeout_s),
             read_timeout_s=timeout_s,
         )
 
-    attempts = [pool.urls, *((url,) for url in pool.urls if len(pool.urls) > 1)]
+    attempts = [
+        pool_options.urls,
+        *((url,) for url in pool_options.urls if len(pool_options.urls) > 1),
+    ]
     for number, urls in enumerate(attempts):
         with connect(urls) as client:
             try:
@@ -90,7 +95,7 @@ def connect_with_leader(
                 if view.public_url and not number:  # A load balancer may choose a better server.
                     attempts += [urls] * len(view.servers)
                 continue
-            pinned = pool.with_urls(*urls).pinned_to_one_server(view).urls
+            pinned = pool_options.with_urls(*urls).pinned_to_one_server(view).urls
             with nullcontext(client) if pinned == urls else connect(pinned) as chosen:
                 yield chosen, view
             return

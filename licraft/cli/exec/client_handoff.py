@@ -28,7 +28,7 @@ from licraft.schema.checkouts import Authorization, ClientInfo
 
 
 def create_client_with_identity(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     identity: dict[str, Any],
     unresponsive_url: str = "",
     used_id: str | None = None,
@@ -43,7 +43,7 @@ def create_client_with_identity(
     The client's threads block the signals that `licraft exec` waits for, since a signal delivered
     to one of those threads would kill the process.
     """
-    client = Client(pool.urls, pool.token, verify=pool.ca)
+    client = Client(pool_options.urls, pool_options.token, verify=pool_options.ca)
 
     async def set_identity(async_client: AsyncClient) -> None:
         async_client.info = ClientInfo(**identity)
@@ -60,7 +60,9 @@ def create_client_with_identity(
     return client
 
 
-def parse_non_retryable_error(reply: FastResponse, wanted: Mapping[str, int]) -> ClientError | None:
+def parse_non_retryable_error(
+    reply: FastResponse, requested_seats: Mapping[str, int]
+) -> ClientError | None:
     """Return the error in a checkout response if retrying on another server cannot help.
 
     The response must be to a request for a single feature.
@@ -74,7 +76,7 @@ def parse_non_retryable_error(reply: FastResponse, wanted: Mapping[str, int]) ->
     if isinstance(refusal, Denied):
         if refusal.use_parent:
             return None  # The client continues at the parent pool, if that is listed.
-        ((refusal.feature, refusal.count),) = wanted.items()
+        ((refusal.feature, refusal.count),) = requested_seats.items()
     return refusal
 
 

@@ -13,8 +13,8 @@ from licraft.cli.common.parameters.feature_arguments import (
 from licraft.cli.common.parameters.options import (
     PoolOptions,
     alternatives_option,
-    pool_options,
     seat_options,
+    with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
 from licraft.cli.common.parameters.repeated_options import WrapperCommand, check_repeated_options
@@ -103,9 +103,9 @@ class _ExecCommand(WrapperCommand):
     help="The exit status if the seats are denied or --wait times out, so that CMD does not run.",
 )
 @click.argument("command", metavar="-- CMD...", nargs=-1, required=True, type=click.UNPROCESSED)
-@pool_options
+@with_pool_options
 def exec(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     feature: str,
     more: list[str],
     count: int,
@@ -143,10 +143,10 @@ def exec(
     """
     validate_alternatives([feature, *more], alternatives)
 
-    def run_with(wanted: dict[str, int]) -> int:
+    def run_with(requested_seats: dict[str, int]) -> int:
         return run_with_seats(
-            pool,
-            wanted,
+            pool_options,
+            requested_seats,
             command,
             wait,
             version,
@@ -158,6 +158,8 @@ def exec(
         )
 
     try:
-        return call_with_feature_counts(pool, [feature, *more], count, run_with)
+        return call_with_feature_counts(pool_options, [feature, *more], count, run_with)
     except ClientError as error:
-        return report_checkout_failure(error, as_json=pool.as_json, denied_status=no_seat_status)
+        return report_checkout_failure(
+            error, as_json=pool_options.as_json, denied_status=no_seat_status
+        )

@@ -49,8 +49,8 @@ REPORT_SUSPENSION_AFTER_S = 1.5
 
 
 def run_with_seats(
-    pool: PoolOptions,
-    wanted: Mapping[str, int],
+    pool_options: PoolOptions,
+    requested_seats: Mapping[str, int],
     command: Sequence[str],
     wait: float = 0.0,
     version: str | None = None,
@@ -70,13 +70,15 @@ def run_with_seats(
     # command's exit and the checkin.
     with (
         _block_watched_signals() as before,
-        ExecSeats(pool, wanted, version, wake_main_thread, grace, options, alternatives) as seats,
-        _SupervisedCommand(command, before, pool.as_json) as job,
+        ExecSeats(
+            pool_options, requested_seats, version, wake_main_thread, grace, options, alternatives
+        ) as seats,
+        _SupervisedCommand(command, before, pool_options.as_json) as job,
     ):
         seats.try_fast_checkout(wait)
         with _allow_exit_on_signals(before):
             seats.check_out(wait)
-        if pool.as_json:
+        if pool_options.as_json:
             import click
 
             click.echo("\n".join(map(format_checkout_json, seats.checkouts)), err=True)

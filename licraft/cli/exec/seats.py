@@ -69,19 +69,21 @@ class ExecSeats:
 
     def __init__(
         self,
-        pool: PoolOptions,
-        wanted: Mapping[str, int],
+        pool_options: PoolOptions,
+        requested_seats: Mapping[str, int],
         version: str | None,
         on_lost: Callable[[], object],
         grace_s: float,
         options: Mapping[str, str] | None = None,
         alternatives: Sequence[str] = (),
     ) -> None:
-        self._pool = pool
-        self._wanted = wanted
+        self._pool_options = pool_options
+        self._requested_seats = requested_seats
         self._version = version
         self._options = options
-        self._alternatives = [name for name in dict.fromkeys(alternatives) if name not in wanted]
+        self._alternatives = [
+            name for name in dict.fromkeys(alternatives) if name not in requested_seats
+        ]
         self._on_lost = on_lost
         self._grace_s = grace_s
         self._identity = new_client_identity()
@@ -99,17 +101,17 @@ class ExecSeats:
         seats require a longer wait, `licraft.client` later repeats the request with the same id. Do
         nothing if several features or any options are needed, or this machine has offline seats.
         """
-        if len(self._wanted) > 1 or self._options or has_offline_seats():
+        if len(self._requested_seats) > 1 or self._options or has_offline_seats():
             return
         id = os.urandom(16).hex()
-        ((feature, count),) = self._wanted.items()
+        ((feature, count),) = self._requested_seats.items()
         request: dict[str, Any] = {"feature": feature, "count": count, "version": self._version}
         if self._alternatives:  # Older servers reject the field.
             request["alternatives"] = self._alternatives
         request |= {**_booking_request_field(), "id": id, "client": self._identity}
         wait_s = min(wait_s, MAX_FAST_WAIT_S)
         reply = send_request(
-            self._pool,
+            self._pool_options,
             "POST",
             "/v1/authorizations",
             {**request, "wait": wait_s},
@@ -135,15 +137,19 @@ class ExecSeats:
         # Only a license server's own error, which has a code, shows that no seats were granted.
         is_refused = self._reply and self._reply.status >= 400 and b'"code"' in self._reply.body
         client = self._ensure_client(
-            self._pool.urls[0] if is_silent else "", None if is_refused else self._id
+            self._pool_options.urls[0] if is_silent else "", None if is_refused else self._id
         )
         if self._reply is not None and not wait_s:
             from licraft.cli.exec.client_handoff import parse_non_retryable_error
 
-            if refusal := parse_non_retryable_error(self._reply, self._wanted):
-                raise clarify_oversized_request(refusal, client, self._wanted, self._alternatives)
+            if refusal := parse_non_retryable_error(self._reply, self._requested_seats):
+                raise clarify_oversized_request(
+                    refusal, client, self._requested_seats, self._alternatives
+                )
         terms = wait_s, self._version, lambda _: self._on_lost(), self._grace_s, self._id
-        self._seats = check_out(client, self._wanted, *terms, self._options, self._alternatives)
+        self._seats = check_out(
+            client, self._requested_seats, *terms, self._options, self._alternatives
+        )
 
     @property
     def checkouts(self) -> Sequence[Seat | FastCheckout]:
@@ -194,7 +200,7 @@ class ExecSeats:
             from licraft.cli.exec.client_handoff import create_client_with_identity
 
             self._client = create_client_with_identity(
-                self._pool, self._identity, unresponsive_url, used_id
+                self._pool_options, self._identity, unresponsive_url, used_id
             )
         return self._client
 
@@ -204,7 +210,7 @@ class ExecSeats:
         Return whether that server confirmed the checkin.
         """
         tokens = {"tokens": [granted.fields["token"]]}
-        reply = send_request(self._pool, "POST", "/v1/checkins", tokens, CHECKIN_TIMEOUT_S)
+        reply = send_request(self._pool_options, "POST", "/v1/checkins", tokens, CHECKIN_TIMEOUT_S)
         return reply is not None and "released" in reply.json_body
 
     def _check_in_unreceived_seats(self) -> None:
@@ -213,7 +219,9 @@ class ExecSeats:
         `licraft.client` does not do that for a request whose ID it was given.
         """
         retry = {**self._request, "retry": True}
-        reply = send_request(self._pool, "POST", "/v1/authorizations", retry, CHECKIN_TIMEOUT_S)
+        reply = send_request(
+            self._pool_options, "POST", "/v1/authorizations", retry, CHECKIN_TIMEOUT_S
+        )
         if reply is not None and (granted := _parse_fast_checkout(reply, retry)):
             self._try_fast_checkin(granted)
 

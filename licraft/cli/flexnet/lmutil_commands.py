@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import click
 
 from licraft import __version__
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import DENIED
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import connect_with_leader
@@ -29,10 +29,10 @@ from licraft.util.user_host_matching import is_same_host, matches_user
 
 @click.command()
 @license_path_option
-@pool_options
-def lmcksum(pool: PoolOptions, places: tuple[str, ...]) -> int:
+@with_pool_options
+def lmcksum(pool_options: PoolOptions, places: tuple[str, ...]) -> int:
     """List the pool's licenses as the lines of a FlexNet license file."""
-    with connect_with_leader(resolve_flexnet_servers(pool, places)) as (client, view):
+    with connect_with_leader(resolve_flexnet_servers(pool_options, places)) as (client, view):
         licenses = build_license_lines(client.license())
     return write_lines(format_lmcksum(build_server_list(view), licenses))
 
@@ -46,10 +46,10 @@ def lmcksum(pool: PoolOptions, places: tuple[str, ...]) -> int:
     help="Accepted for compatibility; this command never prompts.",
 )
 @license_path_option
-@pool_options
-def lmdiag(pool: PoolOptions, places: tuple[str, ...], feature: str | None) -> int:
+@with_pool_options
+def lmdiag(pool_options: PoolOptions, places: tuple[str, ...], feature: str | None) -> int:
     """Show whether a seat of FEATURE, or of each feature, could be checked out now."""
-    with connect_with_leader(resolve_flexnet_servers(pool, places)) as (client, view):
+    with connect_with_leader(resolve_flexnet_servers(pool_options, places)) as (client, view):
         snapshot = LmstatSnapshot.fetch(client, view, feature)
         checks = [client.check(seats.feature) for seats in snapshot.features]
     master = build_server_system(view, snapshot.license).master
@@ -78,16 +78,16 @@ def lmdiag(pool: PoolOptions, places: tuple[str, ...], feature: str | None) -> i
     help="Identify the checkout by SERVER PORT HANDLE, as lmstat prints them.",
 )
 @license_path_option
-@pool_options
+@with_pool_options
 def lmremove(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     places: tuple[str, ...],
     feature: str,
     fields: tuple[str, str, str],
     by_handle: bool,
 ) -> int:
     """Revoke a checkout that lmstat lists (administrator)."""
-    with connect_with_leader(resolve_flexnet_servers(pool, places)) as (client, view):
+    with connect_with_leader(resolve_flexnet_servers(pool_options, places)) as (client, view):
         snapshot = LmstatSnapshot.fetch(client, view, feature)
         checkouts = snapshot.checkouts.get(feature, [])
         if by_handle:

@@ -38,7 +38,7 @@ class LicensePathError(LicraftError):
         self.text, self.error = text, error
 
 
-def resolve_flexnet_servers(pool: PoolOptions, given: tuple[str, ...]) -> PoolOptions:
+def resolve_flexnet_servers(pool_options: PoolOptions, given: tuple[str, ...]) -> PoolOptions:
     """Return connection options for the servers that a FlexNet command should query.
 
     The servers are named by `-c`, by LM_LICENSE_FILE, or by licraft's own settings. Raise
@@ -48,8 +48,8 @@ def resolve_flexnet_servers(pool: PoolOptions, given: tuple[str, ...]) -> PoolOp
 
     explicit = click.get_current_context().params.get("servers")
     text = ",".join(given) or ("" if explicit else os.environ.get("LM_LICENSE_FILE", ""))
-    urls = server_urls(",".join(_parse_license_path(text))) if text.strip() else pool.urls
-    return with_machine_token(pool).with_urls(*urls)
+    urls = server_urls(",".join(_parse_license_path(text))) if text.strip() else pool_options.urls
+    return with_machine_token(pool_options).with_urls(*urls)
 
 
 def _parse_license_path(text: str) -> list[str]:

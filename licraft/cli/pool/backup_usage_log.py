@@ -29,20 +29,22 @@ _MAX_LIST_STALENESS = timedelta(minutes=1)
 """A checkout list may still include a checkout that ended this long ago."""
 
 
-def fetch_closing_events(pool: PoolOptions) -> dict[str, PoolEvent]:
+def fetch_closing_events(pool_options: PoolOptions) -> dict[str, PoolEvent]:
     """Return a synthetic end event for each open checkout in the pool, by checkout id."""
-    for url in pool.urls[:-1]:
+    for url in pool_options.urls[:-1]:
         with suppress(PoolUnavailable):
-            return _fetch_closing_events_from_server(pool, url)
-    return _fetch_closing_events_from_server(pool, pool.urls[-1])
+            return _fetch_closing_events_from_server(pool_options, url)
+    return _fetch_closing_events_from_server(pool_options, pool_options.urls[-1])
 
 
-def _fetch_closing_events_from_server(pool: PoolOptions, url: str) -> dict[str, PoolEvent]:
+def _fetch_closing_events_from_server(pool_options: PoolOptions, url: str) -> dict[str, PoolEvent]:
     ends: dict[str, PoolEvent] = {}
     query = f"/v1/authorizations?limit={_PAGE_SIZE}"
     path = query
     while path:
-        page = json.decode(b"".join(stream_response_body(pool, url, path)), type=AuthorizationList)
+        page = json.decode(
+            b"".join(stream_response_body(pool_options, url, path)), type=AuthorizationList
+        )
         for held in page.authorizations:
             # The times in a list are rounded down to seconds.
             as_of = page.as_of.get(held.server) or held.last_heartbeat

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from licraft.cli.common.connection.connection_settings import CA_FILE_NAMES
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.next_steps import (
@@ -279,9 +279,9 @@ _T = TypeVar("_T")
     help="Do not wait for old seats to expire. Safe only if all old servers have been off for"
     " longer than their ttl.",
 )
-@pool_options
+@with_pool_options
 def restore(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     file: Path,
     directory: Path | None,
     surviving: Path | None,
@@ -313,9 +313,9 @@ def restore(
     if directory is not None:
         restore_directory(backup, file, directory, directory_backup, surviving, ttl_s)
         return
-    _use_backup_credentials(pool, directory_backup)
-    with pool.create_client() as client:
-        pool_view, index = _wait_for_servers(pool, client), 0
+    _use_backup_credentials(pool_options, directory_backup)
+    with pool_options.create_client() as client:
+        pool_view, index = _wait_for_servers(pool_options, client), 0
         if not pool_view.license.sequence:
             if (
                 pool_view.pool_key != backup.state.pool_key
@@ -338,7 +338,7 @@ def restore(
                 else _announce_seat_expiry_wait(backup, pool_view, ttl_s)
             )
             index = _restore_pool_state(client, backup, wait_s)
-        elif not _is_only_usage_log_missing(pool, client, pool_view, backup, file):
+        elif not _is_only_usage_log_missing(pool_options, client, pool_view, backup, file):
             has = "a lease" if pool_view.site else "a license"
             raise CommandError(
                 f"cannot restore: this pool already has {has}, so its seats may be in use. To"
@@ -346,16 +346,16 @@ def restore(
                 " license file"
             )
         codes = client.license(index).codes
-    _restore_usage_log(pool, pool_view, file)
+    _restore_usage_log(pool_options, pool_view, file)
     saved = backup.saved
-    pool.print_result(
+    pool_options.print_result(
         {"pool": saved.pool, "time": saved.time},
         f"restored the pool {sanitize_for_terminal(saved.pool)} from the backup of {saved.time}, "
         f"{format_age(saved.time)} ago\nRedo any changes made since then, and back up the pool "
         "again.",
     )
     if backup.is_site:
-        _report_restored_site(pool)
+        _report_restored_site(pool_options)
     elif backup.state.sites:
         print_message(
             "the seats that sites may hold are withheld until each site has reported, which it "
@@ -369,9 +369,9 @@ def restore(
         )
 
 
-def _report_restored_site(pool: PoolOptions) -> None:
+def _report_restored_site(pool_options: PoolOptions) -> None:
     """Say whether a restored site has a lease again, and what becomes of its earlier seats."""
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         link = wait_for_lease(client, client.pool().applied_index, FIRST_LEASE_WAIT_S)
     print_message(describe_parent(link) if link.verified else explain_missing_lease(link))
     if link.state == "superseded":
@@ -408,21 +408,21 @@ def _warn_of_unrestored_changes(backup: Backup, *, older_files: bool) -> None:
         print_message(f"- named administrators{names}: add them again with `licraft admin add`")
 
 
-def _use_backup_credentials(pool: PoolOptions, backup: DirectoryBackup) -> None:
+def _use_backup_credentials(pool_options: PoolOptions, backup: DirectoryBackup) -> None:
     """Use the backup's admin token if none was given, and trust the backup's CA certificates."""
     named = [keys.get("tokens.admin", "") for keys in backup.named.values()]
     for name in filter(backup.get_content, ["admin.token", *named]):
         data = backup.get_content(name)
-        pool.token = pool.token or next(
+        pool_options.token = pool_options.token or next(
             iter(parse_access_tokens(decode_text(data, name, len(data)), name)), None
         )
     for name in filter(backup.get_content, CA_FILE_NAMES):
-        pool.trust_ca(backup.get_content(name))
+        pool_options.trust_ca(backup.get_content(name))
 
 
-def _wait_for_servers(pool: PoolOptions, client: Client) -> PoolView:
+def _wait_for_servers(pool_options: PoolOptions, client: Client) -> PoolView:
     """Wait until all servers are up; raise CommandError if one has the old pool's data."""
-    said, urls = "", set(pool.urls)
+    said, urls = "", set(pool_options.urls)
     while True:
         try:
             seen = client.pool()
@@ -436,7 +436,7 @@ def _wait_for_servers(pool: PoolOptions, client: Client) -> PoolView:
                 urls.update(server.url for server in seen.servers)
             message = f"waiting for {join_names(missing) or 'the pool to be formed'}"
         for url in sorted(urls):
-            _reject_server_with_old_data(pool.with_urls(url))
+            _reject_server_with_old_data(pool_options.with_urls(url))
         if message != said:
             print_message(message)
             said = message
@@ -506,7 +506,7 @@ def _retry_request(request: Callable[[], _T]) -> _T:
 
 
 def _is_only_usage_log_missing(
-    pool: PoolOptions, client: Client, pool_view: PoolView, backup: Backup, file: Path
+    pool_options: PoolOptions, client: Client, pool_view: PoolView, backup: Backup, file: Path
 ) -> bool:
     """Return whether an interrupted restore has only the usage log left to upload.
 
@@ -516,20 +516,20 @@ def _is_only_usage_log_missing(
     if not saved_begin or not backup.was_used_to_restore(decode_backup(client.saved().state)):
         return False
     begins = (
-        fetch_longest_log(pool.for_server(pool_view, server.name), LONG_AGO).begin
+        fetch_longest_log(pool_options.for_server(pool_view, server.name), LONG_AGO).begin
         for server in pool_view.servers
     )
     return any(begin > max(backup.time, saved_begin) for begin in begins)
 
 
-def _restore_usage_log(pool: PoolOptions, pool_view: PoolView, file: Path) -> None:
+def _restore_usage_log(pool_options: PoolOptions, pool_view: PoolView, file: Path) -> None:
     """Upload the usage log to all servers in parallel.
 
     Each server stores the log once its last chunk has arrived.
     """
     with ExitStack() as stack:
         clients = [
-            stack.enter_context(pool.for_server(pool_view, server.name).create_client())
+            stack.enter_context(pool_options.for_server(pool_view, server.name).create_client())
             for server in pool_view.servers
         ]
         threads = stack.enter_context(ThreadPoolExecutor(len(clients)))

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 from msgspec import json
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.pool.backup_contents import (
@@ -51,8 +51,8 @@ from licraft.system.server_process_names import parse_machine_name
     is_flag=True,
     help="Replace FILE even if it is not an earlier backup of this pool.",
 )
-@pool_options
-def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
+@with_pool_options
+def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) -> None:
     """Back up everything that is needed to restore the pool (administrator).
 
     The backup contains the pool's directory with its keys and tokens, every file that a
@@ -75,11 +75,11 @@ def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
     target = file.resolve()
     if target.exists() and not target.is_file():
         raise CommandError(f"{file} is not a regular file")
-    pool.load_defaults_from_directory(directory)
-    with pool.create_client() as client:
+    pool_options.load_defaults_from_directory(directory)
+    with pool_options.create_client() as client:
         seen = client.pool()
     directory_backup, warnings = back_up_directory(directory, is_site=bool(seen.site))
-    with pool.pinned_to_one_server(seen).create_client() as client:
+    with pool_options.pinned_to_one_server(seen).create_client() as client:
         saved = client.saved()
         license, policy = client.license().text, client.policy().text
         people = [person.name for person in client.administrators()]
@@ -97,8 +97,8 @@ def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
         warnings.append(f"{seen.server} has no leader, so its state may be out of date")
     for warning in (*warnings, *_backup_warnings(backup, directory)):
         print_message(warning)
-    ends = fetch_closing_events(pool)
-    usage = fetch_longest_log(pool.with_one_url_per_server(seen), LONG_AGO)
+    ends = fetch_closing_events(pool_options)
+    usage = fetch_longest_log(pool_options.with_one_url_per_server(seen), LONG_AGO)
     if not force and target.exists() and target.stat().st_size:
         _check_backup_replaceable(file, backup, usage.begin)
     try:
@@ -112,7 +112,7 @@ def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
     contents = "the backup contains its keys, so store it securely"
     if not backup.has_pool_key:
         contents = f"the backup is incomplete without its {POOL_SECRET_FILE}, but store it securely"
-    pool.print_result(
+    pool_options.print_result(
         {"file": str(file), "pool": saved.pool, "time": saved.time},
         f"backed up the pool {sanitize_for_terminal(saved.pool)} to {file}; {contents}",
     )

@@ -7,7 +7,7 @@ from typing import Any, get_args
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.schema.pool import MAX_TTL_S, PoolView, Topic
@@ -46,9 +46,9 @@ _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public
     metavar="ADDRESSES",
     help=('Also email notifications to these addresses; "" for none.'),
 )
-@pool_options
+@with_pool_options
 def set_pool(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     ttl: float | None,
     name: str | None,
     contact: str | None,
@@ -88,7 +88,7 @@ def set_pool(
         raise click.UsageError(
             f"unknown topic {unknown[0]!r}: choose from {', '.join(get_args(Topic))}"
         )
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         seen = client.set_pool(
             ttl=ttl,
             shown_as=name,
@@ -104,7 +104,7 @@ def set_pool(
     for what, given in (("muted topics", muted), ("additional email addresses", addresses)):
         if given is not None:
             lines.append(f"{what}: {', '.join(given) or 'none'}")
-    pool.print_result(settings, "\n".join(map(sanitize_for_terminal, lines)))
+    pool_options.print_result(settings, "\n".join(map(sanitize_for_terminal, lines)))
     if ttl is not None:
         print_message(
             "back up the pool again with `licraft pool save`: a restore waits only for the ttl "

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.time_options import DateOrTimeParam, DayParam, PartialDateTime
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import (
@@ -123,9 +123,9 @@ report.add_command(statement)
 @_dir_option
 @_csv_option
 @click.option("--html", "as_html", is_flag=True, help="Print an HTML page for viewing or printing.")
-@pool_options
+@with_pool_options
 def usage(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     first: date | None,
     last: date | None,
     feature: str | None,
@@ -157,19 +157,19 @@ def usage(
     """
     from licraft.cli.report.user_groups import UserGroups
 
-    if pool.as_json + as_csv + as_html > 1:
+    if pool_options.as_json + as_csv + as_html > 1:
         raise click.UsageError("--json, --csv and --html: give one of them")
     if (by == "group") != (groups is not None):
         raise click.UsageError("--by group and --groups FILE: give both")
 
     def fetch_ldap_members() -> dict[str, list[str]]:
-        with pool.create_client() as client:
+        with pool_options.create_client() as client:
             return client.ldap_members()
 
     members = UserGroups(groups, fetch_ldap_members) if groups else None
     names = _grouping_key(by, members)
     usage_report = _build_usage_report(
-        pool, folders, first, last, feature or "", by or "", names, site
+        pool_options, folders, first, last, feature or "", by or "", names, site
     )
     if (
         names
@@ -191,7 +191,7 @@ def usage(
         )
     if members:
         usage_report.notes.extend(members.collect_warnings())
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(usage_report)
     elif as_csv:
         from licraft.reports.rendering.csv_report import render_usage_csv
@@ -233,9 +233,9 @@ def usage(
 @_site_option
 @_dir_option
 @_csv_option
-@pool_options
+@with_pool_options
 def checkouts(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     at: PartialDateTime | None,
     first: PartialDateTime | None,
     last: PartialDateTime | None,
@@ -258,14 +258,14 @@ def checkouts(
     from licraft.cli.report import checkout_output
     from licraft.cli.report.past_checkouts import CheckoutSelection, list_checkouts
 
-    if pool.as_json and as_csv:
+    if pool_options.as_json and as_csv:
         raise click.UsageError("--json and --csv: give one of them")
     if at and (first or last):
         raise click.UsageError("--at cannot be combined with --from or --to")
     found = list_checkouts(
-        pool, folders, CheckoutSelection(at, first, last, feature or "", user or "", site)
+        pool_options, folders, CheckoutSelection(at, first, last, feature or "", user or "", site)
     )
-    if pool.as_json:
+    if pool_options.as_json:
         checkout_output.print_checkout_json(found)
     elif as_csv:
         checkout_output.print_checkout_csv(found.checkouts)
@@ -282,7 +282,7 @@ def checkouts(
 
 
 def _build_usage_report(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     directories: tuple[Path, ...],
     first: date | None,
     last: date | None,
@@ -322,7 +322,7 @@ def _build_usage_report(
     if begin >= end:
         raise click.UsageError(f"--from {begin:%Y-%m-%d}: expected a day before {end:%Y-%m-%d}")
     if not directories:
-        logs = fetch_logs_from_pool(pool, begin)
+        logs = fetch_logs_from_pool(pool_options, begin)
     logs = logs.select_site(site)
     begun = floor_to_hour(logs.begin)
     if begun >= end:
@@ -336,7 +336,7 @@ def _build_usage_report(
     )
     for name, payers in logs.paid_with.items():  # Nobody may have used a product yet.
         for counted in payers:
-            usage.tables.products[counted].add(name)
+            usage.usage_tables.products[counted].add(name)
     lines = UsageLogReader()
     run_with_progress(
         takewhile(
@@ -346,7 +346,9 @@ def _build_usage_report(
     )
     if usage.is_feature_a_product:
         del logs  # Close that download: a server sends only two at a time.
-        return _build_usage_report(pool, directories, first, last, "", by, name_of, site, feature)
+        return _build_usage_report(
+            pool_options, directories, first, last, "", by, name_of, site, feature
+        )
     usage_report = usage.build_report(
         by,
         logs.seats,

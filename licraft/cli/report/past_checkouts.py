@@ -89,7 +89,7 @@ class CheckoutSelection:
 
 
 def list_checkouts(
-    pool: PoolOptions, directories: Sequence[Path], selection: CheckoutSelection
+    pool_options: PoolOptions, directories: Sequence[Path], selection: CheckoutSelection
 ) -> CheckoutReport:
     """Return the past checkouts that match the selection.
 
@@ -105,7 +105,7 @@ def list_checkouts(
     else:
         period = selection.resolve_period(now)
         since = period.begin - _LOOK_BACK
-        logs = fetch_logs_from_pool(pool, since)
+        logs = fetch_logs_from_pool(pool_options, since)
         if logs.begin < since:
             # An attempt with more than half of the log costs more than it is likely to save.
             if logs.end - since < since - logs.begin and (
@@ -113,7 +113,7 @@ def list_checkouts(
             ):
                 return found
             del logs  # Close that download: a server sends only two at a time.
-            logs = fetch_logs_from_pool(pool, start_of_day(EARLIEST_DATE))
+            logs = fetch_logs_from_pool(pool_options, start_of_day(EARLIEST_DATE))
     found = _build_checkout_report(logs, period, selection, is_whole=True)
     assert found is not None
     return found

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_json, print_message
 from licraft.errors import Denied, PoolUnavailable
@@ -34,9 +34,13 @@ _POLL_S = 0.2
     help="Only this feature, for a pool with several vendors; may be repeated.",
 )
 @click.option("--replace", is_flag=True, help="Replace the month's final statement in DIR.")
-@pool_options
+@with_pool_options
 def statement(
-    pool: PoolOptions, directory: Path, month: str | None, features: tuple[str, ...], replace: bool
+    pool_options: PoolOptions,
+    directory: Path,
+    month: str | None,
+    features: tuple[str, ...],
+    replace: bool,
 ) -> None:
     """Write a month's signed usage statement for the vendor (administrator).
 
@@ -56,7 +60,7 @@ def statement(
 
     if month is not None and not re.fullmatch(MONTH_PATTERN, month):
         raise click.BadParameter(f"{month!r}: expected a month like 2026-11", param_hint="--month")
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         view = client.pool()
     month = month or add_months(time.strftime("%Y-%m", time.gmtime()), -1)
     files = _list_statement_files(directory, view.pool)
@@ -68,7 +72,7 @@ def statement(
         )
     previous = _find_previous_hash(files, month, view)
     query = {"month": month, "previous": previous, "features": "\n".join(features)}
-    body = _fetch_statement(pool.with_one_url_per_server(view), query)
+    body = _fetch_statement(pool_options.with_one_url_per_server(view), query)
     text = body.decode(errors="replace")
     (signed,) = read_statements(text)
     try:
@@ -76,7 +80,7 @@ def statement(
         write_atomically(path, format_statement_file(text).encode(), 0o666)
     except OSError as error:
         raise CommandError(f"{path} cannot be written: {error.strerror}") from None
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({**json.loads(text), "file": str(path), "hash": signed.hash})
     else:
         click.echo(f"Usage statement for {month} written to {path}\n")
@@ -121,15 +125,17 @@ def _find_previous_hash(files: dict[str, Path], month: str, view: PoolView) -> s
     return found.hash
 
 
-def _fetch_statement(pool: PoolOptions, query: dict[str, str]) -> bytes:
+def _fetch_statement(pool_options: PoolOptions, query: dict[str, str]) -> bytes:
     """Return a statement from the first server that can compute it, exactly as it was sent."""
     from licraft.cli.report.usage_logs import stream_response_body
 
     path = "/v1/usage/statement?" + urlencode({name: text for name, text in query.items() if text})
     errors = []
-    for url in pool.urls:
+    for url in pool_options.urls:
         try:
-            while (body := b"".join(stream_response_body(pool, url, path))).startswith(b'{"done"'):
+            while (body := b"".join(stream_response_body(pool_options, url, path))).startswith(
+                b'{"done"'
+            ):
                 time.sleep(_POLL_S)  # The server is still reading its usage log.
         except PoolUnavailable as error:
             errors.append(str(error))

@@ -136,9 +136,9 @@ def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
     )
 
 
-def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
+def fetch_logs_from_pool(pool_options: PoolOptions, begin: datetime) -> UsageLogs:
     """Fetch the usage log since `begin`, and the pool's current checkouts and seat counts."""
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         view, features = client.pool(), client.features()
         found, offline = fetch_checkouts(client, features), _fetch_offline_checkouts(client)
     listing = AuthorizationList(found.checkouts, bool(found.truncated), found.as_of)
@@ -149,7 +149,7 @@ def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     for feature in features:
         for product in feature.products or ():
             paid_with.setdefault(product.name, []).append(feature.feature)
-    logs = fetch_longest_log(pool.with_one_url_per_server(view), begin, with_sites=True)
+    logs = fetch_longest_log(pool_options.with_one_url_per_server(view), begin, with_sites=True)
     logs = replace(logs, parent=view.parent or "", has_license=not view.parent)
     named = {each.feature: each.named_users for each in features if each.named_users}
     return replace(
@@ -162,15 +162,18 @@ def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     )
 
 
-def fetch_longest_log(pool: PoolOptions, begin: datetime, *, with_sites: bool = False) -> UsageLogs:
+def fetch_longest_log(
+    pool_options: PoolOptions, begin: datetime, *, with_sites: bool = False
+) -> UsageLogs:
     """Fetch the usage log since `begin`, from a server whose log reaches back furthest."""
     now = datetime.now(UTC)
     begun: dict[str, datetime] = {}
     errors = []
-    for url in pool.urls:
+    for url in pool_options.urls:
         try:
             begun[url] = min(
-                first_and_last_event_times(next(_stream_log_lines(pool, url, ""), b"")), default=now
+                first_and_last_event_times(next(_stream_log_lines(pool_options, url, ""), b"")),
+                default=now,
             )
         except PoolUnavailable as error:
             errors.append(str(error))
@@ -181,15 +184,15 @@ def fetch_longest_log(pool: PoolOptions, begin: datetime, *, with_sites: bool = 
         raise PoolUnavailable("; ".join(errors))
     url = min(begun, key=begun.__getitem__)
     since = begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    log = _stream_log_lines(pool, url, since)
-    sites = _fetch_site_logs(pool, url) if with_sites else []
+    log = _stream_log_lines(pool_options, url, since)
+    sites = _fetch_site_logs(pool_options, url) if with_sites else []
     return UsageLogs(
         min([begun[url], *list_first_events(sites)]),
         now,
         [log],
-        parts=_fetch_log_parts(pool, url, since),
+        parts=_fetch_log_parts(pool_options, url, since),
         sites=sites,
-        read_site=lambda name: _fetch_log_parts(pool, url, since, name),
+        read_site=lambda name: _fetch_log_parts(pool_options, url, since, name),
     )
 
 
@@ -237,10 +240,10 @@ def _fetch_offline_checkouts(client: Client) -> list[OfflineView]:
         return []
 
 
-def _fetch_site_logs(pool: PoolOptions, url: str) -> list[SiteUsageLog]:
+def _fetch_site_logs(pool_options: PoolOptions, url: str) -> list[SiteUsageLog]:
     decode = msgspec.json.Decoder(SiteUsageLog).decode_lines
     try:
-        listing = _stream_lines(pool, url, "/v1/usage/sites", {})
+        listing = _stream_lines(pool_options, url, "/v1/usage/sites", {})
         return [site for lines in listing for site in decode(lines)]
     except Denied as error:
         if error.code != "not_found":
@@ -248,7 +251,9 @@ def _fetch_site_logs(pool: PoolOptions, url: str) -> list[SiteUsageLog]:
         return []  # Earlier releases have no sites.
 
 
-def _fetch_log_parts(pool: PoolOptions, url: str, begin: str, site: str = "") -> Iterator[LogPart]:
+def _fetch_log_parts(
+    pool_options: PoolOptions, url: str, begin: str, site: str = ""
+) -> Iterator[LogPart]:
     """Download the summaries of one server's usage log. Events are downloaded only when read."""
     from licraft.server.usage.summary_files import decode_summary
 
@@ -256,35 +261,39 @@ def _fetch_log_parts(pool: PoolOptions, url: str, begin: str, site: str = "") ->
     query = {"from": begin, **({"site": site} if site else {})}
     try:
         # Finish this download before starting another: a server sends only two at a time.
-        listing = _stream_lines(pool, url, "/v1/usage/summaries", query)
+        listing = _stream_lines(pool_options, url, "/v1/usage/summaries", query)
         files = [(f.file, decode_summary(f.summary)) for lines in listing for f in decode(lines)]
     except (LicraftError, msgspec.MsgspecError):
         files = []  # Earlier releases have no summaries. Any other error recurs below.
     if not any(stored for _, stored in files):
-        yield LogPart(_stream_lines(pool, url, "/v1/usage", query))
+        yield LogPart(_stream_lines(pool_options, url, "/v1/usage", query))
         return
     for name, stored in files:
-        lines = _stream_file_lines(pool, url, query, name)
+        lines = _stream_file_lines(pool_options, url, query, name)
         yield LogPart(lines, stored.summary, stored.damaged) if stored else LogPart(lines)
 
 
 def _stream_file_lines(
-    pool: PoolOptions, url: str, query: dict[str, str], name: str
+    pool_options: PoolOptions, url: str, query: dict[str, str], name: str
 ) -> Iterator[bytes]:
     """Stream one log file. Its `name` begins with the name of its server."""
     query = {**query, "file": name}
     try:
-        yield from _stream_lines(pool, url, "/v1/usage", query)
+        yield from _stream_lines(pool_options, url, "/v1/usage", query)
     except InvalidRequest:
         # Another server responded: `url` is a load balancer that is not set as `public_url`.
-        yield from _stream_lines(pool, relay_url(url, name.partition("/")[0]), "/v1/usage", query)
+        yield from _stream_lines(
+            pool_options, relay_url(url, name.partition("/")[0]), "/v1/usage", query
+        )
 
 
-def _stream_log_lines(pool: PoolOptions, url: str, begin: str) -> Iterator[bytes]:
-    return _stream_lines(pool, url, "/v1/usage", {"from": begin} if begin else {})
+def _stream_log_lines(pool_options: PoolOptions, url: str, begin: str) -> Iterator[bytes]:
+    return _stream_lines(pool_options, url, "/v1/usage", {"from": begin} if begin else {})
 
 
-def _stream_lines(pool: PoolOptions, url: str, path: str, query: dict[str, str]) -> Iterator[bytes]:
+def _stream_lines(
+    pool_options: PoolOptions, url: str, path: str, query: dict[str, str]
+) -> Iterator[bytes]:
     """Stream a response from one server in chunks of whole lines.
 
     Raise PoolUnavailable on failure.
@@ -292,10 +301,10 @@ def _stream_lines(pool: PoolOptions, url: str, path: str, query: dict[str, str])
     from licraft.server.usage.log_files import split_into_whole_line_chunks
 
     target = f"{path}?{urlencode(query)}" if query else path
-    return split_into_whole_line_chunks(stream_response_body(pool, url, target))
+    return split_into_whole_line_chunks(stream_response_body(pool_options, url, target))
 
 
-def stream_response_body(pool: PoolOptions, url: str, path: str) -> Iterator[bytes]:
+def stream_response_body(pool_options: PoolOptions, url: str, path: str) -> Iterator[bytes]:
     """GET `path` from one server, and yield the body in chunks.
 
     Raise PoolUnavailable on failure.
@@ -305,9 +314,11 @@ def stream_response_body(pool: PoolOptions, url: str, path: str) -> Iterator[byt
     from licraft.cli.common.connection.plain_http import PlainHttp
     from licraft.client.transport import tls_context
 
-    http = PlainHttp(lambda: tls_context(pool.verify), _CONNECT_TIMEOUT_S, _RESPONSE_TIMEOUT_S)
+    http = PlainHttp(
+        lambda: tls_context(pool_options.verify), _CONNECT_TIMEOUT_S, _RESPONSE_TIMEOUT_S
+    )
     try:
-        with http.open("GET", url, path, pool.token) as response:
+        with http.open("GET", url, path, pool_options.token) as response:
             if response.status not in (200, 202):
                 raise _error_from_response(url, response.status, response.read())
             if response.headers.get_content_type() == "text/html":

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import click
 from msgspec import structs
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
 from licraft.cli.common.terminal.errors import DENIED, CommandError
@@ -32,8 +32,8 @@ from licraft.util.value_parsing import format_duration
 
 @click.command("reload")
 @click.argument("name", metavar="NAME")
-@pool_options
-def reload_server(pool: PoolOptions, name: str) -> None:
+@with_pool_options
+def reload_server(pool_options: PoolOptions, name: str) -> None:
     """Make the server NAME reload its files (administrator).
 
     As on SIGHUP, the server reloads its access tokens, certificates, vendor keys and license file.
@@ -44,9 +44,9 @@ def reload_server(pool: PoolOptions, name: str) -> None:
     \b
     licraft server reload beta
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         report = client.reload_server(name)
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(report)
     else:
         lines = [str(step) for step in report.steps]
@@ -83,8 +83,8 @@ def server() -> None:
     help="The pool directory from `licraft init`, with ca.key; default: the current directory.",
 )
 @click.option("--witness", is_flag=True, help="The server only votes, and holds no seats.")
-@pool_options
-def add(pool: PoolOptions, name: str, address: str, directory: Path, witness: bool) -> None:
+@with_pool_options
+def add(pool_options: PoolOptions, name: str, address: str, directory: Path, witness: bool) -> None:
     """Add the server NAME to the running pool (administrator).
 
     This writes the new server's files to the pool directory, registers the server with the pool,
@@ -114,10 +114,10 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path, witness: bo
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     token = directory / "admin.token"
-    pool.load_defaults_from_directory(directory)
-    with pool.create_client() as client:
+    pool_options.load_defaults_from_directory(directory)
+    with pool_options.create_client() as client:
         seen = client.pool()
-        generation = _wait_for_generation(client, seen, name, quiet=pool.as_json)
+        generation = _wait_for_generation(client, seen, name, quiet=pool_options.as_json)
         planned = replace(planned, generation=generation, witness=witness)
         present = tuple(
             ListedServer(s.name, s.url, s.peer)
@@ -144,13 +144,13 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path, witness: bo
             f"{name} was added as generation {answer.generation}, not {generation}: set "
             f"`generation: {answer.generation}` in {directory / f'{name}.yaml'} before you start it"
         )
-    pool.print_result(answer, f"{name} is {answer.state} in the pool {seen.pool}")
-    if not pool.as_json:
-        list_command = f"{licraft_shell_command()} server list --server {pool.urls[0]}"
+    pool_options.print_result(answer, f"{name} is {answer.state} in the pool {seen.pool}")
+    if not pool_options.as_json:
+        list_command = f"{licraft_shell_command()} server list --server {pool_options.urls[0]}"
         if token.exists():
             list_command += f" --token-file {quote_path(directory, token.name)}"
-        if pool.ca:
-            list_command += f" --ca {quote_path(pool.ca.parent, pool.ca.name)}"
+        if pool_options.ca:
+            list_command += f" --ca {quote_path(pool_options.ca.parent, pool_options.ca.name)}"
         elif planned.https:
             list_command += f" --ca {quote_path(directory, 'ca.crt')}"
         print_next_steps(
@@ -203,8 +203,10 @@ def certificate(name: str, directory: Path) -> None:
     ),
 )
 @yes_option
-@pool_options
-def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None, yes: bool) -> None:
+@with_pool_options
+def remove(
+    pool_options: PoolOptions, name: str, wait: bool, directory: Path | None, yes: bool
+) -> None:
     """Remove the server NAME from the running pool (administrator).
 
     The server stops granting seats, and its clients fail over to the other servers. Its seats
@@ -220,21 +222,21 @@ def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None, yes
     from licraft.provisioning.pool_directory import REMOVED_DIR, archive_removed_server_files
 
     if directory:
-        pool.load_defaults_from_directory(directory)
+        pool_options.load_defaults_from_directory(directory)
     if not yes:
         confirm_if_interactive(
             f"Remove {name} permanently? It cannot return with its current data."
         )
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         answer = client.remove_server(name)
         if directory and (moved := archive_removed_server_files(directory, name)):
             print_message(f"moved {', '.join(moved)} to {directory / REMOVED_DIR}")
         state = answer.state
         if wait:
             state = _wait_for_server_change(
-                client, answer, lambda s: s.state == "removed", quiet=pool.as_json
+                client, answer, lambda s: s.state == "removed", quiet=pool_options.as_json
             ).state
-    pool.print_result(structs.replace(answer, state=state), f"{name} is {state}")
+    pool_options.print_result(structs.replace(answer, state=state), f"{name} is {state}")
 
 
 @server.command()
@@ -249,8 +251,8 @@ def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None, yes
     type=DurationParam(),
     help="The maximum time to wait; default: no limit.",
 )
-@pool_options
-def drain(pool: PoolOptions, name: str, wait: bool, timeout_s: float | None) -> None:
+@with_pool_options
+def drain(pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | None) -> None:
     """Drain the server NAME without interrupting its users (administrator).
 
     The server stops granting new seats. Its unused seats return to the pool immediately, and its
@@ -265,20 +267,20 @@ def drain(pool: PoolOptions, name: str, wait: bool, timeout_s: float | None) -> 
     \b
     licraft server drain beta --timeout 120
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         answer = client.drain_server(name)
         if not wait:
-            pool.print_result(answer, f"{name} is {answer.state}")
+            pool_options.print_result(answer, f"{name} is {answer.state}")
             return
         end = _wait_for_server_change(
             client,
             answer,
             lambda server: not server.allocated or _is_undrained(server),
             timeout_s,
-            quiet=pool.as_json,
+            quiet=pool_options.as_json,
         )
         seats = _describe_remaining_seats(client, end)
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(structs.replace(answer, state=end.state))
     elif not seats:
         click.echo(f"{name} is {end.state} and empty")
@@ -289,8 +291,8 @@ def drain(pool: PoolOptions, name: str, wait: bool, timeout_s: float | None) -> 
 
 @server.command()
 @click.argument("name", metavar="NAME")
-@pool_options
-def undrain(pool: PoolOptions, name: str) -> None:
+@with_pool_options
+def undrain(pool_options: PoolOptions, name: str) -> None:
     """Let the drained server NAME grant seats again (administrator).
 
     The server borrows seats from the other servers as clients request them.
@@ -300,15 +302,15 @@ def undrain(pool: PoolOptions, name: str) -> None:
     \b
     licraft server undrain beta
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         answer = client.undrain_server(name)
-    pool.print_result(answer, f"{name} is {answer.state}")
+    pool_options.print_result(answer, f"{name} is {answer.state}")
 
 
 @server.command()
 @click.argument("name", metavar="NAME")
-@pool_options
-def lead(pool: PoolOptions, name: str) -> None:
+@with_pool_options
+def lead(pool_options: PoolOptions, name: str) -> None:
     """Make the server NAME the leader (administrator).
 
     The server remains the leader until it goes down. After that, the priority list applies again.
@@ -319,9 +321,9 @@ def lead(pool: PoolOptions, name: str) -> None:
     \b
     licraft server lead beta
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         answer = client.lead(name)
-    pool.print_result(answer, f"{answer.leader} is the leader, in term {answer.term}")
+    pool_options.print_result(answer, f"{answer.leader} is the leader, in term {answer.term}")
 
 
 def _wait_for_generation(client: Client, pool_view: PoolView, name: str, *, quiet: bool) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from licraft.alerts.pool_alerts import servers_for_display
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.output import Columns, print_json, print_table
 from licraft.cli.common.views.pool_summary import NO_LIMIT
@@ -24,9 +24,9 @@ SERVER_COLUMNS: Columns[ServerView] = {
 
 
 @click.command("list")
-@pool_options
+@with_pool_options
 @watch_option
-def list_servers(pool: PoolOptions) -> None:
+def list_servers(pool_options: PoolOptions) -> None:
     """List the license servers.
 
     Servers are listed in the order in which clients try them. LEASE is how long the responding
@@ -38,9 +38,9 @@ def list_servers(pool: PoolOptions) -> None:
     \b
     licraft server list
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         seen = client.pool()
-    if pool.as_json:
+    if pool_options.as_json:
         print_json({"priority": seen.priority, "servers": seen.servers})
         return
     rank = {name: place for place, name in enumerate(seen.priority)}

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import click
 from msgspec.structs import replace
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import (
@@ -84,8 +84,8 @@ _name_argument = click.argument("name", callback=_validate_name)
 @site.command()
 @_name_argument
 @limit_options
-@pool_options
-def add(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
+@with_pool_options
+def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
     """Add a site, and print the file with which it joins (administrator).
 
     The file has the site's credential, this pool's addresses, and the CA certificates from --ca.
@@ -99,8 +99,8 @@ def add(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
     licraft site add lyon --lease 72h > lyon.site
     licraft site add lyon --floor cad=10 --cap cad=50 --cap 5 > lyon.site
     """
-    ca = "" if pool.ca is None else read_ca_certificates(pool.ca)
-    with pool.create_client() as client:
+    ca = "" if pool_options.ca is None else read_ca_certificates(pool_options.ca)
+    with pool_options.create_client() as client:
         features = client.features()
         before = next((_limits_of(each) for each in client.sites().sites if each.name == name), {})
         settings = apply_changes(changes, before)
@@ -108,7 +108,7 @@ def add(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
         exceptions = list_site_exceptions(client, name, limits)
         file = replace(client.add_site(name, settings), ca=ca)
     _make_output_private()
-    pool.print_result(file, format_site_file(file))
+    pool_options.print_result(file, format_site_file(file))
     for warning in (*find_ineffective_limits(changes, limits, features), *exceptions):
         print_message(warning)
     print_message(
@@ -133,8 +133,8 @@ def _limits_of(site_view: SiteView) -> dict[str, SiteLimitsBody]:
 @site.command("set")
 @_name_argument
 @limit_options
-@pool_options
-def set_(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
+@with_pool_options
+def set_(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
     """Change a site's floors, caps and lease times (administrator).
 
     Only the limits that you name change. The value `default` removes a limit. A site applies new
@@ -148,22 +148,22 @@ def set_(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
     """
     if not changes:
         raise click.UsageError("nothing to change: give --floor, --cap or --lease")
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         before = _limits_of(client.site(name))
         known = list_site_exceptions(client, name, before)
         settings = apply_changes(changes, before)
         found = client.site(name, client.set_site_limits(name, settings).index)
         features, limits = client.features(), _limits_of(found)
         new = [line for line in list_site_exceptions(client, name, limits) if line not in known]
-    print_site(pool, found)
+    print_site(pool_options, found)
     for warning in (*find_ineffective_limits(changes, limits, features), *new):
         print_message(warning)
 
 
 @site.command()
 @_name_argument
-@pool_options
-def revoke(pool: PoolOptions, name: str) -> None:
+@with_pool_options
+def revoke(pool_options: PoolOptions, name: str) -> None:
     """Revoke a site's credential (administrator).
 
     The site gets no more seats and no renewals. It can use the seats that it has until their lease
@@ -174,10 +174,10 @@ def revoke(pool: PoolOptions, name: str) -> None:
     \b
     licraft site revoke lyon
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         change = client.revoke_site(name)
         found = client.site(name, change.index)
-    pool.print_result(change, wrap_to_terminal(describe_site(found)))
+    pool_options.print_result(change, wrap_to_terminal(describe_site(found)))
 
 
 @site.command("write-off")
@@ -188,8 +188,8 @@ def revoke(pool: PoolOptions, name: str) -> None:
     help="Only the seats of the pool that was this site before it was restored or rebuilt.",
 )
 @yes_option
-@pool_options
-def write_off(pool: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
+@with_pool_options
+def write_off(pool_options: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
     """Free the seats of a lost site before its lease ends (administrator).
 
     Do this only if the site's servers are destroyed, or will stay off. If they are only cut off,
@@ -206,7 +206,7 @@ def write_off(pool: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
     \b
     licraft site write-off lyon
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.site(name)
         print_message(_describe_risk(found, earlier))
         if not yes:
@@ -219,7 +219,7 @@ def write_off(pool: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
             if change.freed
             else f"the seats withheld for {name}"
         )
-    pool.print_result(change, f"wrote off {freed}")
+    pool_options.print_result(change, f"wrote off {freed}")
     if change.protected:
         print_message(
             f"the vendor forbids writing off seats of {join_names(change.protected)}: those come "
@@ -254,8 +254,8 @@ def _describe_risk(site_view: SiteView, earlier: bool) -> str:
 
 @site.command()
 @_name_argument
-@pool_options
-def remove(pool: PoolOptions, name: str) -> None:
+@with_pool_options
+def remove(pool_options: PoolOptions, name: str) -> None:
     """Remove a site that holds no seats, with its limits and credential (administrator).
 
     To close a site, first run `licraft site leave` there, or set its caps to 0. It returns each
@@ -266,6 +266,6 @@ def remove(pool: PoolOptions, name: str) -> None:
     \b
     licraft site remove lyon
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         change = client.remove_site(name)
-    pool.print_result(change, f"removed the site {name}")
+    pool_options.print_result(change, f"removed the site {name}")

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.output import (
     join_names,
@@ -60,9 +60,9 @@ _REFUSED = ("revoked", "superseded")
     metavar="TIME",
     help="Wait up to this long for the parent's answer; default: 15s. With 0, do not wait.",
 )
-@pool_options
+@with_pool_options
 def join(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     file: str,
     parents: tuple[str, ...],
     parent_ca: Path | None,
@@ -99,12 +99,12 @@ def join(
     if proxy is not None:
         resolve_proxy(proxy)
         site = replace(site, proxy=proxy.strip())
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         link = wait_for_lease(client, client.join_parent(site).index, wait_s)
         features = client.features(link.index)
     products = {product.name for each in features for product in each.products or ()}
     offered = sorted(products | {each.feature for each in features})
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(link)
     elif link.verified:
         click.echo(wrap_to_terminal(describe_parent(link)))

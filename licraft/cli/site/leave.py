@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.output import print_message, wrap_to_terminal
@@ -23,8 +23,8 @@ from licraft.util.exit_statuses import OK, UNAVAILABLE
     help="Wait up to this long until the site has left; default: 1m. With 0, do not wait.",
 )
 @yes_option
-@pool_options
-def leave(pool: PoolOptions, wait_s: float, yes: bool) -> int:
+@with_pool_options
+def leave(pool_options: PoolOptions, wait_s: float, yes: bool) -> int:
     """Return this site's seats, and leave its parent (administrator).
 
     Run this against the site's pool. It grants no more seats, and returns each seat when its holder
@@ -38,7 +38,7 @@ def leave(pool: PoolOptions, wait_s: float, yes: bool) -> int:
     \b
     licraft site leave
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         link = client.parent()
         if not yes and link.state not in ("leaving", "left"):
             require_confirmation(f"Stop granting seats at the site {link.site}?")
@@ -46,7 +46,7 @@ def leave(pool: PoolOptions, wait_s: float, yes: bool) -> int:
         if wait_s and link.state in ("connected", "leaving"):
             print_message("waiting until all seats are checked in and their usage is uploaded")
         link = poll_parent(client, index, wait_s, lambda link: link.state != "leaving")
-    pool.print_result(link, wrap_to_terminal(describe_parent(link)))
+    pool_options.print_result(link, wrap_to_terminal(describe_parent(link)))
     if link.state == "left":
         if link.last_contact:
             print_message(f"now run `licraft site remove {link.site}` against the parent")

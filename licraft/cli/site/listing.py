@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.output import (
     Columns,
@@ -66,9 +66,9 @@ def _format_first_end(features: Sequence[SiteFeatureView]) -> str | None:
 
 
 @click.command("list")
-@pool_options
+@with_pool_options
 @watch_option
-def list_(pool: PoolOptions) -> None:
+def list_(pool_options: PoolOptions) -> None:
     """List the sites of this pool.
 
     IN USE is as of the last contact. UNTIL is when a site's first seats end if there is no further
@@ -77,10 +77,10 @@ def list_(pool: PoolOptions) -> None:
     \b
     licraft site list
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         found = client.sites()
         link = client.parent() if not found.sites and client.pool().parent else None
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(found)
     elif link is not None:
         click.echo(wrap_to_terminal(describe_parent(link)))
@@ -99,9 +99,9 @@ def list_(pool: PoolOptions) -> None:
 
 @click.command()
 @click.argument("name", required=False)
-@pool_options
+@with_pool_options
 @watch_option
-def show(pool: PoolOptions, name: str | None) -> None:
+def show(pool_options: PoolOptions, name: str | None) -> None:
     """Show a site's connection, seats and limits.
 
     At the parent, give the site's name. At a site, no name is needed.
@@ -111,10 +111,10 @@ def show(pool: PoolOptions, name: str | None) -> None:
     \b
     licraft site show lyon
     """
-    with pool.create_client() as client:
+    with pool_options.create_client() as client:
         seen = client.pool()
         if seen.site and name in (None, seen.site):
-            _print_parent(pool, client.parent())
+            _print_parent(pool_options, client.parent())
         elif seen.site:
             raise click.UsageError(
                 f"this pool is the site {seen.site}: only the pool {seen.parent} knows other sites"
@@ -124,20 +124,20 @@ def show(pool: PoolOptions, name: str | None) -> None:
                 "this pool is not a site: give the name of one of its sites (`licraft site list`)"
             )
         else:
-            print_site(pool, client.site(name))
+            print_site(pool_options, client.site(name))
 
 
-def print_site(pool: PoolOptions, site: SiteView) -> None:
+def print_site(pool_options: PoolOptions, site: SiteView) -> None:
     """Print a site as its parent sees it."""
-    if pool.as_json:
+    if pool_options.as_json:
         print_json(site)
         return
     click.echo(wrap_to_terminal(describe_site(site)))
     _print_features(site.features, site.defaults)
 
 
-def _print_parent(pool: PoolOptions, link: ParentView) -> None:
-    if pool.as_json:
+def _print_parent(pool_options: PoolOptions, link: ParentView) -> None:
+    if pool_options.as_json:
         print_json(link)
         return
     click.echo(wrap_to_terminal(describe_parent(link)))

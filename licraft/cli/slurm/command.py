@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import DENIED, OK
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import (
@@ -216,14 +216,18 @@ def _choose_cluster(
 
 
 def sync_license_counts(
-    pool: PoolOptions, label: str, cluster: str | None, apply: bool, force_refresh: bool = True
+    pool_options: PoolOptions,
+    label: str,
+    cluster: str | None,
+    apply: bool,
+    force_refresh: bool = True,
 ) -> str:
     """Update Slurm's license counts, or only print the commands; return any problems as one
     message.
     """
     problems: list[str] = []
     try:
-        with connect_with_leader(pool) as (client, view):
+        with connect_with_leader(pool_options) as (client, view):
             wanted, problems = compute_desired_resources(client.features(view.applied_index), view)
         for _ in range(2 if apply else 1):  # Once more for new resources.
             known = parse_resources(
@@ -247,13 +251,13 @@ def sync_license_counts(
     return "; ".join(problems)
 
 
-def sync_job_bookings(pool: PoolOptions, label: str, apply: bool) -> str:
+def sync_job_bookings(pool_options: PoolOptions, label: str, apply: bool) -> str:
     """Update bookings to match their Slurm jobs, or only print the commands; return any error
     messages.
     """
     errors: list[str] = []
     try:
-        with connect_with_leader(pool) as (client, view):
+        with connect_with_leader(pool_options) as (client, view):
             # The second pass corrects an update whose job started or ended at the same moment.
             for _ in range(2 if apply else 1):
                 errors.clear()
@@ -286,7 +290,7 @@ def _update_bookings(
     return has_changed
 
 
-def wait_for_changes(pool: PoolOptions) -> Iterator[None]:
+def wait_for_changes(pool_options: PoolOptions) -> Iterator[None]:
     """Yield immediately, then shortly after each seat or license change, and at least once a
     minute.
     """
@@ -294,7 +298,7 @@ def wait_for_changes(pool: PoolOptions) -> Iterator[None]:
 
     def listen() -> None:
         while True:
-            with pool.create_client() as client, suppress(LicraftError):
+            with pool_options.create_client() as client, suppress(LicraftError):
                 for _ in client.events(_RELEVANT_EVENTS):
                     changed.set()
             time.sleep(_PEER_REPORT_DELAY_S)  # No server responded: wait before reconnecting.
@@ -329,9 +333,9 @@ def wait_for_changes(pool: PoolOptions) -> Iterator[None]:
     is_flag=True,
     help="Only update the bookings of jobs. This does not need Slurm's accounting database.",
 )
-@pool_options
+@with_pool_options
 def slurm(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     apply: bool,
     follow: bool,
     cluster: str | None,
@@ -349,20 +353,20 @@ def slurm(
     licraft slurm --apply
     licraft slurm --apply --follow
     """
-    pool, label = with_machine_token(pool), label.lower()
-    if pool.as_json:
+    pool_options, label = with_machine_token(pool_options), label.lower()
+    if pool_options.as_json:
         raise click.UsageError("--json is not supported: this command prints shell commands")
     if not _VALID_LICENSE_NAME.fullmatch(label):
         raise click.UsageError(f"--label {label}: expected letters, digits and `_`, `.` or `-`")
     last_message, stale, afresh_at = "", "", time.monotonic()
-    for _ in wait_for_changes(pool) if follow else (None,):
+    for _ in wait_for_changes(pool_options) if follow else (None,):
         count_problems = ""
         afresh = time.monotonic() >= afresh_at
         if not only_bookings:
-            count_problems = sync_license_counts(pool, label, cluster, apply, afresh)
+            count_problems = sync_license_counts(pool_options, label, cluster, apply, afresh)
         if afresh:  # Not on every change, because Slurm's database logs every command.
             afresh_at = time.monotonic() + MAX_UPDATE_INTERVAL_S
-            stale = sync_job_bookings(pool, label, apply)
+            stale = sync_job_bookings(pool_options, label, apply)
         problems = {_COUNTS_UNCHANGED: count_problems, _BOOKINGS_UNCHANGED: stale}
         text = "; ".join(f"{what}: {fault}" for what, fault in problems.items() if fault)
         if text != last_message:  # Report each problem only once, however long it lasts.

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.errors import DENIED, OK
 from licraft.cli.common.terminal.output import print_message
@@ -164,12 +164,18 @@ class _CurrentJob:
         return found
 
 
-def _create_short_timeout_client(pool: PoolOptions) -> Client:
+def _create_short_timeout_client(pool_options: PoolOptions) -> Client:
     """Create a client with short timeouts, because the whole job is waiting for this command."""
     from licraft.client import Client
 
-    pool = with_machine_token(pool)
-    return Client(pool.urls, pool.token, verify=pool.ca, connect_timeout_s=1.0, read_timeout_s=2.0)
+    pool_options = with_machine_token(pool_options)
+    return Client(
+        pool_options.urls,
+        pool_options.token,
+        verify=pool_options.ca,
+        connect_timeout_s=1.0,
+        read_timeout_s=2.0,
+    )
 
 
 @click.command("slurm-job")
@@ -194,8 +200,8 @@ def _create_short_timeout_client(pool: PoolOptions) -> Client:
     metavar="TIME",
     help="Wait up to this long for the seats before the job is requeued.",
 )
-@pool_options
-def slurm_job(pool: PoolOptions, label: str, cluster: str | None, wait: float) -> int:
+@with_pool_options
+def slurm_job(pool_options: PoolOptions, label: str, cluster: str | None, wait: float) -> int:
     """Book seats before a Slurm job, and free them after it.
 
     Use this command as PrologSlurmctld and EpilogSlurmctld. It reads the job, its user and its
@@ -214,7 +220,7 @@ def slurm_job(pool: PoolOptions, label: str, cluster: str | None, wait: float) -
     if job.is_later_component or not (asked or (job.is_heterogeneous and job.is_epilog)):
         return OK
     try:
-        with _create_short_timeout_client(pool) as client:
+        with _create_short_timeout_client(pool_options) as client:
             if job.is_epilog:
                 client.end_booking(name, job.user)
             else:

@@ -27,9 +27,9 @@ _HANGUP_STATUS = 128 + signal.SIGHUP
 """The exit status when the terminal has been closed."""
 
 
-async def run_top(pool: PoolOptions) -> int:
+async def run_top(pool_options: PoolOptions) -> int:
     """Show the pool until the user quits, and return the exit status."""
-    async with AsyncClient(pool.urls, pool.token, verify=pool.ca) as client:
+    async with AsyncClient(pool_options.urls, pool_options.token, verify=pool_options.ca) as client:
         observed = await fetch_initial_state(client)  # Errors appear on the normal screen.
         return await _TopApp(client, observed, Terminal()).run()
 
@@ -37,9 +37,11 @@ async def run_top(pool: PoolOptions) -> int:
 class _TopApp:
     """A running `licraft top` session."""
 
-    def __init__(self, client: AsyncClient, observed: ObservedPool, terminal: Terminal) -> None:
+    def __init__(
+        self, client: AsyncClient, observed_pool: ObservedPool, terminal: Terminal
+    ) -> None:
         self._client = client
-        self._pool_state = observed
+        self._pool_state = observed_pool
         self._terminal = terminal
         self._ui_state = UiState()
         self._loop = asyncio.get_running_loop()

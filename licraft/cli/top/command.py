@@ -8,14 +8,14 @@ import sys
 
 import click
 
-from licraft.cli.common.parameters.options import PoolOptions, pool_options
+from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import OK
 from licraft.cli.status import print_status
 
 
 @click.command()
-@pool_options
-def top(pool: PoolOptions) -> int:
+@with_pool_options
+def top(pool_options: PoolOptions) -> int:
     """Watch the pool live.
 
     The fullest features are listed first. Press Enter to show a feature's holders, `?` to list all
@@ -27,12 +27,12 @@ def top(pool: PoolOptions) -> int:
     \b
     licraft top
     """
-    if pool.as_json or not _has_interactive_terminal():
-        print_status(pool)
+    if pool_options.as_json or not _has_interactive_terminal():
+        print_status(pool_options)
         return OK
     from licraft.cli.top.app import run_top
 
-    return asyncio.run(run_top(pool))
+    return asyncio.run(run_top(pool_options))
 
 
 def _has_interactive_terminal() -> bool:

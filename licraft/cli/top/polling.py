@@ -30,7 +30,7 @@ async def fetch_initial_state(client: AsyncClient) -> ObservedPool:
 
 async def poll_pool(
     client: AsyncClient,
-    observed: ObservedPool,
+    observed_pool: ObservedPool,
     ui: UiState,
     opened: asyncio.Event,
     on_change: Callable[[], None],
@@ -48,17 +48,22 @@ async def poll_pool(
             if feature := ui.feature:
                 listing = await client.authorizations(feature, limit=MAX_HOLDERS)
                 queue = await _fetch_queue(client, feature)
-                observed.holders, observed.queue, observed.holders_feature = (
+                observed_pool.holders, observed_pool.queue, observed_pool.holders_feature = (
                     listing.authorizations,
                     queue,
                     feature,
                 )
                 on_change()
-            observed.pool, observed.features = await client.pool(), await client.features()
-            observed.outage_message = ""
+            observed_pool.pool, observed_pool.features = (
+                await client.pool(),
+                await client.features(),
+            )
+            observed_pool.outage_message = ""
         except ClientError as error:
             now = time.strftime("%H:%M:%S")
-            observed.outage_message = observed.outage_message or f"No response since {now}: {error}"
+            observed_pool.outage_message = (
+                observed_pool.outage_message or f"No response since {now}: {error}"
+            )
         on_change()
         rest_s = max(_POLL_INTERVAL_S, _IDLE_FACTOR * (time.monotonic() - begun_s))
         with suppress(TimeoutError):
@@ -76,15 +81,15 @@ async def _fetch_queue(client: AsyncClient, feature: str) -> list[QueuedView]:
 
 
 async def stream_events(
-    client: AsyncClient, observed: ObservedPool, changed: Callable[[], None]
+    client: AsyncClient, observed_pool: ObservedPool, changed: Callable[[], None]
 ) -> None:
     """Record the pool's events as they arrive, reconnecting after an outage."""
     last = _INITIAL_EVENTS
     while True:
         try:
-            observed.denials.extend(reversed(await client.denials()))
+            observed_pool.denials.extend(reversed(await client.denials()))
             async for event in client.events(last=last):
-                observed.record_event(event)
+                observed_pool.record_event(event)
                 changed()
         except PoolUnavailable:
             last = 0

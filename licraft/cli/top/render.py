@@ -68,12 +68,12 @@ client sends about three heartbeats a minute."""
 _HIGHLIGHTED_EVENTS = (EventKind.DENIED, EventKind.EXPIRED, EventKind.REVOKED)
 
 
-def visible_features(observed: ObservedPool, ui: UiState) -> list[FeatureView]:
+def visible_features(observed_pool: ObservedPool, ui: UiState) -> list[FeatureView]:
     """Return the features that match the search, in the selected sort order."""
-    denied, order = observed.count_recent_denials(), SORT_ORDERS[ui.order]
+    denied, order = observed_pool.count_recent_denials(), SORT_ORDERS[ui.order]
     found = [
         feature
-        for feature in observed.features
+        for feature in observed_pool.features
         if any(
             ui.search.lower() in name.lower()
             for name in (feature.feature, *(product.name for product in feature.products or []))
@@ -82,11 +82,11 @@ def visible_features(observed: ObservedPool, ui: UiState) -> list[FeatureView]:
     return sorted(found, key=lambda feature: order(feature, denied))
 
 
-def visible_holders(observed: ObservedPool, ui: UiState) -> list[AuthorizationView]:
+def visible_holders(observed_pool: ObservedPool, ui: UiState) -> list[AuthorizationView]:
     """Return the checkouts of the viewed feature that match the search, oldest first."""
     return [
         h
-        for h in observed.holders
+        for h in observed_pool.holders
         if ui.feature in (h.feature, (h.product or h).feature) and _matches_search(h, ui)
     ]
 
@@ -96,29 +96,31 @@ def _matches_search(row: AuthorizationView | QueuedView, ui: UiState) -> bool:
     return fold_name(ui.search) in fold_name(f"{client.user} {client.host} {client.app}{product}")
 
 
-def visible_row_keys(observed: ObservedPool, ui: UiState) -> list[str]:
+def visible_row_keys(observed_pool: ObservedPool, ui: UiState) -> list[str]:
     """Return the feature name or checkout id of each table row, for `UiState.handle_key`."""
     if ui.feature:
-        return [holder.id for holder in visible_holders(observed, ui)]
-    return [feature.feature for feature in visible_features(observed, ui)]
+        return [holder.id for holder in visible_holders(observed_pool, ui)]
+    return [feature.feature for feature in visible_features(observed_pool, ui)]
 
 
-def render_screen(observed: ObservedPool, ui: UiState, columns: int, lines: int) -> list[Text]:
+def render_screen(observed_pool: ObservedPool, ui: UiState, columns: int, lines: int) -> list[Text]:
     """Render the summary, main table, recent events and key hints in at most `lines` lines."""
     if ui.show_help:
         return [Text(line) for line in [*_HELP.splitlines(), "", "Press any key to go back"]][
             :lines
         ]
-    top = _render_header(observed, ui)[: 3 if lines >= 8 else 1]
-    events = _render_events(observed, ui, max(0, (lines - len(top) - 2) // 3) if lines >= 14 else 0)
+    top = _render_header(observed_pool, ui)[: 3 if lines >= 8 else 1]
+    events = _render_events(
+        observed_pool, ui, max(0, (lines - len(top) - 2) // 3) if lines >= 14 else 0
+    )
     room = lines - len(top) - len(events) - 1
     if ui.feature:
-        prices = _render_product_table(observed, ui, columns, room // 2)
-        queue = _render_queue_table(observed, ui, columns, (room - len(prices)) // 2)
-        holders = _render_holder_table(observed, ui, columns, room - len(prices) - len(queue))
+        prices = _render_product_table(observed_pool, ui, columns, room // 2)
+        queue = _render_queue_table(observed_pool, ui, columns, (room - len(prices)) // 2)
+        holders = _render_holder_table(observed_pool, ui, columns, room - len(prices) - len(queue))
         table = [*prices, *holders, *queue]
     else:
-        table = _render_feature_table(observed, ui, columns, room)
+        table = _render_feature_table(observed_pool, ui, columns, room)
     blank = [Text()] * (room - len(table))
     keys = Text(_FEATURE_KEY_HINTS if ui.feature else _OVERVIEW_KEY_HINTS, style="dim")
     if ui.is_typing_search:
@@ -126,31 +128,31 @@ def render_screen(observed: ObservedPool, ui: UiState, columns: int, lines: int)
     return [*top, *table, *blank, *events, keys][:lines]
 
 
-def _render_header(observed: ObservedPool, ui: UiState) -> list[Text]:
+def _render_header(observed_pool: ObservedPool, ui: UiState) -> list[Text]:
     """Render the summary of the pool or of the viewed feature, and the active search."""
-    if observed.outage_message:
-        first = Text(sanitize_for_terminal(observed.outage_message), style="bold red")
+    if observed_pool.outage_message:
+        first = Text(sanitize_for_terminal(observed_pool.outage_message), style="bold red")
     else:
-        well = not collect_alerts(observed.pool) and not any(
-            map(count_needed_seats, observed.features)
+        well = not collect_alerts(observed_pool.pool) and not any(
+            map(count_needed_seats, observed_pool.features)
         )
         first = Text(
-            sanitize_for_terminal(format_pool_summary(observed.pool, observed.features)),
+            sanitize_for_terminal(format_pool_summary(observed_pool.pool, observed_pool.features)),
             style="bold" if well else "bold yellow",
         )
-    about = f"pool {observed.pool.shown_as or observed.pool.pool}, sorted by {ui.order}"
-    if observed.pool.site:
-        about = f"site {observed.pool.site} of {observed.pool.parent}, {about}"
+    about = f"pool {observed_pool.pool.shown_as or observed_pool.pool.pool}, sorted by {ui.order}"
+    if observed_pool.pool.site:
+        about = f"site {observed_pool.pool.site} of {observed_pool.pool.parent}, {about}"
     if ui.feature:
-        about = _summarize_feature(ui.feature, observed)
+        about = _summarize_feature(ui.feature, observed_pool)
     if ui.search and not ui.is_typing_search:
         about += f", matching {ui.search!r}"
     return [first, Text(sanitize_for_terminal(about), style="dim"), Text()]
 
 
-def _summarize_feature(name: str, observed: ObservedPool) -> str:
+def _summarize_feature(name: str, observed_pool: ObservedPool) -> str:
     """Return a one-line summary of a feature's seat counts."""
-    found = next((feature for feature in observed.features if feature.feature == name), None)
+    found = next((feature for feature in observed_pool.features if feature.feature == name), None)
     if found is None:
         return f"{name}: no longer in the license"
     waits = f", {count_needed_seats(found)} needed" if count_needed_seats(found) else ""
@@ -165,11 +167,13 @@ def _summarize_feature(name: str, observed: ObservedPool) -> str:
 
 
 def _render_feature_table(
-    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
+    observed_pool: ObservedPool, ui: UiState, columns: int, max_rows: int
 ) -> list[Text]:
-    denied = observed.count_recent_denials()
-    omitted = list_omitted_site_columns(observed.features)
-    limit = name_heading("SEATS", (each.seat_counts.unit != SEAT for each in observed.features))
+    denied = observed_pool.count_recent_denials()
+    omitted = list_omitted_site_columns(observed_pool.features)
+    limit = name_heading(
+        "SEATS", (each.seat_counts.unit != SEAT for each in observed_pool.features)
+    )
     table: dict[str, Callable[[FeatureView], object]] = {
         "FEATURE": lambda feature: feature.feature,
         "": _render_usage_bar,
@@ -184,18 +188,18 @@ def _render_feature_table(
         "STATUS": lambda feature: "" if feature.status == "valid" else feature.status,
         "PRODUCTS": lambda feature: _summarize_products(feature, ui),
     }
-    if not any(feature.products for feature in observed.features):
+    if not any(feature.products for feature in observed_pool.features):
         del table["PRODUCTS"]
-    if not any(map(count_reserved_seats, observed.features)):
+    if not any(map(count_reserved_seats, observed_pool.features)):
         del table["RESERVED"]
     if not any(
         count_blocked_requests(f) or count_waiting_requests(f) != count_needed_seats(f)
-        for f in observed.features
+        for f in observed_pool.features
     ):
         del table["QUEUE"]
     spare = ("STATUS", "", "DENIED", "PRODUCTS")
     optional = (*spare, *_SITE_COLUMNS, limit, "NEEDED", "QUEUE", "RESERVED", "IN USE")
-    found = visible_features(observed, ui)
+    found = visible_features(observed_pool, ui)
     chosen = ui.selected_row([feature.feature for feature in found])
     return _render_table(
         table, found, lambda f: f.feature == chosen, _feature_color, optional, columns, max_rows
@@ -215,7 +219,7 @@ def _summarize_products(feature: FeatureView, ui: UiState) -> str:
 
 
 def _render_product_table(
-    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
+    observed_pool: ObservedPool, ui: UiState, columns: int, max_rows: int
 ) -> list[Text]:
     """Render the prices that the viewed feature has a part in, followed by a blank line.
 
@@ -223,7 +227,7 @@ def _render_product_table(
     """
     found = [
         product
-        for feature in observed.features
+        for feature in observed_pool.features
         if feature.feature == ui.feature
         for product in (*(feature.products or []), *(feature.prices or []))
     ]
@@ -251,12 +255,12 @@ def _select_count_columns(
 
 
 def _render_holder_table(
-    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
+    observed_pool: ObservedPool, ui: UiState, columns: int, max_rows: int
 ) -> list[Text]:
     table: Columns[AuthorizationView] = {
         "USER": lambda holder: holder.client.user,
         "HOST": lambda holder: holder.client.host,
-        **_select_count_columns(observed.holders),
+        **_select_count_columns(observed_pool.holders),
         "HELD FOR": lambda holder: format_age(holder.granted_at),
         "LAST SEEN": lambda holder: format_age(holder.last_heartbeat),
         "APP": lambda holder: holder.client.app,
@@ -264,8 +268,8 @@ def _render_holder_table(
         "ID": lambda holder: holder.id,
     }
     optional = ("ID", "SERVER", "APP", "LAST SEEN", "SEATS", "HOST")
-    found = visible_holders(observed, ui)
-    if observed.holders_feature != ui.feature:
+    found = visible_holders(observed_pool, ui)
+    if observed_pool.holders_feature != ui.feature:
         return []  # The holders have not been fetched yet.
     if not found:
         return [Text("No holders match the search" if ui.search else "Nobody holds a seat")][
@@ -278,7 +282,7 @@ def _render_holder_table(
 
 
 def _render_queue_table(
-    observed: ObservedPool, ui: UiState, columns: int, max_rows: int
+    observed_pool: ObservedPool, ui: UiState, columns: int, max_rows: int
 ) -> list[Text]:
     """Render the table of requests that are waiting for the selected feature.
 
@@ -289,13 +293,13 @@ def _render_queue_table(
         "QUEUE": lambda request: request.place,
         "USER": lambda request: request.client.user,
         "HOST": lambda request: request.client.host,
-        **_select_count_columns(observed.queue),
+        **_select_count_columns(observed_pool.queue),
         "WAITING": lambda request: format_age(request.since),
         "REASON": lambda request: format_wait_reason(request.reason),
     }
     # A request for a product may also stand in the queues of the features that can pay for it.
-    found = [r for r in observed.queue if r.feature == ui.feature and _matches_search(r, ui)]
-    if observed.holders_feature != ui.feature or not found or max_rows < 3:
+    found = [r for r in observed_pool.queue if r.feature == ui.feature and _matches_search(r, ui)]
+    if observed_pool.holders_feature != ui.feature or not found or max_rows < 3:
         return []
     optional = ("HOST", "SEATS", "WAITING")
     return [
@@ -352,17 +356,17 @@ def _render_table(
     return lines[: max(0, max_lines)]
 
 
-def _render_events(observed: ObservedPool, ui: UiState, max_rows: int) -> list[Text]:
+def _render_events(observed_pool: ObservedPool, ui: UiState, max_rows: int) -> list[Text]:
     """Render a heading and the most recent events, newest first."""
     if max_rows < 2:
         return []
     found: list[PoolEvent] = []
-    for event in reversed(observed.denials if ui.denials_only else observed.events):
+    for event in reversed(observed_pool.denials if ui.denials_only else observed_pool.events):
         if len(found) == max_rows - 1:
             break
         if event.is_about(ui.feature):
             found.append(event)
-    units = {each.feature: each.seat_counts.unit for each in observed.features}
+    units = {each.feature: each.seat_counts.unit for each in observed_pool.features}
     head = "DENIALS" if ui.denials_only else "RECENT ACTIVITY"
     return [
         Text(head, style="dim"),

@@ -61,17 +61,19 @@ class LeaseRoom:
     """The headroom that `other_claims` leave in the classes of one feature that are `sold`."""
 
     def __init__(
-        self, state: PoolState, sold: Sequence[ClassSeats], other_claims: QuotaState
+        self, state: PoolState, sold_classes: Sequence[ClassSeats], other_claims: QuotaState
     ) -> None:
         self._state, self._other_claims = state, other_claims
-        self._sold = sorted(sold, key=lambda each: _reach(each.seat_class))
-        self._versions = _count_by_version(self._sold)
+        self._sold_classes = sorted(sold_classes, key=lambda each: _reach(each.seat_class))
+        self._versions = _count_by_version(self._sold_classes)
 
     def count(self, seat_class: SeatClass) -> int:
         """Return the most seats of a class that a claim can have."""
         licensed, provable, foreign = Counter[str](), Counter[str](), Counter[str]()
         # Seats under codes that are gone are charged to the first terms that have room.
-        for each in sorted(self._sold, key=lambda each: each.seat_class.terms == seat_class.terms):
+        for each in sorted(
+            self._sold_classes, key=lambda each: each.seat_class.terms == seat_class.terms
+        ):
             its = each.seat_class
             licensed[its.terms] += each.count
             if seat_class.is_bound and its.is_bound and its.signer == seat_class.signer:
@@ -97,7 +99,11 @@ class LeaseRoom:
         seats = FeatureSeats(feature, versions=self._versions)
         rooms = (quota.headroom for quota in iter_quotas(self._state, claim, other_claims, seats))
         return max(
-            0, min(sum(each.count for each in self._sold if each.seat_class == seat_class), *rooms)
+            0,
+            min(
+                sum(each.count for each in self._sold_classes if each.seat_class == seat_class),
+                *rooms,
+            ),
         )
 
     def add(self, seat_class: SeatClass, count: int) -> None:
@@ -124,32 +130,39 @@ def _count_by_version(oldest_first: Sequence[ClassSeats]) -> SeatsByVersion:
 
 
 def admit_offer(
-    state: PoolState, sold: Sequence[ClassSeats], held_seats: HeldSeats, offer: Mapping[str, int]
+    state: PoolState,
+    sold_classes: Sequence[ClassSeats],
+    held_seats: HeldSeats,
+    offer: Mapping[str, int],
 ) -> Counter[str]:
     """Return the part of an offer, by class ID, that fits in place of `held_seats`."""
-    classes = [each.seat_class for each in sold if each.seat_class.id in offer]
-    if len(sold) < 2 or not classes:  # The allocation table protects the total.
+    classes = [each.seat_class for each in sold_classes if each.seat_class.id in offer]
+    if len(sold_classes) < 2 or not classes:  # The allocation table protects the total.
         return +Counter({each.id: offer[each.id] for each in classes})
-    lease_room = LeaseRoom(state, sold, count_other_claims(state, classes[0].feature, held_seats))
+    lease_room = LeaseRoom(
+        state, sold_classes, count_other_claims(state, classes[0].feature, held_seats)
+    )
     return +Counter({each.id: lease_room.take(each, offer[each.id]) for each in classes})
 
 
 def move_to_sold_classes(
-    state: PoolState, sold: Sequence[ClassSeats], held_seats: HeldSeats
+    state: PoolState, sold_classes: Sequence[ClassSeats], held_seats: HeldSeats
 ) -> HeldSeats:
     """Move the seats whose codes are gone to other classes. Those that find no room stay."""
-    if len(sold) == 1:
-        return {sold[0].seat_class: sum(held_seats.values())}
-    gone = held_seats.keys() - {each.seat_class for each in sold}
-    if not (sold and gone and has_complete_counters(state, sold[0].seat_class.feature)):
+    if len(sold_classes) == 1:
+        return {sold_classes[0].seat_class: sum(held_seats.values())}
+    gone = held_seats.keys() - {each.seat_class for each in sold_classes}
+    if not (
+        sold_classes and gone and has_complete_counters(state, sold_classes[0].seat_class.feature)
+    ):
         return held_seats
     staying = {old: count for old, count in held_seats.items() if old in gone}
     lease_room = LeaseRoom(
-        state, sold, count_other_claims(state, sold[0].seat_class.feature, staying)
+        state, sold_classes, count_other_claims(state, sold_classes[0].seat_class.feature, staying)
     )
     moved = Counter(held_seats)
     for old in most_demanding_first(gone):
-        for new in list_successors(old, sold):
+        for new in list_successors(old, sold_classes):
             count = lease_room.take(new, moved[old])
             moved.update({old: -count, new: count})
     return +moved
@@ -171,14 +184,14 @@ def most_demanding_first(classes: Iterable[SeatClass]) -> list[SeatClass]:
     return sorted(classes, key=lambda each: (_reach(each), each.is_bound, each.id), reverse=True)
 
 
-def list_successors(old: SeatClass, sold: Sequence[ClassSeats]) -> list[SeatClass]:
+def list_successors(old: SeatClass, sold_classes: Sequence[ClassSeats]) -> list[SeatClass]:
     """Return the classes that can take over seats, best first.
 
     Their holders may need the options, the signer and the version, so each of these can change
     only if it is no longer sold.
     """
     terms = parse_terms(old.terms)
-    found = [each.seat_class for each in sorted(sold, key=lambda each: -each.count)]
+    found = [each.seat_class for each in sorted(sold_classes, key=lambda each: -each.count)]
     found = [new for new in found if parse_terms(new.terms).options == terms.options] or found
     if old.is_bound:
         found = [new for new in found if new.is_bound and new.signer == old.signer] or found

@@ -97,16 +97,22 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     return CommandOutcome(CommandEffect.DONE, state.index) if parts else DONE
 
 
-def _restore_settings(state: PoolState, saved: PoolState, events: list[Event]) -> None:
+def _restore_settings(state: PoolState, saved_state: PoolState, events: list[Event]) -> None:
     """Apply the pool-wide settings of a backup."""
-    ttl_s, contacts = saved.ttl_s if saved.ttl_index else None, tuple(saved.contacts.items())
+    ttl_s, contacts = (
+        saved_state.ttl_s if saved_state.ttl_index else None,
+        tuple(saved_state.contacts.items()),
+    )
     if state.version >= RestorePart.SINCE and ttl_s and ttl_s < LEASES_PER_TTL * state.lease_s:
         ttl_s = None  # The new pool has a longer lease; the other settings still apply.
-    public, notices = (saved.public, saved.public_names), (saved.muted, saved.mail_to)
-    settings = SetPool(ttl_s, saved.shown_as, contacts, *public, *notices)
+    public, notices = (
+        (saved_state.public, saved_state.public_names),
+        (saved_state.muted, saved_state.mail_to),
+    )
+    settings = SetPool(ttl_s, saved_state.shown_as, contacts, *public, *notices)
     update_pool_settings(state, settings, events)
     if state.version >= SetOldCa.SINCE:
-        set_old_ca_expiry(state, SetOldCa(saved.old_ca_expires), events)
+        set_old_ca_expiry(state, SetOldCa(saved_state.old_ca_expires), events)
 
 
 @rule_for(RestorePart)
@@ -154,38 +160,41 @@ def restore_backup_part(
     return DONE
 
 
-def _restore_named_users(state: PoolState, saved: PoolState) -> None:
-    add_named_users(state.named_users, saved.named_users)
-    for feature in saved.named_users:
+def _restore_named_users(state: PoolState, saved_state: PoolState) -> None:
+    add_named_users(state.named_users, saved_state.named_users)
+    for feature in saved_state.named_users:
         upgrade_keys(state.named_users[feature], state.version)
-    if saved.named_users:
+    if saved_state.named_users:
         state.named_users_due_s = 1  # The next tick of the pool clock finds the removed users.
 
 
-def _are_valid_named_users(saved: PoolState) -> bool:
+def _are_valid_named_users(saved_state: PoolState) -> bool:
     return all(
         is_valid_user_key(name) and 0 <= time_s <= MAX_TIMESTAMP_S
-        for names in saved.named_users.values()
+        for names in saved_state.named_users.values()
         for name, user in names.users.items()
         for time_s in (user.assigned_s, user.first_used_s, user.reassign_at_s, user.free_at_s)
     )
 
 
-def is_restorable(saved: PoolState, version: int = LATEST_STATE_VERSION) -> bool:
+def is_restorable(saved_state: PoolState, version: int = LATEST_STATE_VERSION) -> bool:
     """Return whether a backup is consistent enough to have come from a real pool."""
-    times = saved.ldap.synced_s, *(group.synced_s for group in saved.ldap.groups.values())
+    times = (
+        saved_state.ldap.synced_s,
+        *(group.synced_s for group in saved_state.ldap.groups.values()),
+    )
     return (
-        not check_invariants(saved)
+        not check_invariants(saved_state)
         and all(0 <= time_s <= MAX_TIMESTAMP_S for time_s in times)
-        and are_pool_held_seats_consistent(saved)
-        and _are_valid_named_users(saved)
-        and are_valid_sites(saved.sites)
-        and 0 <= saved.time_s <= MAX_TIMESTAMP_S
-        and _are_valid_feature_settings(saved.table.features, version)
+        and are_pool_held_seats_consistent(saved_state)
+        and _are_valid_named_users(saved_state)
+        and are_valid_sites(saved_state.sites)
+        and 0 <= saved_state.time_s <= MAX_TIMESTAMP_S
+        and _are_valid_feature_settings(saved_state.table.features, version)
     )
 
 
-def _select_ancestors(state: PoolState, saved: PoolState) -> tuple[PoolInstance, ...]:
+def _select_ancestors(state: PoolState, saved_state: PoolState) -> tuple[PoolInstance, ...]:
     """Return the instances in a backup, except malformed ones and the restored pool itself.
 
     They only inform the vendor, so they are no reason to refuse a restore.
@@ -193,7 +202,7 @@ def _select_ancestors(state: PoolState, saved: PoolState) -> tuple[PoolInstance,
     own = [each.id for each in state.instances[-1:]]
     return tuple(
         each
-        for each in saved.ancestors
+        for each in saved_state.ancestors
         if each.id not in own
         and re.fullmatch("[0-9a-f]{12}", each.id)
         and all(0 <= time_s <= MAX_TIMESTAMP_S for time_s in (each.backup_s, each.restored_s))

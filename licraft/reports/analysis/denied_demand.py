@@ -38,10 +38,10 @@ class DeniedDemand(NamedTuple):
 class DeniedDemandEstimator:
     """Converts denials into demand. Create it when `tables` is complete."""
 
-    def __init__(self, tables: UsageTables) -> None:
-        self._tables = tables
+    def __init__(self, usage_tables: UsageTables) -> None:
+        self._usage_tables = usage_tables
         numbers = defaultdict[tuple[str, ...], int](count().__next__)
-        keys = map(_requester_key, tables.list_requesters())
+        keys = map(_requester_key, usage_tables.list_requesters())
         self._requesters = np.fromiter((numbers[k] if k else _UNKNOWN for k in keys), np.int64)
         """For each client, a number that is the same however its user and host are spelled."""
 
@@ -50,7 +50,7 @@ class DeniedDemandEstimator:
 
         `usual_ms` has the median checkout duration for each denial.
         """
-        rows = np.flatnonzero(denials.reason == self._tables.reasons["no_seats"])
+        rows = np.flatnonzero(denials.reason == self._usage_tables.reasons["no_seats"])
         streak, until = self._find_streaks(feature, denials.client[rows], denials.next_grant[rows])
         order = np.lexsort((denials.asked[rows], streak))
         streak, until, rows = streak[order], until[order], rows[order]
@@ -69,8 +69,8 @@ class DeniedDemandEstimator:
     ) -> tuple[Integers, Integers]:
         """Return a number for the streak of each denial, and the time at which the streak ends."""
         requesters = self._requesters[clients]
-        until = np.full(len(clients), self._tables.length_ms, np.int64)
-        granted, times = self._tables.read_grants(feature)
+        until = np.full(len(clients), self._usage_tables.length_ms, np.int64)
+        granted, times = self._usage_tables.read_grants(feature)
         # In this order, a denial is followed by the next grant to its requester, if there is one.
         grants = self._requesters[granted] << _ROW_BITS | np.arange(len(granted))
         grants = np.append(grants, np.iinfo(np.int64).max)

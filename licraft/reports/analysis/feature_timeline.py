@@ -68,7 +68,7 @@ class FeatureTimeline:
 
     def __init__(
         self,
-        tables: UsageTables,
+        usage_tables: UsageTables,
         feature: str,
         checkouts: Iterable[Checkouts],
         month_starts: Sequence[int],
@@ -79,7 +79,7 @@ class FeatureTimeline:
 
         If `product` is given, `checkouts` must be only that product's.
         """
-        hours = -(-tables.length_ms // HOUR_MS)
+        hours = -(-usage_tables.length_ms // HOUR_MS)
         self.seat_ms_by_hour = np.zeros(hours, np.int64)
         self.peak_by_hour = np.zeros(hours, np.int64)
         self.peak_demand_by_hour = np.zeros(hours, np.int64)
@@ -91,10 +91,13 @@ class FeatureTimeline:
         """The total seat time spent lingering after a checkin."""
         self.denied_demand: DeniedDemand | None = None
 
-        denials, loops = tables.read_denials(feature, product), tables.read_loops(feature, product)
+        denials, loops = (
+            usage_tables.read_denials(feature, product),
+            usage_tables.read_loops(feature, product),
+        )
         self.denials_by_hour = sum_by_index(denials.asked // HOUR_MS, denials.times, hours)
-        by_reason = sum_by_index(denials.reason, denials.times, len(tables.reasons))
-        names, totals = list(map(name_denial_reason, tables.reasons)), Counter[str]()
+        by_reason = sum_by_index(denials.reason, denials.times, len(usage_tables.reasons))
+        names, totals = list(map(name_denial_reason, usage_tables.reasons)), Counter[str]()
         for reason in dict.fromkeys(denials.reason.tolist()):
             totals[names[reason]] += int(by_reason[reason])
         self.denials_by_reason = dict(totals)
@@ -110,14 +113,14 @@ class FeatureTimeline:
             has_instants |= bool(batch.is_instant.any())
             self._add_checkouts(batch, common, usage, demand)
             durations.append(_list_durations_s(batch))
-            if feature in tables.products:
+            if feature in usage_tables.products:
                 clients.append(batch.client[batch.is_request])
-                self.waited += int(tables.find_capped(batch).sum())
+                self.waited += int(usage_tables.find_capped(batch).sum())
         self.granted_request_count = sum(map(len, durations)) + int(loops.times.sum())
         if "no_seats" in self.denials_by_reason:
             usual_ms = np.full(len(denials.asked), _find_median_ms(durations, loops.times))
-            if feature in tables.products:
-                _fill_in_product_medians(usual_ms, tables, denials, durations, clients, loops)
+            if feature in usage_tables.products:
+                _fill_in_product_medians(usual_ms, usage_tables, denials, durations, clients, loops)
             denied = self.denied_demand = estimator.estimate(feature, denials, usual_ms.clip(1))
             demand += (
                 _pack(denied.start, denied.seats, denied.seats > 0),
@@ -125,7 +128,7 @@ class FeatureTimeline:
             )
         del durations, clients
         if has_instants:
-            usage += self._cancel_false_overlaps(tables.read_checkouts(feature, product))
+            usage += self._cancel_false_overlaps(usage_tables.read_checkouts(feature, product))
 
         month_hours = list(pairwise([*(start // HOUR_MS for start in month_starts), hours]))
         deltas = _sort_deltas(common)
@@ -258,10 +261,10 @@ class _Sweep:
         return np.flatnonzero(self._deltas & 1 > 0)
 
 
-def median_duration_ms(tables: UsageTables, feature: str) -> int:
+def median_duration_ms(usage_tables: UsageTables, feature: str) -> int:
     """Return a feature's median checkout duration, rounded down to whole seconds."""
-    durations = list(map(_list_durations_s, tables.read_checkouts(feature)))
-    return _find_median_ms(durations, tables.read_loops(feature).times)
+    durations = list(map(_list_durations_s, usage_tables.read_checkouts(feature)))
+    return _find_median_ms(durations, usage_tables.read_loops(feature).times)
 
 
 def sum_by_index(indexes: Integers, values: Integers, length: int) -> Integers:
@@ -284,14 +287,14 @@ def _list_durations_s(checkouts: Checkouts) -> Integers:
 
 def _fill_in_product_medians(
     usual_ms: Integers,
-    tables: UsageTables,
+    usage_tables: UsageTables,
     denials: Denials,
     durations_s: Sequence[Integers],
     clients: Sequence[Integers],
     loops: Loops,
 ) -> None:
     """Set each denial's `usual_ms` to the median of its product, if that has been checked out."""
-    of_client = tables.product_index.of_client
+    of_client = usage_tables.product_index.of_client
     products = [of_client[some] for some in clients]
     denied, looped = of_client[denials.client], of_client[loops.client]
     for product in np.unique(denied).tolist():

@@ -23,15 +23,15 @@ class GroupAggregator:
 
     def __init__(
         self,
-        tables: UsageTables,
+        usage_tables: UsageTables,
         features: Iterable[str],
         group_by: GroupingKey,
         unify_names: NameUnifier | None,
     ) -> None:
-        """Assign the clients of `features` to their groups. `tables` must be complete."""
-        self._tables = tables
-        self._clients = {feature: tables.list_clients(feature) for feature in features}
-        requesters = tables.list_requesters()
+        """Assign the clients of `features` to their groups. `usage_tables` must be complete."""
+        self._usage_tables = usage_tables
+        self._clients = {feature: usage_tables.list_clients(feature) for feature in features}
+        requesters = usage_tables.list_requesters()
         is_used = np.zeros(len(requesters), np.bool_)
         for some in self._clients.values():
             is_used[some] = True
@@ -41,7 +41,7 @@ class GroupAggregator:
             spellings = list(map(unify_names(set(spellings)).__getitem__, spellings))
         names = sorted(set(spellings))
         numbers = {name: number for number, name in enumerate(names)}
-        products, of_client = tables.product_index
+        products, of_client = usage_tables.product_index
         keys = np.fromiter(map(numbers.__getitem__, spellings), np.int64) * len(products)
         self._groups = np.zeros(len(requesters), np.int64)
         """The index of `_names` and `_products` for each client."""
@@ -51,7 +51,7 @@ class GroupAggregator:
 
     def summarize_feature(self, feature: str, checkouts: Iterable[Checkouts]) -> Iterable[UsageRow]:
         """Return a row for each group and product with events of a feature, the heaviest first."""
-        tables, groups, names = self._tables, self._groups, self._names
+        tables, groups, names = self._usage_tables, self._groups, self._names
         denials, loops = tables.read_denials(feature), tables.read_loops(feature)
         denied = sum_by_index(groups[denials.client], denials.times, len(names))
         requests = sum_by_index(groups[loops.client], loops.times, len(names))

@@ -24,7 +24,7 @@ _People = dict[tuple[str, str], int]
 
 def add_named_usage(
     usage: FeatureUsage,
-    tables: UsageTables,
+    usage_tables: UsageTables,
     changes: LicenseChangeLog,
     today: Mapping[str, NamedUserCounts] | None,
 ) -> None:
@@ -32,19 +32,23 @@ def add_named_usage(
     counts = None if today is None else today.get(usage.feature, NamedUserCounts(0, 0))
     history = changes.history_for(usage.feature, None)
     places, assigned = (counts.limit, counts.assigned) if counts else (history[0][1], None)
-    if not places and NO_PLACE not in tables.reasons:
+    if not places and NO_PLACE not in usage_tables.reasons:
         return
-    denials = tables.read_denials(usage.feature)
-    rows = denials.reason == tables.reasons.get(NO_PLACE, -1)
+    denials = usage_tables.read_denials(usage.feature)
+    rows = denials.reason == usage_tables.reasons.get(NO_PLACE, -1)
     if not places and not rows.any():
         return
-    denied = _find_last_times(tables, denials.client[rows], denials.asked[rows])
-    people = _count_people(tables, denied)
+    denied = _find_last_times(usage_tables, denials.client[rows], denials.asked[rows])
+    people = _count_people(usage_tables, denied)
     named = NamedUsage(places, assigned, people, int(denials.times[rows].sum()), None, None)
     if places and assigned is not None:
-        granted = _find_last_times(tables, *tables.read_grants(usage.feature)) if denied else {}
+        granted = (
+            _find_last_times(usage_tables, *usage_tables.read_grants(usage.feature))
+            if denied
+            else {}
+        )
         left_out = {who: at for who, at in denied.items() if granted.get(who, -1) < at}
-        named.needed = assigned + _count_people(tables, left_out)
+        named.needed = assigned + _count_people(usage_tables, left_out)
     elif places and denied:  # The log does not have the list, but it was full at that time.
         first = min(denied.values())
         named.needed = find_highest_count(history, first, first + 1) + people
@@ -54,8 +58,8 @@ def add_named_usage(
     usage.advice = "; ".join(filter(None, (format_place_advice(named), usage.advice)))
 
 
-def _find_last_times(tables: UsageTables, clients: Integers, times: Integers) -> _People:
-    requesters = tables.list_requesters()
+def _find_last_times(usage_tables: UsageTables, clients: Integers, times: Integers) -> _People:
+    requesters = usage_tables.list_requesters()
     latest = max_by_index(clients, times, len(requesters))
     found: _People = {}
     for client in np.unique(clients).tolist():
@@ -65,9 +69,11 @@ def _find_last_times(tables: UsageTables, clients: Integers, times: Integers) ->
     return found
 
 
-def _count_people(tables: UsageTables, people: _People) -> int:
+def _count_people(usage_tables: UsageTables, people: _People) -> int:
     """Count people. Pseudonyms change daily, so only those of the day with the most count."""
     days = Counter(
-        (tables.begin_ms + at) // (24 * HOUR_MS) for (user, _), at in people.items() if not user
+        (usage_tables.begin_ms + at) // (24 * HOUR_MS)
+        for (user, _), at in people.items()
+        if not user
     )
     return max([len(people) - days.total(), *days.values()])

@@ -22,31 +22,31 @@ from licraft.schema.usage_report import ProductUsage
 
 
 def summarize_products(
-    tables: UsageTables, feature: str, timeline: FeatureTimeline, busiest: range
+    usage_tables: UsageTables, feature: str, timeline: FeatureTimeline, busiest: range
 ) -> list[ProductUsage]:
     """Return a row for each product that was requested in the period, the heaviest usage first.
 
     Direct checkouts get a row too, so that the rows add up to the feature's figures. If there are
     no others, the result is empty. `busiest` is the time on which the recommendation is based.
     """
-    names, of_client = tables.product_index
+    names, of_client = usage_tables.product_index
     size = len(names)
-    denials, loops = tables.read_denials(feature), tables.read_loops(feature)
+    denials, loops = usage_tables.read_denials(feature), usage_tables.read_loops(feature)
     denied = sum_by_index(of_client[denials.client], denials.times, size)
-    at_cap = denials.times * (denials.reason == tables.reasons.get(CAP_REACHED, -1))
+    at_cap = denials.times * (denials.reason == usage_tables.reasons.get(CAP_REACHED, -1))
     capped = sum_by_index(of_client[denials.client], at_cap, size)
     requests = sum_by_index(of_client[loops.client], loops.times, size)
     unit_ms = sum_by_index(of_client[loops.client], loops.seats * loops.held, size)
     waited, unmet = np.zeros((2, size), np.int64)
     holds = []
-    for checkouts in tables.read_checkouts(feature):
+    for checkouts in usage_tables.read_checkouts(feature):
         product = of_client[checkouts.client]
         holds.append(checkouts.to_holds(product))
         np.add.at(unit_ms, product, checkouts.seats * (checkouts.end - checkouts.start))
         np.add.at(requests, product[checkouts.is_request], 1)
         for_units, for_cap = (
             (checkouts.asked < checkouts.start) & checkouts.is_request,
-            tables.find_capped(checkouts),
+            usage_tables.find_capped(checkouts),
         )
         np.add.at(waited, product[for_units | for_cap], 1)
         np.add.at(capped, product[for_cap], 1)
@@ -56,7 +56,7 @@ def summarize_products(
         rows = (demand.start >= busiest.start) & (demand.start < busiest.stop)
         np.add.at(unmet, of_client[demand.client[rows]], demand.seats[rows])
     peaks = np.maximum(
-        find_group_peaks(holds, size, tables.length_ms),
+        find_group_peaks(holds, size, usage_tables.length_ms),
         max_by_index(of_client[loops.client], loops.seats, size),
     )
     at_peak = _sum_units_at_peak(holds, timeline, size)

@@ -160,8 +160,10 @@ class UsageTables:
         are the duration of the whole checkout, and whether it is lingering.
         """
 
-    def add_summary(self, summary: LogSummary, spanning: SpanningCheckouts, site: str = "") -> None:
-        """Add the rows of the next summary in log order, with the ends of `spanning` checkouts."""
+    def add_summary(
+        self, summary: LogSummary, spanning_checkouts: SpanningCheckouts, site: str = ""
+    ) -> None:
+        """Add the next summary's rows in log order, with the ends of `spanning_checkouts`."""
         tables = {"grants": summary.grants, "denials": summary.denials, "loops": summary.loops}
         lines = zlib.decompress(summary.clients)
         if site:
@@ -173,15 +175,19 @@ class UsageTables:
             "reason": np.fromiter(map(self.reasons.__getitem__, summary.reasons), np.int64),
         }
         readers = {name: TableReader(table, numbers) for name, table in tables.items()}
-        readers["grants"].fill_in("duration", spanning.grant_row, spanning.duration)
-        readers["grants"].fill_in("is_paired", spanning.grant_row, np.ones_like(spanning.duration))
+        readers["grants"].fill_in(
+            "duration", spanning_checkouts.grant_row, spanning_checkouts.duration
+        )
+        readers["grants"].fill_in(
+            "is_paired", spanning_checkouts.grant_row, np.ones_like(spanning_checkouts.duration)
+        )
         self._parts.append(_Part(readers, self._denial_count, summary.denial_messages))
         self._denial_count += sum(summary.denials.rows_by_feature.values())
         self.features.update(*(table.rows_by_feature for table in tables.values()))
         for feature, product in summary.products:
             self.products[feature].add(product)
         if summary.first_ms < self.begin_ms + self.length_ms:
-            last_ms = summary.last_ms + int(spanning.duration.max(initial=0))
+            last_ms = summary.last_ms + int(spanning_checkouts.duration.max(initial=0))
             if self._in_period or last_ms >= self.begin_ms:
                 self._in_period += self._parts[self._next_part :]
             self._next_part = len(self._parts)

@@ -180,7 +180,7 @@ class CheckoutReplay(ABC):
         return max((unix_ms(times[-1]) for times in self._reclaims.values()), default=-1)
 
     def process_summary(
-        self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
+        self, summary: LogSummary, events: list[UsageEvent], spanning_checkouts: SpanningCheckouts
     ) -> None:
         """Process the other `events` of a summary. Its plain checkouts are outside the period."""
         self.process_events(events)

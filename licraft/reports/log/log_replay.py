@@ -50,7 +50,7 @@ class ReportBuilder(Protocol):
         """Return whether the report can do without the events of a summary's plain checkouts."""
 
     def process_summary(
-        self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
+        self, summary: LogSummary, events: list[UsageEvent], spanning_checkouts: SpanningCheckouts
     ) -> None:
         """Process a summary, its other `events`, and the checkouts that end in the next one."""
 

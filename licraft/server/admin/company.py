@@ -72,7 +72,7 @@ class CompanyHandlers:
     calls: SiteCalls
     views: PoolViews
     queue: PoolQueue
-    asks: ReleaseRequests
+    release_requests: ReleaseRequests
     changes: AdminChangeHandlers
     _queries: dict[bytes, asyncio.Task[_SiteResults[Any]]] = field(default_factory=dict)
     _busy_until_s: dict[bool, float] = field(default_factory=dict)
@@ -122,7 +122,7 @@ class CompanyHandlers:
         """List the recent release requests of all pools, newest first."""
         query, label = ListAsks(feature, user), company_lists.label_asks
         sites = await self._query(self._list_sites(), query, AskList, label, is_guest)
-        parts = [self.asks.list_active(feature, user), *sites.found.values()]
+        parts = [self.release_requests.list_active(feature, user), *sites.found.values()]
         asks = (release_request for part in parts for release_request in part.asks)
         return AskList(sorted(asks, key=attrgetter("time"), reverse=True), sites.unreached)
 

@@ -49,7 +49,7 @@ class ParentCallHandler:
     link: ParentLink
     views: PoolViews
     queue: PoolQueue
-    asks: ReleaseRequests
+    release_requests: ReleaseRequests
     changes: AdminChangeHandlers
     flush_ledger: Callable[[], None]
     _seen: set[str] = field(default_factory=set)
@@ -85,14 +85,14 @@ class ParentCallHandler:
             case ListWaiting(feature, limit):
                 return await self.queue.list_waiting(feature, "", min(limit, rows))
             case ListAsks(feature, user):
-                return AskList(self.asks.list_active(feature, user).asks[:rows])
+                return AskList(self.release_requests.list_active(feature, user).asks[:rows])
             case ReportUse():
                 return await self.link.report_use(CALL_S)
             case DescribeHolder(checkout):
                 return await self.changes.describe_checkout(checkout)
             case AskHolder(request, address):
                 CLIENT_ADDRESS.set(f"{address} at the parent")
-                return await self.asks.create(request)
+                return await self.release_requests.create(request)
             case RevokeCheckout(checkout, who, address):
                 REQUESTER.set(AdminRequester(f"{who} at the parent pool", address))
                 return await self.changes.revoke_checkout(checkout)

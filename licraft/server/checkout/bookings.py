@@ -237,14 +237,16 @@ class BookingManager:
         return await self._await_commit(future)
 
     def _on_seats_transferred(
-        self, checkouts: Sequence[LedgerCheckout], future: asyncio.Future[CommandOutcome]
+        self, checkouts: Sequence[LedgerCheckout], pending_outcome: asyncio.Future[CommandOutcome]
     ) -> None:
         """Emit checkin events for the temporary checkouts that gathered a booking's seats.
 
         This runs once the seats have been transferred from this server to the booking.
         """
-        if not future.cancelled() and future.exception() is None:
-            for checkout in checkouts if future.result().effect is CommandEffect.DONE else ():
+        if not pending_outcome.cancelled() and pending_outcome.exception() is None:
+            for checkout in (
+                checkouts if pending_outcome.result().effect is CommandEffect.DONE else ()
+            ):
                 self._events.record_checkout_end(checkout, EventKind.RETURNED)
 
     def _check_site_lease(self, features: Iterable[str], until_s: int) -> Problem | None:
@@ -436,10 +438,10 @@ class BookingManager:
         return outcome if isinstance(outcome, Problem) else None
 
     async def _await_commit(
-        self, future: asyncio.Future[CommandOutcome]
+        self, pending_outcome: asyncio.Future[CommandOutcome]
     ) -> CommandOutcome | Problem:
-        outcome = await wait_for_outcome(future)
-        if future.done() and (error := future.exception()) is not None:
+        outcome = await wait_for_outcome(pending_outcome)
+        if pending_outcome.done() and (error := pending_outcome.exception()) is not None:
             # It may say that a server is too old for bookings.
             return self._responses.failover_error(DenialCode.NO_QUORUM, str(error))
         return outcome or self._responses.commit_error()

@@ -180,19 +180,19 @@ class CheckoutHandler:
         client: ClientIdentity,
         plan: GrantPlan | Problem,
         options: AdmissionOptions,
-        term: CheckoutTerm | None,
+        checkout_term: CheckoutTerm | None,
         wait_s: float,
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
         """Deny or grant a request that has left the fast path, or pass it to the slow path."""
         if not isinstance(plan, GrantPlan) and not (plan.opens and wait_s):
             return self._deny(seat_request, plan)
         if (
-            response := self._grant_at_once(id, seat_request, client, plan, options, term)
+            response := self._grant_at_once(id, seat_request, client, plan, options, checkout_term)
         ) is not None:
             return 201, response
         seat_request = msgspec.structs.replace(seat_request, id=id)
         return self._acquire_single_feature(
-            AcquireRequest([seat_request], client, wait_s, options=options, term=term)
+            AcquireRequest([seat_request], client, wait_s, options=options, term=checkout_term)
         )
 
     def _grant_plain(
@@ -213,7 +213,7 @@ class CheckoutHandler:
         client: ClientIdentity,
         plan: GrantPlan | Problem,
         options: AdmissionOptions,
-        term: CheckoutTerm | None,
+        checkout_term: CheckoutTerm | None,
     ) -> Authorization | None:
         """Grant a request from memory, or return None if it has to wait or commit."""
         if not isinstance(plan, GrantPlan):
@@ -222,13 +222,15 @@ class CheckoutHandler:
         if not (is_fast_path or self._prepare_immediate_grant(id, request, plan, options)):
             return None
         queue = self._grants.queue(request.feature)
-        details = self._admission.build_token_details(request, term, options)
+        details = self._admission.build_token_details(request, checkout_term, options)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:
             self._claim_cache.end_use(id)
             return None
         self._borrower.borrow_if_needed(queue)
-        if is_fast_path or not (term or self._seat_modes.find_profile(request.feature).has_modes):
+        if is_fast_path or not (
+            checkout_term or self._seat_modes.find_profile(request.feature).has_modes
+        ):
             return self._responses.build_grant(granted, self._replicated.state.ttl_s)
         if options.may_share:
             self._seat_modes.sharing.start_sharing(granted, request.client)

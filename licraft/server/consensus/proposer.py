@@ -309,10 +309,10 @@ def _minimum_state_version(command: Command) -> int:
     return max(command.SINCE, unwrap_audited(command).SINCE)
 
 
-def _consume_exception(future: asyncio.Future[CommandOutcome]) -> None:
+def _consume_exception(pending_outcome: asyncio.Future[CommandOutcome]) -> None:
     """Retrieve a future's exception, so that asyncio does not log it as never retrieved."""
-    if not future.cancelled():
-        future.exception()
+    if not pending_outcome.cancelled():
+        pending_outcome.exception()
 
 
 async def wait_for_outcome(

@@ -73,9 +73,12 @@ class TablePublisher:
         if (command := self._table.build_publish_command(keys)) is None:
             return
 
-        def committed(future: asyncio.Future[CommandOutcome]) -> None:
+        def committed(pending_outcome: asyncio.Future[CommandOutcome]) -> None:
             self._committing = False
-            if future.exception() is not None or future.result().effect is not CommandEffect.DONE:
+            if (
+                pending_outcome.exception() is not None
+                or pending_outcome.result().effect is not CommandEffect.DONE
+            ):
                 changed.update(dict.fromkeys(keys))
 
         self._committing = True

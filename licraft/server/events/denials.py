@@ -232,7 +232,7 @@ class DenialTracker:
             **_describe_seats(request, refusal.paid),
         )
 
-    def _update_denials_from_event(self, stored: StoredEvent) -> None:
+    def _update_denials_from_event(self, stored_event: StoredEvent) -> None:
         """Update the denial statistics from an event of any server in the pool.
 
         A denial event is added to the recent denials.
@@ -240,7 +240,7 @@ class DenialTracker:
         An event may also show that a request refused here was later granted or refused elsewhere.
         This server's refusal was then not the final outcome, and is discarded.
         """
-        event = stored.event
+        event = stored_event.event
         if event.kind is EventKind.DENIED:
             self.recent.append(event)
         elif self._pending and event.kind in (EventKind.GRANTED, EventKind.REFUSED):

@@ -84,8 +84,8 @@ class QueueStats:
             return None
         return round(busy_s / sum(wait.seats for wait in waits), 2)
 
-    def _record_wait_or_checkout_duration(self, stored: StoredEvent) -> None:
-        event = stored.event
+    def _record_wait_or_checkout_duration(self, stored_event: StoredEvent) -> None:
+        event = stored_event.event
         if event.kind is EventKind.WAITING:
             self._non_competing.pop(event.client, None)
             if event.reason in NON_COMPETING_REASONS:

@@ -322,18 +322,18 @@ class StreamCursor:
         self._events = events
         self._context = events.count
 
-    def has_seen(self, stored: StoredEvent) -> bool:
+    def has_seen(self, stored_event: StoredEvent) -> bool:
         """Return whether the subscriber has already seen an event. Call this for events in stream
         order.
         """
-        server = stored.event.server
+        server = stored_event.event.server
         last = self._last.get(server)
         if last is None:
             return False
-        number = _parse_event_id(stored.event.id)
+        number = _parse_event_id(stored_event.event.id)
         # If a clock was set back, a later process has a lower start time. Its events are the ones
         # that arrive after the cursor was opened.
-        if number <= last and (number[0] == last[0] or stored.number <= self._context):
+        if number <= last and (number[0] == last[0] or stored_event.number <= self._context):
             return True
         del self._last[server]  # All later events from this server are new as well.
         return False

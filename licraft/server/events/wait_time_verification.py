@@ -78,12 +78,12 @@ class WaitTimeTracker:
             del self._observed[next(iter(self._observed))]
         return since_s
 
-    def _record_request_from_event(self, stored: StoredEvent) -> None:
+    def _record_request_from_event(self, stored_event: StoredEvent) -> None:
         """Note from an event that a client was already requesting seats earlier or elsewhere.
 
         The event comes from another server, or from this server before it restarted.
         """
-        event = stored.event
+        event = stored_event.event
         if event.client is None or not event.client.id:
             return
         asked = event.product or event

@@ -61,8 +61,8 @@ class NamedUserAlerts:
             )
             yield make_alert("named_users_full", text, **multi_feature_alert_params(features))
 
-    def _record_refusal(self, stored: StoredEvent) -> None:
-        event = stored.event
+    def _record_refusal(self, stored_event: StoredEvent) -> None:
+        event = stored_event.event
         if event.kind is not EventKind.REFUSED or event.reason != DenialCode.NOT_LICENSED:
             return
         names = self._context.state.named_users.get(event.feature)

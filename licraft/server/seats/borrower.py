@@ -198,12 +198,18 @@ class Borrower:
         future.add_done_callback(partial(self._on_borrow_committed, queue, queue.borrow))
 
     def _on_borrow_committed(
-        self, queue: FeatureQueue, borrow: LocalBorrow, future: asyncio.Future[CommandOutcome]
+        self,
+        queue: FeatureQueue,
+        borrow: LocalBorrow,
+        pending_outcome: asyncio.Future[CommandOutcome],
     ) -> None:
         """Handle the outcome of a proposed `Borrow` command."""
-        if queue.borrow is not borrow or not borrow.searching or future.cancelled():
+        if queue.borrow is not borrow or not borrow.searching or pending_outcome.cancelled():
             return
-        if future.exception() is not None or future.result().effect is not CommandEffect.DONE:
+        if (
+            pending_outcome.exception() is not None
+            or pending_outcome.result().effect is not CommandEffect.DONE
+        ):
             self._finish_seat_search(queue, borrow, exhausted=True)
             return
         borrow.committed = True

@@ -304,13 +304,13 @@ class CheckoutMover:
             if not event.adopted or event.server == self._server:
                 self._buffered_index = index
 
-    def is_ledger_complete(self, saved: SavedLedger) -> bool:
+    def is_ledger_complete(self, saved_ledger: SavedLedger) -> bool:
         """Return whether this server knows of every checkout that has moved to or from it.
 
         Each move must be either in the ledger saved on disk or buffered in memory.
         """
         me = self.state.servers[self._server]
-        known_index = max(saved.moved_index, self._buffered_index)
+        known_index = max(saved_ledger.moved_index, self._buffered_index)
         return not self._has_missed_moves and me.moved_index <= known_index
 
     def start_incarnation(self, adopted: tuple[str, ...], *, recalled: bool) -> None:

@@ -63,8 +63,8 @@ class PeerGrantTimes:
         moment = self._grant_times.pop(id, 0.0)
         return datetime.fromisoformat(moment).timestamp() if isinstance(moment, str) else moment
 
-    def _on_event(self, stored: StoredEvent) -> None:
-        event = stored.event
+    def _on_event(self, stored_event: StoredEvent) -> None:
+        event = stored_event.event
         if event.server == self._server:
             return
         if event.kind is EventKind.GRANTED:

@@ -639,29 +639,29 @@ class GrantManager:
         return saved if self._is_loaded_ledger_complete else None
 
     def start_incarnation(
-        self, incarnation: int, saved: SavedLedger | None, moved_index: int
+        self, incarnation: int, saved_ledger: SavedLedger | None, moved_index: int
     ) -> None:
-        """Begin a new period of service (incarnation) with the checkouts in `saved`.
+        """Begin a new period of service (incarnation) with the checkouts in `saved_ledger`.
 
         The ledger file for this period is started later by `maintain_ledger_file`, once the ledger
         is known to be complete.
         """
         if not self.incarnation:
-            unseen = saved is None and self._loaded_ledger.moved_index < moved_index
+            unseen = saved_ledger is None and self._loaded_ledger.moved_index < moved_index
             self.tombstones.start_incarnation(
                 incarnation, has_full_ledger=self._is_loaded_ledger_complete and not unseen
             )
-        for checkout in self._loaded_ledger.checkouts if saved is None else ():
+        for checkout in self._loaded_ledger.checkouts if saved_ledger is None else ():
             self.tombstones.mark_lost(checkout.id)
         self._loaded_ledger = _EMPTY_LEDGER
         self.incarnation = incarnation
         for queue in self.queues.values():
             queue.reset()
         self.moved_index = moved_index
-        self._ledger_file.prepare_for_incarnation(loaded=saved is not None)
+        self._ledger_file.prepare_for_incarnation(loaded=saved_ledger is not None)
         self._log_retry_timer.due_s = float("-inf")
         now = self._clock.now()
-        for checkout in saved.checkouts if saved is not None else ():
+        for checkout in saved_ledger.checkouts if saved_ledger is not None else ():
             self.ledger.grant(checkout, now)
 
     def drop_all_checkouts(self) -> None:

@@ -17,7 +17,7 @@ from licraft.core.log.commands import OfferSeats
 from licraft.server.consensus.replicated_state import ReplicatedState
 
 UNADVERTISED = -1
-"""The `SeatOffer.made_at` of a seat that a request knows of without an announcement."""
+"""The `SeatOffer.log_index` of a seat that a request knows of without an announcement."""
 
 
 class SeatOffer(NamedTuple):
@@ -28,7 +28,7 @@ class SeatOffer(NamedTuple):
 
     server: str
     group: str
-    made_at: int
+    log_index: int
     is_at_limit: bool = False
     """Whether the requester has reached a limit. It tries the offer again when that changes."""
 

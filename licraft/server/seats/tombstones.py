@@ -300,9 +300,9 @@ class Tombstones:
             _TombstoneCoverage(dict(self._covered_from), self._generation_started_s)
         )
 
-    def _on_event(self, stored: StoredEvent) -> None:
+    def _on_event(self, stored_event: StoredEvent) -> None:
         """Update the tombstones when a checkout on any server ends or starts again."""
-        event, own = stored.event, stored.event.server == self._server
+        event, own = stored_event.event, stored_event.event.server == self._server
         client_key = (event.client.id if event.client else "") or _ANONYMOUS
         noted = f"{event.checkout} {client_key}"
         if event.kind in _FINAL_END_EVENTS:

@@ -32,10 +32,12 @@ def propose_seat_transfer(
 
 
 def _report_transfer_outcome_if_known(
-    settle: Callable[[CommandEffect | None], None], future: asyncio.Future[CommandOutcome]
+    settle: Callable[[CommandEffect | None], None], pending_outcome: asyncio.Future[CommandOutcome]
 ) -> None:
-    if not future.cancelled() and not isinstance(future.exception(), OutcomeUnknown):
-        settle(future.result().effect if future.exception() is None else None)
+    if not pending_outcome.cancelled() and not isinstance(
+        pending_outcome.exception(), OutcomeUnknown
+    ):
+        settle(pending_outcome.result().effect if pending_outcome.exception() is None else None)
 
 
 def transfer_checkouts(

@@ -123,10 +123,10 @@ class UsageUploader:
         ):
             context.tasks.start(self._try_upload(uplink.serial), self)
 
-    def _note_event(self, stored: StoredEvent) -> None:
-        if stored.event.kind in COPIED_KINDS:
+    def _note_event(self, stored_event: StoredEvent) -> None:
+        if stored_event.event.kind in COPIED_KINDS:
             self._event_s = self._context.now()
-            if stored.event.kind != EventKind.DENIED:
+            if stored_event.event.kind != EventKind.DENIED:
                 self._use_s = self._event_s
 
     async def _try_upload(self, serial: int) -> None:

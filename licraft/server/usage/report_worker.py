@@ -111,7 +111,7 @@ def _fill_report(
         current_checkouts=current_checkouts,
     )
     for counted, products in job.products.items():
-        usage.tables.products[counted].update(products)
+        usage.usage_tables.products[counted].update(products)
     log = _replay_logs(job, usage, period, sites, begin, on_progress)
     if job.parent or days.site:
         result.is_partial = True
@@ -135,7 +135,7 @@ def _fill_report(
     if any(feature_usage.products for feature_usage in report.features):
         result.products_csv = render_product_csv(report)
     result.denials = (
-        build_denial_report(usage.tables, denied) if denied.begin < denied.end else None
+        build_denial_report(usage.usage_tables, denied) if denied.begin < denied.end else None
     )
 
 

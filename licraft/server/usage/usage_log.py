@@ -121,13 +121,13 @@ class UsageLog:
             self._due_s = loop.time() + PAUSE_S
             self._writing = log_task_failure(loop.create_task(self._write_new_events()))
 
-    def _schedule_write_for_waiting_event(self, stored: StoredEvent) -> None:
+    def _schedule_write_for_waiting_event(self, stored_event: StoredEvent) -> None:
         """Schedule an early write to disk when a request starts to wait.
 
         If this server restarts, it needs the `waiting` event to verify how long the client has
         waited.
         """
-        if stored.event.kind is EventKind.WAITING and not self._alert:
+        if stored_event.event.kind is EventKind.WAITING and not self._alert:
             self._due_s = min(self._due_s, asyncio.get_running_loop().time() + SOON_S)
 
     async def close(self) -> None:

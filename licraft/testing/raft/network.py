@@ -88,18 +88,18 @@ class SimulatedLink:
     )
 
     def __init__(
-        self, process: SimulatedProcess, peer: str, wanted: Callable[[], bool] | None
+        self, process: SimulatedProcess, peer: str, is_still_wanted: Callable[[], bool] | None
     ) -> None:
         """Create a connection end.
 
-        After a disconnect, this end redials as long as `wanted()` is true. `wanted` is None for the
-        accepting end.
+        After a disconnect, this end redials as long as `is_still_wanted()` is true. It is None
+        for the accepting end.
         """
         self.process = process
         self.peer = peer
         self.peer_node: Any = None  # The Raft node that the peer named in its hello.
         self.direction = (process.name, peer)
-        self.wanted = wanted
+        self.wanted = is_still_wanted
         self.other: SimulatedLink | None = None
         self.ready = False
         self.closed = False
@@ -149,15 +149,17 @@ class SimulatedNetwork:
 
     # Called by processes.
 
-    def dial(self, process: SimulatedProcess, server: str, wanted: Callable[[], bool]) -> None:
+    def dial(
+        self, process: SimulatedProcess, server: str, is_still_wanted: Callable[[], bool]
+    ) -> None:
         """Connect to `server`, and reconnect after each failure while `wanted()` is true."""
-        if not process.alive or not wanted():
+        if not process.alive or not is_still_wanted():
             return
         acceptor = self.processes.get(server)
         if acceptor is None and self._is_reachable(process.name, server):
-            self.dial_later(process, server, wanted)  # Connection refused.
+            self.dial_later(process, server, is_still_wanted)  # Connection refused.
             return
-        link = SimulatedLink(process, server, wanted)
+        link = SimulatedLink(process, server, is_still_wanted)
         self.scheduler.after(CONNECT_S, process.run_action, partial(self._abort_dial, link))
         if acceptor is not None and self._is_reachable(process.name, server):
             delay_s = self.latency_s(link.direction)
@@ -166,13 +168,13 @@ class SimulatedNetwork:
             )
 
     def dial_later(
-        self, process: SimulatedProcess, server: str, wanted: Callable[[], bool]
+        self, process: SimulatedProcess, server: str, is_still_wanted: Callable[[], bool]
     ) -> None:
         """Retry a connection after a random delay."""
         self.scheduler.after(
             self._rng.uniform(*RETRY_S),
             process.run_action,
-            partial(self.dial, process, server, wanted),
+            partial(self.dial, process, server, is_still_wanted),
         )
 
     def send_frames(self, link: SimulatedLink, frames: list[Frame]) -> None:

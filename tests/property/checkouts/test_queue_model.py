@@ -303,7 +303,7 @@ def _bookings_arrive_first(self, id, client, reason, waited_s=0.0, since=0):
 
 
 def _only_published_offers(self, attempt, plan):
-    return tuple(offer for offer in _untried(self, attempt, plan) if offer.made_at)
+    return tuple(offer for offer in _untried(self, attempt, plan) if offer.log_index)
 
 
 async def _always_first(self, attempt, group):

@@ -149,7 +149,7 @@ def compute_reports(replay, period, feature, by, held):
     history = CheckoutHistory(period, feature, current_checkouts=held)
     return (
         usage.build_report(by, {"cad": 5}, replay(usage), {"cad": 5}),
-        build_denial_report(usage.tables, period),
+        build_denial_report(usage.usage_tables, period),
         history.build_report(BEGIN + timedelta(days=2 * DAYS), replay(history)),
         (history.has_checkouts, history.needs_earlier_events),
     )

@@ -63,7 +63,7 @@ class FastResponse:
 
 
 def send_request(
-    pool: PoolOptions,
+    pool_options: PoolOptions,
     method: str,
     path: str,
     content: object = None,
@@ -73,7 +73,7 @@ def send_request(
 
     Return None only if the request was certainly not delivered.
     """
-    url = pool.urls[0]
+    url = pool_options.urls[0]
     scheme, _, rest = url.partition("://")
     if scheme != "http" or os.environ.get("LICRAFT_PROXY"):
         return None
@@ -89,8 +89,8 @@ def send_request(
     ]
     if content is not None:
         lines.append("content-type: application/json")
-    if pool.token:
-        lines.append(f"authorization: Bearer {pool.token}")
+    if pool_options.token:
+        lines.append(f"authorization: Bearer {pool_options.token}")
     if not all(line.isascii() and line.isprintable() for line in lines):
         return None
     connection = _connect(netloc)
@@ -105,14 +105,14 @@ def send_request(
         return FastResponse(url, sent_at)
 
 
-def fetch_json(pool: PoolOptions, path: str, kind: type[T]) -> T | None:
+def fetch_json(pool_options: PoolOptions, path: str, kind: type[T]) -> T | None:
     """GET `path` from the pool's first server, and decode the body as `kind`.
 
     Return None on any failure.
     """
     import msgspec
 
-    reply = send_request(pool, "GET", path)
+    reply = send_request(pool_options, "GET", path)
     with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(reply.body, type=kind) if reply and reply.status == 200 else None
     return None

@@ -52,7 +52,10 @@ def validate_alternatives(features: Sequence[str], alternatives: Sequence[str]) 
 
 
 def call_with_feature_counts(
-    pool: PoolOptions, words: Sequence[str], count: int, callback: Callable[[dict[str, int]], T]
+    pool_options: PoolOptions,
+    words: Sequence[str],
+    count: int,
+    callback: Callable[[dict[str, int]], T],
 ) -> T:
     """Parse the FEATURE[=N] arguments in `words`, and call `callback` with the seat counts.
 
@@ -69,14 +72,14 @@ def call_with_feature_counts(
             raise click.UsageError("give the count either as FEATURE=N or with --count")
         return callback(wanted)
     except (click.UsageError, UnknownFeature):
-        if len(words) > 1 or "=" not in words[0] or not _pool_has_feature(pool, words[0]):
+        if len(words) > 1 or "=" not in words[0] or not _pool_has_feature(pool_options, words[0]):
             raise
     return callback({words[0]: count})
 
 
-def _pool_has_feature(pool: PoolOptions, name: str) -> bool:
+def _pool_has_feature(pool_options: PoolOptions, name: str) -> bool:
     try:
-        with pool.create_client() as client:
+        with pool_options.create_client() as client:
             client.feature(name)
     except ClientError:
         return False

@@ -18,15 +18,15 @@ def read_text(path: str, limit: int, errors: str = "strict") -> str:
     return decode_text(_read_up_to_limit(path, limit + 1), display_path(path), limit, errors)
 
 
-def read_delivered_text(path: str, limit: int, marker: str = r"LIC1\.") -> str:
+def read_delivered_text(path: str, limit: int, pattern: str = r"LIC1\.") -> str:
     """Read a file that may be `--json` output or a saved email.
 
-    Of an email, only the parts in which the pattern `marker` occurs are returned, and only they
+    Of an email, only the parts in which `pattern` occurs are returned, and only they
     count toward `limit`.
     """
     data = read_bytes(path, max(limit, MAX_EMAIL_BYTES))
     if len(data) <= MAX_EMAIL_BYTES:
-        data = "\n".join(find_email_parts(data, marker)).encode() or data
+        data = "\n".join(find_email_parts(data, pattern)).encode() or data
     return unwrap_json(decode_text(data, display_path(path), limit, "replace"))
 
 

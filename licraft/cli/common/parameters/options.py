@@ -58,7 +58,7 @@ _POOL_OPTIONS = (
 )
 
 
-def pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[..., R]:
+def with_pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[..., R]:
     """Add the pool connection options to a click command.
 
     The command receives them as a `PoolOptions` in its first argument.
@@ -76,10 +76,10 @@ def pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[
     ) -> R:
         if token is not None and token_file is not None:
             raise click.UsageError("--token and --token-file cannot be used together")
-        pool = PoolOptions(
+        pool_options = PoolOptions(
             resolve_server_urls(servers), as_json, ca, token or resolve_token(token_file)
         )
-        return command(pool, *args, **options)
+        return command(pool_options, *args, **options)
 
     wrapped: Callable[..., R] = with_pool
     for option in reversed(_POOL_OPTIONS):

@@ -104,15 +104,17 @@ class BackupHandler:
                 return Problem(409, DenialCode.INVALID_REQUEST, _DAMAGED)
         return outcome if isinstance(outcome, Problem) else None
 
-    def _explain_rejected_restore(self, saved: PoolState) -> str:
+    def _explain_rejected_restore(self, saved_state: PoolState) -> str:
         state = self._context.state
         if state.license.sequence:
             return (
                 "cannot restore: this pool already has a license, so its seats may be in use. Stop"
                 " all servers, empty their data_dir, and start them without a license file"
             )
-        if saved.pool != state.pool:
-            return f"cannot restore: the backup is of the pool {saved.pool}, not of {state.pool}"
+        if saved_state.pool != state.pool:
+            return (
+                f"cannot restore: the backup is of the pool {saved_state.pool}, not of {state.pool}"
+            )
         return _DAMAGED
 
 

@@ -162,15 +162,16 @@ class ReleaseRequests:
         detail = f"{reason}: ask again in {ceil(left_s / 60)} min"
         return Problem(409, DenialCode.INVALID_REQUEST, detail, retry_after=left_s)
 
-    def _record_request_from_event(self, stored: StoredEvent) -> None:
+    def _record_request_from_event(self, stored_event: StoredEvent) -> None:
         """Store a request that a holder check in its seats, as announced by a pool event.
 
         If two servers accepted a request for the same checkout at the same time, keep the first to
         arrive.
         """
-        if stored.event.kind is EventKind.ASKED:
+        if stored_event.event.kind is EventKind.ASKED:
             self._requests.setdefault(
-                stored.event.checkout, (self._expiry_time_s(), _request_from_event(stored.event))
+                stored_event.event.checkout,
+                (self._expiry_time_s(), _request_from_event(stored_event.event)),
             )
 
     def _expiry_time_s(self) -> float:

@@ -108,9 +108,9 @@ class SettingsRestorer:
         return steps + list(_diff_site_limits(current, saved))
 
 
-def _diff_site_limits(state: PoolState, saved: PoolState) -> Iterator[_SettingDiff]:
+def _diff_site_limits(state: PoolState, saved_state: PoolState) -> Iterator[_SettingDiff]:
     """Yield the differences in the sites' floors, caps and lease times. No credential changes."""
-    for name, site in sorted(saved.sites.items()):
+    for name, site in sorted(saved_state.sites.items()):
         if name not in state.sites:
             yield _SettingDiff(f"the site {to_safe_line(name)}: add it again", None)
             continue
@@ -128,43 +128,47 @@ def _describe_limits(limits: SiteLimits) -> str:
     return ", ".join(f"{name} {value}" for name, value in values.items() if value is not None)
 
 
-def _validate_settings(saved: PoolState) -> None:
+def _validate_settings(saved_state: PoolState) -> None:
     """Raise ValidationError if `PUT /v1/pool` would reject the settings in a backup."""
-    given = {"shown_as": saved.shown_as, "muted": saved.muted, "mail_to": saved.mail_to}
-    msgspec.convert({"ttl": saved.ttl_s, **given}, PoolSettings)
-    for contact in saved.contacts.values():
+    given = {
+        "shown_as": saved_state.shown_as,
+        "muted": saved_state.muted,
+        "mail_to": saved_state.mail_to,
+    }
+    msgspec.convert({"ttl": saved_state.ttl_s, **given}, PoolSettings)
+    for contact in saved_state.contacts.values():
         msgspec.convert({"contact": contact}, PoolSettings)
 
 
 def _diff_pool_settings(
-    current: PoolState, saved: PoolState, licensed: set[str]
+    current: PoolState, saved_state: PoolState, licensed: set[str]
 ) -> Iterator[_SettingDiff]:
     """Yield the differences between the current and the backed-up pool-wide settings."""
-    public = SetPool(public=saved.public, public_names=saved.public_names)
-    ttl = format_duration(saved.ttl_s), format_duration(current.ttl_s)
+    public = SetPool(public=saved_state.public, public_names=saved_state.public_names)
+    ttl = format_duration(saved_state.ttl_s), format_duration(current.ttl_s)
     for what, (new, old), command in (
-        ("ttl", ttl, SetPool(ttl_s=saved.ttl_s)),
-        ("name", (saved.shown_as, current.shown_as), SetPool(shown_as=saved.shown_as)),
+        ("ttl", ttl, SetPool(ttl_s=saved_state.ttl_s)),
+        ("name", (saved_state.shown_as, current.shown_as), SetPool(shown_as=saved_state.shown_as)),
         (
             "visible without a token",
-            (_describe_public_access(saved), _describe_public_access(current)),
+            (_describe_public_access(saved_state), _describe_public_access(current)),
             public,
         ),
         (
             "muted notifications",
-            map(", ".join, (saved.muted, current.muted)),
-            SetPool(muted=saved.muted),
+            map(", ".join, (saved_state.muted, current.muted)),
+            SetPool(muted=saved_state.muted),
         ),
         (
             "additional email recipients",
-            map(", ".join, (saved.mail_to, current.mail_to)),
-            SetPool(mail_to=saved.mail_to),
+            map(", ".join, (saved_state.mail_to, current.mail_to)),
+            SetPool(mail_to=saved_state.mail_to),
         ),
     ):
         yield from _diff_if_changed(what, new, old, command)
-    for name in sorted(saved.contacts.keys() | current.contacts.keys()):
+    for name in sorted(saved_state.contacts.keys() | current.contacts.keys()):
         what = f"contact for {name}" if name else "contact"
-        new, old = to_safe_line(saved.contacts.get(name, "")), current.contacts.get(name, "")
+        new, old = to_safe_line(saved_state.contacts.get(name, "")), current.contacts.get(name, "")
         if name and new and new != old and name not in licensed:
             yield _SettingDiff(f"{what}: the feature is not licensed", None)
         else:

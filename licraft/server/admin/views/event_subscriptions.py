@@ -56,10 +56,10 @@ class EventFilter:
     server: str
     redact: EventRedactor
 
-    def encode_event(self, stored: StoredEvent) -> bytes:
+    def encode_event(self, stored_event: StoredEvent) -> bytes:
         """Encode a matching event as JSON, redacted for this subscriber."""
-        event = self.redact(stored.event)
-        return stored.line if event is stored.event else msgspec.json.encode(event)
+        event = self.redact(stored_event.event)
+        return stored_event.line if event is stored_event.event else msgspec.json.encode(event)
 
     def matches(self, whole: PoolEvent) -> bool:
         """Return whether the subscriber should receive an event.

@@ -322,9 +322,9 @@ class UsageReportService:
         is_large = size >= MIN_BACKLOG_BYTES or len(backlog) >= MIN_BACKLOG_FILES
         return backlog if is_large and not is_disk_nearly_full(self._directory) else []
 
-    def _record_license_event(self, stored: StoredEvent) -> None:
-        if stored.event.kind is EventKind.LICENSE:
-            self._licenses.append(stored.line)
+    def _record_license_event(self, stored_event: StoredEvent) -> None:
+        if stored_event.event.kind is EventKind.LICENSE:
+            self._licenses.append(stored_event.line)
 
     def _pending_tasks(self) -> list[asyncio.Task[ReportResult]]:
         return [report.task for report in self._reports.values() if not report.task.done()]

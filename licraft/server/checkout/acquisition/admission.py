@@ -438,15 +438,15 @@ class AdmissionController:
     def build_token_details(
         self,
         request: SeatRequest,
-        term: CheckoutTerm | None,
+        checkout_term: CheckoutTerm | None,
         options: AdmissionOptions,
         claim_id: str = "",
     ) -> TokenDetails | None:
         """Return the request's project, display, version, time limit and terms for its token.
 
-        Return None if no license or policy rule will need them in the checkout token. `term` is the
-        time limit inherited from a checkout that this request replaces, and `claim_id` names the
-        request's quota claim, if it has one.
+        Return None if no license or policy rule will need them in the checkout token.
+        `checkout_term` is the time limit inherited from a checkout that this request replaces, and
+        `claim_id` names the request's quota claim, if it has one.
         """
         feature, code_filter, product = request.feature, options.code_filter, request.product
         wants_proof = (
@@ -460,7 +460,9 @@ class AdmissionController:
         seats = self._replicated.state.table.features[feature]
         mark = None
         if self._seat_modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
-            term = self._seat_modes.time_limits.term_for_request(request, term, options.instead_of)
+            checkout_term = self._seat_modes.time_limits.term_for_request(
+                request, checkout_term, options.instead_of
+            )
             mark = (
                 self._seat_modes.sharing.make_mark(request, lost, key)
                 if options.may_share
@@ -472,7 +474,7 @@ class AdmissionController:
         project, display, needs = who.project or "", who.display or "", request.version or None
         if seats.recount_version is not None and not (needs or product or lost):
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
-        return TokenDetails(project, display, needs, term, key, is_proved, product, mark)
+        return TokenDetails(project, display, needs, checkout_term, key, is_proved, product, mark)
 
     def _select_terms(
         self, request: SeatRequest, code_filter: CodeFilter | None, claim_id: str

@@ -134,7 +134,7 @@ class RemoteSeatBroker:
         """
         if not is_publishing_enabled(self._context.state):
             return None
-        tried = (offer.made_at for offer in attempt.tried_offers if offer.group == group)
+        tried = (offer.log_index for offer in attempt.tried_offers if offer.group == group)
         seen = max([0, *tried])  # An `UNADVERTISED` seat has no log index.
         offering = self._context.proposer.submit(
             OfferSeats(self._context.name, (group,), seen=seen)

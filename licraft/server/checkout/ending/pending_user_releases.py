@@ -146,14 +146,17 @@ class PendingReleases:
     def _is_checkout_released(self, checkout: LedgerCheckout) -> bool:
         return self.is_released(checkout.id, checkout.granted_at_s)
 
-    def _on_event(self, stored: StoredEvent) -> None:
+    def _on_event(self, stored_event: StoredEvent) -> None:
         """When a checkout that its user released remotely expires, mark it as ended for good.
 
         Without this mark, the application that held the checkout could present its old token and
         get new seats, as it may after a server failure.
         """
-        if stored.event.kind is EventKind.EXPIRED and stored.event.checkout in self.pending:
-            self._grants.tombstones.mark_permanently_ended(stored.event.checkout)
+        if (
+            stored_event.event.kind is EventKind.EXPIRED
+            and stored_event.event.checkout in self.pending
+        ):
+            self._grants.tombstones.mark_permanently_ended(stored_event.event.checkout)
 
 
 def _tombstone_key(id: str, granted_at_s: float) -> str:

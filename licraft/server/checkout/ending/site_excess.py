@@ -54,10 +54,10 @@ class _Allowance:
 
 @dataclass(slots=True)
 class _Excess:
-    """One feature's excess. `ends_s` has each checkout's end by ID: infinite if it fits."""
+    """One feature's excess. `deadlines_s` has each checkout's end by ID: infinite if it fits."""
 
     began_s: float
-    ends_s: dict[str, float] = field(default_factory=dict)
+    deadlines_s: dict[str, float] = field(default_factory=dict)
 
 
 class ExcessTerminator:
@@ -115,7 +115,7 @@ class ExcessTerminator:
             state, seats, retained, self._context.name, is_covered=now < covered_s
         )
         notice_s = _NOTICE_TTLS * state.ttl_s * (2 if allowance.may_grow else 1)
-        before, excess.ends_s = excess.ends_s, {}
+        before, excess.deadlines_s = excess.deadlines_s, {}
         for checkout in sorted(checkouts, key=lambda each: (each.granted_at_s, each.id)):
             end_s = before.get(checkout.id, math.inf)
             # From this moment on, its holder may have been told that the checkout has ended.
@@ -126,7 +126,7 @@ class ExcessTerminator:
                 end_s = now + notice_s
             elif end_s <= now:
                 self._grants.revoke(checkout.id)
-            excess.ends_s[checkout.id] = end_s
+            excess.deadlines_s[checkout.id] = end_s
 
     def limit_renewals(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
         """Shorten or withdraw the renewals of excess seats in a heartbeat response."""
@@ -143,7 +143,7 @@ class ExcessTerminator:
         self, checkout: LedgerCheckout, sent_id: str, result: HeartbeatResult
     ) -> HeartbeatResult:
         excess, now = self._excess.get(checkout.feature), self._context.now()
-        end_s = excess.ends_s.get(checkout.id) if excess else None
+        end_s = excess.deadlines_s.get(checkout.id) if excess else None
         if end_s == math.inf:
             return result
         if end_s is not None and end_s - now < MIN_TTL_S:

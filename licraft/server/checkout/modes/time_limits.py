@@ -181,9 +181,9 @@ class TimeLimitTracker:
         )
 
 
-def _was_limit_announced(term: CheckoutTerm, granted: CheckoutTerm | None) -> bool:
+def _was_limit_announced(checkout_term: CheckoutTerm, granted: CheckoutTerm | None) -> bool:
     """Return whether the checkout was granted with a limit, and the current limit is no shorter."""
-    return granted is not None and 0 < granted.time_s <= term.time_s
+    return granted is not None and 0 < granted.time_s <= checkout_term.time_s
 
 
 def _round_for_display(seconds: float) -> int:

@@ -754,12 +754,15 @@ def _with_terms(claim: TakeRight, demand: QuotaDemand, other_claims: QuotaState)
     return replace(claim, terms=limits, signer=terms.signer, foreign=terms.foreign)
 
 
-def _is_command_in_flight(future: asyncio.Future[CommandOutcome] | None) -> bool:
-    return future is not None and not future.done()
+def _is_command_in_flight(pending_outcome: asyncio.Future[CommandOutcome] | None) -> bool:
+    return pending_outcome is not None and not pending_outcome.done()
 
 
-def _did_command_take_effect(future: asyncio.Future[CommandOutcome]) -> bool:
-    return future.exception() is None and future.result().effect is CommandEffect.DONE
+def _did_command_take_effect(pending_outcome: asyncio.Future[CommandOutcome]) -> bool:
+    return (
+        pending_outcome.exception() is None
+        and pending_outcome.result().effect is CommandEffect.DONE
+    )
 
 
 def _claim_satisfies_demand(claim: QuotaClaim, demand: QuotaDemand) -> bool:

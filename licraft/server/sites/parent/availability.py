@@ -40,10 +40,10 @@ class TakenSeatCounter:
     """Counts for each site how many of the parent's licensed seats it could not get."""
 
     def __init__(
-        self, context: ServerContext, gatherer: SeatGatherer, policy_evaluator: PolicyEvaluator
+        self, context: ServerContext, seat_gatherer: SeatGatherer, policy_evaluator: PolicyEvaluator
     ) -> None:
         self._context = context
-        self._gatherer = gatherer
+        self._seat_gatherer = seat_gatherer
         self._policy_evaluator = policy_evaluator
         self._last: _Snapshot | None = None
 
@@ -70,7 +70,7 @@ class TakenSeatCounter:
         return _Snapshot(now, catalog.digest, +taken, kept_by_site)
 
     def _count_unreserved_seats(self, feature: str) -> int:
-        state, unused = self._context.state, self._gatherer.estimate_unused_seats(feature)
+        state, unused = self._context.state, self._seat_gatherer.estimate_unused_seats(feature)
         if unused and (reserved := self._policy_evaluator.active_reservations(feature)):
             deployed = state.table.features[feature].deployed
             unused -= sum(state.quotas.idle_reserved_seats(deployed, unused, reserved).values())

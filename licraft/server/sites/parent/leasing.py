@@ -54,7 +54,7 @@ class SiteLeasing:
     def __init__(
         self,
         context: ServerContext,
-        gatherer: SeatGatherer,
+        seat_gatherer: SeatGatherer,
         queue: SiteQueue,
         responses: ResponseBuilder,
         proof_signer: ProofSigner,
@@ -64,7 +64,7 @@ class SiteLeasing:
         taken_counter: TakenSeatCounter,
     ) -> None:
         self._context = context
-        self._gatherer = gatherer
+        self._seat_gatherer = seat_gatherer
         self._queue = queue
         self._responses = responses
         self._proof_signer = proof_signer
@@ -89,7 +89,7 @@ class SiteLeasing:
         await self._queue.update_listed(name, request, await self._catalogs.get())
         await self._gather_missing_seats(name, request)
         for _ in range(_COMMIT_ATTEMPTS):
-            await self._gatherer.finish_moves(name)
+            await self._seat_gatherer.finish_moves(name)
             catalog, state = await self._catalogs.get(), self._context.state
             if name not in state.sites:
                 break
@@ -180,11 +180,11 @@ class SiteLeasing:
         short = (
             (catalog.features[feature].classes, offer.missing, changed[feature].first)
             for feature, offer in offers.items()
-            if offer.missing and self._gatherer.estimate_unused_seats(feature)
+            if offer.missing and self._seat_gatherer.estimate_unused_seats(feature)
         )
         gathering = [
             tasks.start(
-                self._gatherer.take_free_seats(name, request.instance, classes, wishes, first)
+                self._seat_gatherer.take_free_seats(name, request.instance, classes, wishes, first)
             )
             for classes, wishes, first in islice(short, _MAX_GATHERED_FEATURES)
         ]

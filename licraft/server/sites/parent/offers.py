@@ -40,7 +40,7 @@ class Offer:
 def plan_offer(
     state: PoolState,
     held_seats: HeldSeats,
-    offered: OfferedClasses,
+    offered_classes: OfferedClasses,
     report: FeatureReport,
     cap: int,
     *,
@@ -51,34 +51,38 @@ def plan_offer(
     Seats that the site holds beyond those, after an expiry or a write-off, are only a wish, unless
     the site `is_believed` because the parent's own count comes from a backup.
     """
-    if _may_be_overdrawn(state, offered):
+    if _may_be_overdrawn(state, offered_classes):
         # Whatever the site has no valid lease for, the lost parent may have given to another.
         keeps = {} if report.may_have_ended else report.keeps
         report = structs.replace(report, keeps=keeps, more=[], first=None)
-    if len(held_seats) == len(offered) == 1 and not (report.more or report.first):
+    if len(held_seats) == len(offered_classes) == 1 and not (report.more or report.first):
         # Most features in most requests are unchanged, and a request may list thousands.
         ((own, count),) = held_seats.items()
-        if count and own.id in offered and report.holds == report.keeps == {own.id: count}:
+        if count and own.id in offered_classes and report.holds == report.keeps == {own.id: count}:
             there = Counter(report.holds)
-            offer = trim_offer(state, there, held_seats, offered, cap)
-            return Offer({own.id: offered[own.id].seat_class}, there, offer, [], must_wait=False)
-    moved = move_to_sold_classes(state, list_sold_seats(offered), held_seats)
+            offer = trim_offer(state, there, held_seats, offered_classes, cap)
+            return Offer(
+                {own.id: offered_classes[own.id].seat_class}, there, offer, [], must_wait=False
+            )
+    moved = move_to_sold_classes(state, list_sold_seats(offered_classes), held_seats)
     classes = {each.id: each for each in moved}
-    classes |= {id: each.seat_class for id, each in offered.items()}
+    classes |= {id: each.seat_class for id, each in offered_classes.items()}
     there = Counter({each.id: count for each, count in moved.items()})
     holds = _reclassify(report.holds, classes, there)
     there = there | holds if is_believed else there
-    missing = [Wish((id,), count) for id, count in (holds - there).items() if id in offered]
+    missing = [Wish((id,), count) for id, count in (holds - there).items() if id in offered_classes]
     if len(classes) > 1 and not Counter(report.holds) <= there:
         holds |= there  # Only its next report tells which of the new classes its holders need.
-    keeps = _reclassify(report.keeps, offered, there, may_exceed=False) & holds
-    kept_before = Counter({id: count for id, count in (keeps & there).items() if id in offered})
+    keeps = _reclassify(report.keeps, offered_classes, there, may_exceed=False) & holds
+    kept_before = Counter(
+        {id: count for id, count in (keeps & there).items() if id in offered_classes}
+    )
     offer, usable = kept_before.copy(), there
-    if report.more and len(offered) > 1 and there != offer:
+    if report.more and len(offered_classes) > 1 and there != offer:
         # Seats beyond what is sold of a class stay with their holders, and fulfill no wish.
-        usable = admit_offer(state, list_sold_seats(offered), held_seats, there) | offer
+        usable = admit_offer(state, list_sold_seats(offered_classes), held_seats, there) | offer
     for wish in report.more:
-        fitting, count = tuple(id for id in wish.classes if id in offered), wish.count
+        fitting, count = tuple(id for id in wish.classes if id in offered_classes), wish.count
         for id in fitting:
             taken = min(count, usable[id] - offer[id])
             offer[id], count = offer[id] + taken, count - taken
@@ -88,15 +92,15 @@ def plan_offer(
     if is_unserved := offer.total() < kept_before.total() + first:
         offer = kept_before  # Two sites could otherwise each sit on half of what they need.
     unrecorded = there.total() - sum(held_seats.values())
-    offer = trim_offer(state, offer, held_seats, offered, cap, unrecorded, report.spare)
+    offer = trim_offer(state, offer, held_seats, offered_classes, cap, unrecorded, report.spare)
     retained = (holds & there) | offer
     missing = list(limit_wishes(missing, cap - there.total()))
     return Offer(classes, retained, offer, missing, is_unserved and retained.total() + first <= cap)
 
 
-def _may_be_overdrawn(state: PoolState, offered: OfferedClasses) -> bool:
+def _may_be_overdrawn(state: PoolState, offered_classes: OfferedClasses) -> bool:
     """Return whether, after a restore, the sites that have not reported may have too many seats."""
-    own = next(iter(offered.values()), None)
+    own = next(iter(offered_classes.values()), None)
     seats = state.table.features.get(own.seat_class.feature) if own else None
     if seats is None or not seats.withheld:
         return False
@@ -127,7 +131,7 @@ def trim_offer(
     state: PoolState,
     offer: Counter[str],
     held_seats: HeldSeats,
-    offered: OfferedClasses,
+    offered_classes: OfferedClasses,
     cap: int,
     unrecorded: int = 0,
     spare: Mapping[str, int] | None = None,
@@ -137,12 +141,12 @@ def trim_offer(
     After a restore, the site may have `unrecorded` seats beyond those that are held for it.
     Its `spare` seats go first.
     """
-    if not offered:
+    if not offered_classes:
         return Counter()
-    seats = state.table.features.get(next(iter(offered.values())).seat_class.feature)
+    seats = state.table.features.get(next(iter(offered_classes.values())).seat_class.feature)
     left = min(cap, sum(held_seats.values()) + unrecorded - (seats.excess_seats if seats else 0))
-    if len(offered) > 1:
-        offer = admit_offer(state, list_sold_seats(offered), held_seats, offer)
+    if len(offered_classes) > 1:
+        offer = admit_offer(state, list_sold_seats(offered_classes), held_seats, offer)
     trimmed, excess = offer.copy(), offer.total() - left
     for id, count in (*(spare or {}).items(), *reversed(offer.items())):
         taken = max(0, min(count, trimmed[id], excess))
@@ -150,6 +154,10 @@ def trim_offer(
     return +trimmed
 
 
-def count_excess(state: PoolState, offered_class: OfferedClass, offered: OfferedClasses) -> int:
+def count_excess(
+    state: PoolState, offered_class: OfferedClass, offered_classes: OfferedClasses
+) -> int:
     """Return the room for more seats of a class, as a negative number."""
-    return -LeaseRoom(state, list_sold_seats(offered), state.quotas).count(offered_class.seat_class)
+    return -LeaseRoom(state, list_sold_seats(offered_classes), state.quotas).count(
+        offered_class.seat_class
+    )

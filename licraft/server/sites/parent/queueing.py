@@ -65,12 +65,12 @@ class SiteQueue:
         self,
         context: ServerContext,
         grants: GrantManager,
-        gatherer: SeatGatherer,
+        seat_gatherer: SeatGatherer,
         reservations: ReservationGuard,
     ) -> None:
         self._context = context
         self._grants = grants
-        self._gatherer = gatherer
+        self._seat_gatherer = seat_gatherer
         self._reservations = reservations
         self._sites: dict[str, _SiteRequests] = {}
 
@@ -189,7 +189,7 @@ class SiteQueue:
         since = (
             self._grants.wait_queue.timeline.index_at(self._context.now() - request.waited_s) + 1
         )
-        added, add_seats = dict[str, int](), self._gatherer.add_seats
+        added, add_seats = dict[str, int](), self._seat_gatherer.add_seats
 
         async def wait() -> None:
             while not added:

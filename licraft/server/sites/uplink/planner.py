@@ -113,9 +113,9 @@ class LeasePlanner:
             elif seats.deployed or lease.seats or feature.limits.floor or name in demand:
                 report = plan.reports[name] = self._report_holdings(seats, feature, left_s[name])
                 if not seats.is_unlimited or len(feature.classes) > 1:
-                    mix = ClassMix(state, seats, feature, report.keeps)
+                    class_mix = ClassMix(state, seats, feature, report.keeps)
                     self._plan_feature(
-                        plan, mix, demand.get(name, {}), name in short_features, contested
+                        plan, class_mix, demand.get(name, {}), name in short_features, contested
                     )
                 report.in_use = min(report.in_use, sum(report.holds.values()))
                 self._queue_for_excess(report, name)
@@ -174,40 +174,46 @@ class LeasePlanner:
     def _plan_feature(
         self,
         plan: LeasePlan,
-        mix: ClassMix,
+        class_mix: ClassMix,
         demand: Mapping[str, list[SeatDemand]],
         is_short: bool,
         contested: Contested | None,
     ) -> None:
-        name = mix.seats.feature
+        name = class_mix.seats.feature
         report, trend = plan.reports[name], self._trends.setdefault(name, _Trend())
-        report.in_use = self._count_in_use(mix.seats, demand)
-        if mix.seats.is_unlimited:  # The holders of uncounted seats need none of the leased ones.
-            report.in_use = min(report.in_use, mix.total - mix.find_spare(mix.leased).total())
-        if mix.total > trend.leased:
+        report.in_use = self._count_in_use(class_mix.seats, demand)
+        if (
+            class_mix.seats.is_unlimited
+        ):  # The holders of uncounted seats need none of the leased ones.
+            report.in_use = min(
+                report.in_use, class_mix.total - class_mix.find_spare(class_mix.leased).total()
+            )
+        if class_mix.total > trend.leased:
             trend.grown_s = self._context.now()
-        trend.leased, trend.least_in_use = mix.total, min(trend.least_in_use, report.in_use)
+        trend.leased, trend.least_in_use = class_mix.total, min(trend.least_in_use, report.in_use)
         trend.floor = Counter()
-        if mix.is_mixed and mix.feature.limits.floor:
-            trend.peaks |= mix.count_use()
-            trend.floor = mix.spread_floor(trend.peaks)
-        if mix.is_mixed:
-            report.spare = dict(mix.find_spare(mix.leased))
-        if name in self._leased_seats.uplink.turns and not mix.seats.is_unlimited:
-            wanted = _find_wanted_classes(mix, (contested or {}).get(name, ()))
-            self._plan_contested(plan, mix, demand, wanted)
+        if class_mix.is_mixed and class_mix.feature.limits.floor:
+            trend.peaks |= class_mix.count_use()
+            trend.floor = class_mix.spread_floor(trend.peaks)
+        if class_mix.is_mixed:
+            report.spare = dict(class_mix.find_spare(class_mix.leased))
+        if name in self._leased_seats.uplink.turns and not class_mix.seats.is_unlimited:
+            wanted = _find_wanted_classes(class_mix, (contested or {}).get(name, ()))
+            self._plan_contested(plan, class_mix, demand, wanted)
             return
         if is_short and contested is None:
             trend.floor = Counter()
-        self._plan_uncontested(plan, mix, demand, is_short, takes_turns=contested is not None)
-        if contested is not None and mix.is_mixed and self._is_returning_parts(name, report):
+        self._plan_uncontested(plan, class_mix, demand, is_short, takes_turns=contested is not None)
+        if contested is not None and class_mix.is_mixed and self._is_returning_parts(name, report):
             report.more, report.first = [], None
-        if mix.is_mixed and not (report.more or demand or name in plan.shrink_to):
+        if class_mix.is_mixed and not (report.more or demand or name in plan.shrink_to):
             if not is_short:
-                self._complete_floor(plan, mix)
-            elif contested is None and mix.total <= max(mix.feature.limits.floor, report.in_use):
-                headroom = mix.feature.max_seats - mix.total
-                report.more = list(limit_wishes(_swap_rare_seats(mix), headroom))
+                self._complete_floor(plan, class_mix)
+            elif contested is None and class_mix.total <= max(
+                class_mix.feature.limits.floor, report.in_use
+            ):
+                headroom = class_mix.feature.max_seats - class_mix.total
+                report.more = list(limit_wishes(_swap_rare_seats(class_mix), headroom))
 
     def _is_returning_parts(self, name: str, report: FeatureReport) -> bool:
         """Return whether a report gives up seats that its first request could not combine.
@@ -223,55 +229,57 @@ class LeasePlanner:
     def _plan_uncontested(
         self,
         plan: LeasePlan,
-        mix: ClassMix,
+        class_mix: ClassMix,
         demand: Mapping[str, list[SeatDemand]],
         is_short: bool,
         *,
         takes_turns: bool,
     ) -> None:
         """Ask for the seats that the threshold requires, and return those that stay unused."""
-        state, now, feature = self._context.state, self._context.now(), mix.feature
-        report, trend = plan.reports[mix.seats.feature], self._trends[mix.seats.feature]
-        leased, in_use, floor = mix.total, report.in_use, feature.limits.floor
+        state, now, feature = self._context.state, self._context.now(), class_mix.feature
+        report, trend = plan.reports[class_mix.seats.feature], self._trends[class_mix.seats.feature]
+        leased, in_use, floor = class_mix.total, report.in_use, feature.limits.floor
         rows = sorted(_list_waiting_rows(demand), key=lambda row: row.since_s)
-        if mix.is_mixed and now < trend.grown_s + _ARRIVAL_S:
+        if class_mix.is_mixed and now < trend.grown_s + _ARRIVAL_S:
             rows = []
         waiting, headroom = sum(row.seats for row in rows), feature.max_seats - leased
         wanted = self._count_wanted_seats(
-            mix.seats, feature, trend, in_use + waiting, is_short, rows
+            class_mix.seats, feature, trend, in_use + waiting, is_short, rows
         )
         # Unused seats of one class do not serve the requests that are waiting for another.
-        more = [Wish(row.classes, row.seats) for row in rows] if mix.is_mixed else []
-        first = _find_missing_seats(mix, rows[0], max(0, leased - in_use)) if rows else None
+        more = [Wish(row.classes, row.seats) for row in rows] if class_mix.is_mixed else []
+        first = _find_missing_seats(class_mix, rows[0], max(0, leased - in_use)) if rows else None
         if first and more and max(0, leased - in_use) < rows[0].first:
-            parts = mix.allow_substitutes(first, rows[0].first)
+            parts = class_mix.allow_substitutes(first, rows[0].first)
             if parts != [first]:
                 more[:1] = [*parts, Wish(first.classes, rows[0].seats - first.count)]
                 first = Wish(parts[0].classes, first.count)
         if (rest := wanted - leased - sum(wish.count for wish in more)) > 0:
             # Otherwise the parent would offer the seats again that the site has just returned.
-            absent = [id for id in trend.floor if id not in mix.leased]
+            absent = [id for id in trend.floor if id not in class_mix.leased]
             insists = absent and leased < floor and now < trend.completed_s + _COMPLETION_S
             more += _wish_for_seats(
-                mix, trend.floor, absent if insists else mix.rank_by_use(), rest
+                class_mix, trend.floor, absent if insists else class_mix.rank_by_use(), rest
             )
         report.more = list(limit_wishes(more[:MAX_WISHES], headroom))
         missing = first.count if first else 0
         if 0 < missing <= headroom:
             report.first = first
             report.waited_s = min(MAX_LEASE_S, max(0, state.time_s - rows[0].since_s))
-        needs_other_class = mix.is_mixed and bool(rows) and (is_short or headroom < missing)
-        order = mix.rank_by_rarity() if is_short else mix.rank_by_use()[::-1]
+        needs_other_class = class_mix.is_mixed and bool(rows) and (is_short or headroom < missing)
+        order = class_mix.rank_by_rarity() if is_short else class_mix.rank_by_use()[::-1]
         preferred = trend.floor
-        if takes_turns and mix.is_mixed and report.first and rows[0].first > missing:
+        if takes_turns and class_mix.is_mixed and report.first and rows[0].first > missing:
             # No other pool is waiting, and the request counts on the idle seats of its classes.
             in_use += rows[0].first - missing
-            usable = Counter({id: n for id, n in mix.leased.items() if id in report.first.classes})
+            usable = Counter(
+                {id: n for id, n in class_mix.leased.items() if id in report.first.classes}
+            )
             order, preferred = tuple(sorted(order, key=usable.__contains__)), preferred | usable
         if is_short or needs_other_class:
             # Other servers report their use with a delay, so new seats may only seem to be unused.
             delay_s = state.lease_s / 2 if len(state.servers) > 1 else _ARRIVAL_S
-            needed = max(floor, in_use + (0 if mix.is_mixed or report.first else waiting))
+            needed = max(floor, in_use + (0 if class_mix.is_mixed or report.first else waiting))
             retained = needed if now > trend.grown_s + delay_s else leased
         else:
             retained = _count_seats_to_keep(trend, wanted, in_use, now)
@@ -279,53 +287,58 @@ class LeasePlanner:
             # The site exchanges even the seats of its floor for some that will do.
             retained = max(in_use, (floor if leased <= floor else feature.max_seats) - missing)
             order = tuple(id for id in order if id not in rows[0].classes)
-        _shrink_to(plan, mix, retained, order, preferred)
+        _shrink_to(plan, class_mix, retained, order, preferred)
 
     def _plan_contested(
         self,
         plan: LeasePlan,
-        mix: ClassMix,
+        class_mix: ClassMix,
         demand: Mapping[str, list[SeatDemand]],
         wanted: list[str],
     ) -> None:
         """Queue all requests at the parent, and return unused seats, `wanted` classes first."""
-        name, feature, leased = mix.seats.feature, mix.feature, mix.total
+        name, feature, leased = class_mix.seats.feature, class_mix.feature, class_mix.total
         report, requests = plan.reports[name], self._list_requests(demand)
         served = [each for each in requests if each.ticket in self._leased_seats.uplink.turns[name]]
         in_use = report.in_use
-        if mix.is_mixed and not (requests or mix.seats.pool_held):
+        if class_mix.is_mixed and not (requests or class_mix.seats.pool_held):
             # Holders of seats that the parent keeps, but no longer offers, need no leased ones.
             unoffered = self._leased_seats.count_kept(name) - leased
-            in_use -= max(0, min(in_use, unoffered, mix.count_uncovered()))
+            in_use -= max(0, min(in_use, unoffered, class_mix.count_uncovered()))
         busy = in_use + sum(each.count for each in served)
         floor = min(feature.limits.floor, feature.max_seats)
-        needed = {id for each in served for id in each.classes} if mix.is_mixed else set()
-        if mix.is_mixed and requests and not served and leased <= floor:
+        needed = {id for each in served for id in each.classes} if class_mix.is_mixed else set()
+        if class_mix.is_mixed and requests and not served and leased <= floor:
             # At its cap, the site exchanges even the seats of its floor for some that will do.
             floor = min(floor, feature.max_seats - requests[0].count)
             needed = set(requests[0].classes)
         retained, rows = max(floor, busy), _list_waiting_rows(demand)
         idle = max(0, min(leased, feature.limits.floor) - busy)
         queue = list_unserved_requests(
-            mix, rows, requests, served, idle, feature.limits.cap - leased
+            class_mix, rows, requests, served, idle, feature.limits.cap - leased
         )
         report.queue = list(islice(queue, MAX_QUEUED))
         if report.queue and leased <= retained and not (served or wanted):
             # Seats that other pools wait for must go through the parent's queue instead.
-            report.queue[0] = _widen_request(mix, report.queue[0], requests)
-        others = [id for id in mix.rank_by_use() if id not in wanted]
+            report.queue[0] = _widen_request(class_mix, report.queue[0], requests)
+        others = [id for id in class_mix.rank_by_use() if id not in wanted]
         spread = Counter({id: n for id, n in self._trends[name].floor.items() if id in others})
         missing, order = max(floor, in_use) - leased, [*wanted, *others[::-1]]
         if wanted and leased <= retained and not served:
-            swapped = min(mix.find_spare(wanted).total(), mix.count_unleased(others))
-            if not (swapped or missing) and (moved := mix.find_substitutes(wanted, leased)).count:
+            swapped = min(class_mix.find_spare(wanted).total(), class_mix.count_unleased(others))
+            if (
+                not (swapped or missing)
+                and (moved := class_mix.find_substitutes(wanted, leased)).count
+            ):
                 swapped, others = moved.count, list(moved.classes)
             missing += swapped
             if swapped and leased >= feature.max_seats:
                 retained, order = max(busy, leased - swapped), wanted
         ids = [*dict.fromkeys([*others, *wanted])] if in_use > leased else others
-        report.more = _wish_for_seats(mix, spread, ids, min(missing, feature.max_seats - leased))
-        _shrink_to(plan, mix, retained, [id for id in order if id not in needed], spread)
+        report.more = _wish_for_seats(
+            class_mix, spread, ids, min(missing, feature.max_seats - leased)
+        )
+        _shrink_to(plan, class_mix, retained, [id for id in order if id not in needed], spread)
 
     def _list_requests(self, demand: Mapping[str, list[SeatDemand]]) -> list[QueuedRequest]:
         """Return the requests that the site's servers have published, in the order of the queue."""
@@ -348,14 +361,14 @@ class LeasePlanner:
         ]
         return sorted(found, key=lambda each: (each.priority, -each.waited_s))
 
-    def _complete_floor(self, plan: LeasePlan, mix: ClassMix) -> None:
+    def _complete_floor(self, plan: LeasePlan, class_mix: ClassMix) -> None:
         """Now and then, ask for the classes that were not available for the floor."""
-        name, now = mix.seats.feature, self._context.now()
+        name, now = class_mix.seats.feature, self._context.now()
         report, trend = plan.reports[name], self._trends[name]
-        absent = [id for id in trend.floor if id not in mix.leased][:MAX_WISHES]
-        if not absent or mix.seats.is_unlimited:
+        absent = [id for id in trend.floor if id not in class_mix.leased][:MAX_WISHES]
+        if not absent or class_mix.seats.is_unlimited:
             return
-        headroom = mix.feature.max_seats - mix.total
+        headroom = class_mix.feature.max_seats - class_mix.total
         if now > trend.completed_s + (SPARE_FOR_S if headroom > 0 else _COMPLETE_AT_CAP_S):
             trend.completed_s = now
         if now < trend.completed_s + _COMPLETION_S:
@@ -363,8 +376,8 @@ class LeasePlanner:
                 limit_wishes((Wish((id,), trend.floor[id]) for id in absent), headroom)
             )
             if headroom <= 0 and trend.grown_s < trend.completed_s:
-                retained = max(report.in_use, mix.total - len(absent))
-                _shrink_to(plan, mix, retained, list(mix.leased), trend.floor)
+                retained = max(report.in_use, class_mix.total - len(absent))
+                _shrink_to(plan, class_mix, retained, list(class_mix.leased), trend.floor)
 
     def _count_in_use(self, seats: FeatureSeats, demand: Mapping[str, list[SeatDemand]]) -> int:
         """Return the seats that no new checkout can get, as far as the servers have reported."""
@@ -401,26 +414,28 @@ class LeasePlanner:
         return min(feature.max_seats, max(feature.limits.floor, needed))
 
 
-def _count_held_seats(mix: ClassMix, retained: Mapping[str, int]) -> Counter[str]:
+def _count_held_seats(class_mix: ClassMix, retained: Mapping[str, int]) -> Counter[str]:
     """Return the leased seats, and those of the others in `retained` that holders may be using."""
-    seats, holds = mix.seats, Counter(mix.leased)
-    if not (seats.excess_seats or is_recounting(seats) or mix.count_uncovered()):
+    seats, holds = class_mix.seats, Counter(class_mix.leased)
+    if not (seats.excess_seats or is_recounting(seats) or class_mix.count_uncovered()):
         return holds
     holds |= Counter({id: min(count, seats.deployed) for id, count in retained.items()})
     # A code that was removed for a while may still have holders here.
-    terms = {each.id: each.terms for each in mix.feature.classes if not each.code.is_uncounted}
-    if (claimed := count_claimed_seats(mix.state.quotas, seats.feature, terms)) - holds:
+    terms = {
+        each.id: each.terms for each in class_mix.feature.classes if not each.code.is_uncounted
+    }
+    if (claimed := count_claimed_seats(class_mix.state.quotas, seats.feature, terms)) - holds:
         return holds | claimed | Counter(retained)
-    if not mix.is_mixed:
+    if not class_mix.is_mixed:
         return holds
     # This can last until the holders have finished, so it must not tie up seats that none needs.
-    ids = [id for id, count in holds.items() if count > mix.leased.get(id, 0)]
-    has_old_terms = mix.state.quotas.terms.get(seats.feature, {}).keys() - terms.values()
-    if has_old_terms or replace(mix, leased=holds).count_uncovered():
+    ids = [id for id, count in holds.items() if count > class_mix.leased.get(id, 0)]
+    has_old_terms = class_mix.state.quotas.terms.get(seats.feature, {}).keys() - terms.values()
+    if has_old_terms or replace(class_mix, leased=holds).count_uncovered():
         ids = [id for id in ids if id in terms]  # The classes that are gone still have holders.
     for id in sorted(ids, key=terms.__contains__):
-        count = min(holds.total() - seats.deployed, holds[id] - mix.leased.get(id, 0))
-        holds = Counter(replace(mix, leased=holds).shrink(count, [id], {}))
+        count = min(holds.total() - seats.deployed, holds[id] - class_mix.leased.get(id, 0))
+        holds = Counter(replace(class_mix, leased=holds).shrink(count, [id], {}))
     return holds
 
 
@@ -454,24 +469,24 @@ def _list_remaining_promises(state: PoolState) -> Counter[str]:
 
 
 def _wish_for_seats(
-    mix: ClassMix, floor: Counter[str], ids: Sequence[str], count: int
+    class_mix: ClassMix, floor: Counter[str], ids: Sequence[str], count: int
 ) -> list[Wish]:
     """Ask for `count` seats of the classes `ids`, first those that the floor is missing."""
-    missing = [each for each in (floor - Counter(mix.leased)).items() if each[0] in ids]
+    missing = [each for each in (floor - Counter(class_mix.leased)).items() if each[0] in ids]
     wishes = [Wish(tuple(dict.fromkeys((id, *ids))), n) for id, n in missing[: MAX_WISHES - 1]]
     return list(limit_wishes([*wishes, Wish(tuple(ids), count)], count))
 
 
-def _swap_rare_seats(mix: ClassMix) -> list[Wish]:
+def _swap_rare_seats(class_mix: ClassMix) -> list[Wish]:
     """Ask for common seats in place of rare ones, for a parent that does not say which it needs."""
-    *rare, common = mix.rank_by_rarity()
-    count = mix.find_spare(rare).total()
+    *rare, common = class_mix.rank_by_rarity()
+    count = class_mix.find_spare(rare).total()
     return [Wish((common,), count)] if count else []
 
 
-def _find_wanted_classes(mix: ClassMix, kinds: Sequence[Sequence[str]]) -> list[str]:
+def _find_wanted_classes(class_mix: ClassMix, kinds: Sequence[Sequence[str]]) -> list[str]:
     """Return the classes that other pools wait for, if other classes would do for this site."""
-    classes, found = mix.feature.classes, dict[str, None]()
+    classes, found = class_mix.feature.classes, dict[str, None]()
     for names in kinds:
         fitting = (c.id for c in classes if c.terms in names or name_code(c.code) in names)
         if len(both := found | dict.fromkeys(fitting)) < len(classes):
@@ -479,41 +494,42 @@ def _find_wanted_classes(mix: ClassMix, kinds: Sequence[Sequence[str]]) -> list[
     return list(found)
 
 
-def _find_missing_seats(mix: ClassMix, row: SeatDemand, idle: int) -> Wish:
+def _find_missing_seats(class_mix: ClassMix, row: SeatDemand, idle: int) -> Wish:
     """Return the seats that the first request of a row needs beyond the site's `idle` ones."""
-    headroom = mix.feature.max_seats - mix.total
-    if not mix.is_mixed:
+    headroom = class_mix.feature.max_seats - class_mix.total
+    if not class_mix.is_mixed:
         # If the rest must come from checkins here, the request still needs its place there.
         return Wish(row.classes, min(row.first - idle, headroom))
-    spare = mix.find_spare(row.classes)
+    spare = class_mix.find_spare(row.classes)
     if (usable := min(idle, spare.total())) < row.first:
         return Wish(row.classes, row.first - usable)
     # There are enough seats, but one license proof may be unable to combine their classes.
     for id, count in spare.most_common() if row.requests and row.requests[0].needs_proof else ():
-        if 0 < row.first - count <= mix.count_unleased([id]):
+        if 0 < row.first - count <= class_mix.count_unleased([id]):
             return Wish((id,), row.first - count)
     return Wish(row.classes, row.first)
 
 
 def _widen_request(
-    mix: ClassMix, missing: QueuedRequest, requests: Sequence[QueuedRequest]
+    class_mix: ClassMix, missing: QueuedRequest, requests: Sequence[QueuedRequest]
 ) -> QueuedRequest:
     """Let one of the `requests` also wait for seats to which the site's holders could move."""
     count = next(each.count for each in requests if each.ticket == missing.ticket)
-    classes = mix.allow_substitutes(Wish(missing.classes, missing.count), count)[0].classes
+    classes = class_mix.allow_substitutes(Wish(missing.classes, missing.count), count)[0].classes
     needs_proof = missing.needs_proof and classes == missing.classes
     return structs.replace(missing, classes=classes, needs_proof=needs_proof)
 
 
 def _shrink_to(
     plan: LeasePlan,
-    mix: ClassMix,
+    class_mix: ClassMix,
     retained_seats: int,
     order: Sequence[str],
     floor: Mapping[str, int],
 ) -> None:
     if (
-        retained_seats < mix.total
-        and (lower := mix.shrink(mix.total - retained_seats, order, floor)) != mix.leased
+        retained_seats < class_mix.total
+        and (lower := class_mix.shrink(class_mix.total - retained_seats, order, floor))
+        != class_mix.leased
     ):
-        plan.shrink_to[mix.seats.feature] = lower
+        plan.shrink_to[class_mix.seats.feature] = lower

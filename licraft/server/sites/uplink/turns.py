@@ -117,7 +117,7 @@ def _index_queues(reports: Mapping[str, FeatureReport]) -> set[tuple[str, Queued
 
 
 def list_unserved_requests(
-    mix: ClassMix,
+    class_mix: ClassMix,
     rows: Sequence[SeatDemand],
     requests: Sequence[QueuedRequest],
     served: Sequence[QueuedRequest],
@@ -137,7 +137,7 @@ def list_unserved_requests(
         left[kind] -= count
         if request in served or listed[kind] >= MAX_LISTED_REQUESTS:
             continue
-        own = min(idle, count, mix.find_spare(kind).total()) if idle else 0
+        own = min(idle, count, class_mix.find_spare(kind).total()) if idle else 0
         idle, count = idle - own, count - own
         if count > headroom and not request.overtakes:
             return
@@ -146,7 +146,7 @@ def list_unserved_requests(
         yield structs.replace(request, count=count)
         listed[kind], headroom = listed[kind] + 1, headroom - count
         if listed[kind] == MAX_LISTED_REQUESTS:
-            licensed = sum(each.licensed for each in mix.feature.classes if each.id in kind)
+            licensed = sum(each.licensed for each in class_mix.feature.classes if each.id in kind)
             size, rest = count * MAX_LISTED_REQUESTS, min(left[kind], licensed)
             while rest > 0 and (size := min(size, max(count, licensed // 2), headroom)) >= count:
                 yield structs.replace(request, ticket=f"{request.ticket}+{headroom}", count=size)

@@ -7,7 +7,7 @@ import click
 from click.testing import CliRunner
 
 from licraft.alerts.pool_alerts import collect_health_items
-from licraft.cli.common.parameters.options import DEFAULT_URL, PoolOptions, pool_options
+from licraft.cli.common.parameters.options import DEFAULT_URL, PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import print_json, print_table
 from licraft.cli.main import cli
 from licraft.schema.licenses import LicenseView
@@ -20,7 +20,7 @@ def chosen(arguments: list[str], environment: dict[str, str]) -> PoolOptions:
     seen: list[PoolOptions] = []
 
     @click.command()
-    @pool_options
+    @with_pool_options
     def command(pool: PoolOptions) -> None:
         seen.append(pool)
 
