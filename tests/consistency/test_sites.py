@@ -15,9 +15,12 @@ def play(seed):
     SiteRun(generate_with_sites(seed)).play()
 
 
+GATE_SEEDS = (*range(8, 30), 45394, 45420)
+
+
 @pytest.mark.parametrize(
     "seed",
-    [*range(8), 1554, *(pytest.param(seed, marks=pytest.mark.gate) for seed in range(8, 30))],
+    [*range(8), 1554, *(pytest.param(seed, marks=pytest.mark.gate) for seed in GATE_SEEDS)],
 )
 def test_a_parent_and_its_sites_agree_with_the_model(seed):
     play(seed)

@@ -28,7 +28,7 @@ from licraft.server.checkout.model.acquire_request import (
     AcquireRequest,
     Denied,
 )
-from licraft.server.checkout.model.denial_helpers import build_feature_denial
+from licraft.server.checkout.model.denial_helpers import build_feature_denial, is_worth_waiting
 from licraft.server.checkout.model.grant_plan import (
     DEFAULT_OPTIONS,
     FAST_PATH_PLAN,
@@ -184,7 +184,7 @@ class CheckoutHandler:
         wait_s: float,
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
         """Deny or grant a request that has left the fast path, or pass it to the slow path."""
-        if not isinstance(plan, GrantPlan) and not (plan.opens and wait_s):
+        if not isinstance(plan, GrantPlan) and not (wait_s and is_worth_waiting(plan)):
             return self._deny(seat_request, plan)
         if (
             response := self._grant_at_once(id, seat_request, client, plan, options, checkout_term)

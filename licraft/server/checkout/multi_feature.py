@@ -13,7 +13,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.seats.pool_held_seats import PoolHeldSeats
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsAnswer, CheckoutsRequest
 from licraft.schema.events import BOOKING_PREFIX
-from licraft.schema.problems import Problem
+from licraft.schema.problems import SITE_EXCESS, Problem
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.alternatives import Choices
 from licraft.server.checkout.checkout_handler import CheckoutHandler
@@ -123,7 +123,7 @@ class MultiFeatureHandler:
         self, part: SeatRequest, client: ClientIdentity, at_s: int | None
     ) -> Problem | None:
         plan = self._admission.admit(part, client, options=AdmissionOptions(policy_time_s=at_s))
-        if isinstance(plan, Problem):
+        if isinstance(plan, Problem) and plan.cause != SITE_EXCESS:
             return plan
         is_too_large = part.count > self._admission.count_obtainable_seats(part.feature)
         return self._admission.build_denial(DenialCode.NO_SEATS, part) if is_too_large else None

@@ -16,7 +16,7 @@ from licraft.core.site_records.site_membership import SiteMembership
 from licraft.core.site_records.sites import EffectiveLimits, resolve_limits
 from licraft.core.site_records.uplink import Uplink
 from licraft.schema.checkouts import HeartbeatResult
-from licraft.schema.problems import SITE_LEASE, Problem
+from licraft.schema.problems import SITE_EXCESS, SITE_LEASE, Problem
 from licraft.server.context import ServerContext
 from licraft.server.license.end_warnings import WARNING_S, EndWarning
 from licraft.server.license.lease_clock import LeaseClock
@@ -69,6 +69,7 @@ class LeasedSeats:
         """For each feature: when the longest lease ends on which this process has based a `ttl`."""
         self._covered_s: dict[str, float] = {}
         self._overdrawn: set[str] = set()
+        self._denied_for_excess: set[str] = set()
         self._surveyed: object = None
         self._awaited = 0, math.inf
         """The accepted request's serial number, and since when a later one has had no answer."""
@@ -238,18 +239,29 @@ class LeasedSeats:
         if uplink.serial > uplink.accepted != self._awaited[0]:
             self._awaited = uplink.accepted, self._context.now()
 
-    def check_can_grant(self, feature: str, product: Product | None = None) -> Problem | None:
-        """Return a denial if the lease does not allow new checkouts of a feature now."""
+    def check_can_grant(
+        self, feature: str, product: Product | None, *, is_holder: bool
+    ) -> Problem | None:
+        """Return a denial if the lease does not allow new checkouts of a feature now.
+
+        If the site has too many seats, new requests find none. A client that holds or has booked
+        its seats gets a temporary error instead, because `no_seats` would make it give them up.
+        """
         left_s = self.seconds_left_for(feature, product)
         if left_s is None:
             error = self.unconfirmed_lease_error()
-            if not self._is_kept_by_parent(feature):
-                error.detail = (
-                    f"{feature}: the site {self.uplink.connection.site} has more seats in service "
-                    f"than the {self.count_kept(feature)} that its parent pool has for it, and "
-                    "grants none until the others have ended; try again later"
-                )
-            return error
+            if self._is_kept_by_parent(feature):
+                return error
+            summary = (
+                f"the site {self.uplink.connection.site} has more seats in service than the "
+                f"{self.count_kept(feature)} that its parent pool has for it, and grants none "
+                "until the others have ended"
+            )
+            error.detail = detail = f"{feature}: {summary}"
+            if is_holder or self._lease_left_s(feature, math.inf) is None:
+                return error
+            self._denied_for_excess.add(feature)
+            return Problem(409, DenialCode.NO_SEATS, detail, cause=SITE_EXCESS, summary=summary)
         if left_s:
             return self._check_renewal(feature if product is None else product.feature, feature)
         uplink = self.uplink
@@ -260,6 +272,12 @@ class LeasedSeats:
         )
         detail = f"{feature}: {summary}"
         return Problem(403, DenialCode.NOT_LICENSED, detail, cause=SITE_LEASE, summary=summary)
+
+    def pop_ended_excess(self) -> set[str]:
+        """Return the features whose excess has caused a denial, and has ended since."""
+        ended = set(filter(self._is_kept_by_parent, self._denied_for_excess))
+        self._denied_for_excess -= ended
+        return ended
 
     def closed_site_error(self, feature: str) -> Problem:
         """Build the denial of a site that is leaving its parent, or has left."""

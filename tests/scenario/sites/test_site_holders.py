@@ -1,5 +1,6 @@
 """Programs at a site keep their seats when those at the parent do, and are warned otherwise."""
 
+import asyncio
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
@@ -82,6 +83,27 @@ async def test_a_warned_holder_stays_if_someone_else_checks_in(where):
         await (first if where == "site" else other).check_in()
         await lyon.advance(3 * TTL_S)
         assert (last.is_valid, first.warnings) == (True, [])
+
+
+@pytest.mark.parametrize("servers", [1, 3])
+async def test_requests_wait_in_order_while_a_site_has_too_many_seats(servers):
+    async with Company({"cad": 2}, servers=1) as company:
+        lyon = await company.add_site(servers=servers, lease=200)
+        holders = await hold_all(company, lyon, [1, 1])
+        await write_off(company, lyon, 1)
+        await until_warned(lyon, holders)
+        denial = await ask(lyon)
+        assert (denial.status, denial.code, denial.cause) == (409, "no_seats", "site_excess")
+        waiting = []
+        for user in ("bob", "cat"):
+            waiting.append(asyncio.ensure_future(ask(lyon, user=user, wait=6.0)))
+            await lyon.advance(0.5)
+        assert not any(each.done() for each in waiting)
+        for holder in holders:
+            await holder.check_in()
+        await lyon.advance(3.0)
+        assert waiting[0].result().count == 1
+        assert (await waiting[1]).code == "no_seats"
 
 
 async def test_idle_seats_at_another_site_are_recalled_before_anyone_loses_a_seat():

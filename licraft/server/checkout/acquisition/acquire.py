@@ -41,6 +41,7 @@ from licraft.server.checkout.model.acquire_request import (
     Granted,
     Setback,
 )
+from licraft.server.checkout.model.denial_helpers import is_worth_waiting
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.id_generator import strip_generated_id
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -129,6 +130,8 @@ class SeatAcquirer:
         """
         if self._policy_evaluator.cache_generation != self._policy_generation:
             self._policy_generation = self._policy_evaluator.cache_generation
+            self._wait_queue.reevaluate_all()
+        if (site := self._responses.site) is not None and site.pop_ended_excess():
             self._wait_queue.reevaluate_all()
         self._wait_queue.tick()
         for publisher in self._publishers:
@@ -696,7 +699,7 @@ class SeatAcquirer:
             return RETRY  # The quota claims may be for groups that the user has since left.
         plans = self.wait_evaluator.plan_all(attempt)
         if isinstance(plans, Denied):
-            return RETRY if plans.problem.opens else plans
+            return RETRY if is_worth_waiting(plans.problem) else plans
         if not all(_is_ready_to_grant(attempt, plan) for _, plan in plans):
             return RETRY
         if not all(map(attempt.has_seats_for, list_needed_seats(plans))):

@@ -112,10 +112,8 @@ class AdmissionController:
         feature = client_request.feature if request is None else request.feature
         plan = self._plan_grant(client_request, request, client, id, options, claim_id)
         state, site = self._replicated.state, self._responses.site
-        if site is not None and state.site_membership.is_leaving:
-            held = GrantKind.ALREADY_GRANTED, GrantKind.BOOKED
-            if not (isinstance(plan, GrantPlan) and plan.kind in held):
-                return site.closed_site_error(client_request.feature)
+        if site is not None and state.site_membership.is_leaving and not _uses_held_seats(plan):
+            return site.closed_site_error(client_request.feature)
         if site is not None and isinstance(plan, GrantPlan):
             # The client would reject a seat without a proof, which the parent may be able to give.
             may_refer = client_request.nonce and not (
@@ -124,9 +122,9 @@ class AdmissionController:
             referral = site.explain_missing_feature(client_request.feature) if may_refer else None
             if referral is not None and not self.pricing.can_prove(client_request):
                 return referral
-            return (
-                site.check_can_grant(feature, None if request is None else request.product) or plan
-            )
+            product = None if request is None else request.product
+            is_holder = options.is_reacquiring or options.lost is not None or _uses_held_seats(plan)
+            return site.check_can_grant(feature, product, is_holder=is_holder) or plan
         if feature in state.named_users and isinstance(plan, GrantPlan):
             request = request or request_own_seats(client_request)
             return self._require_place(request, client.user, plan, options, claim_id)
@@ -501,3 +499,8 @@ class AdmissionController:
         if code is DenialCode.NO_SEATS:
             return self._quota_claimer.denials.shortages.explain_failed_search(request, seats)
         return self._responses.build_denial(code, seats)
+
+
+def _uses_held_seats(plan: GrantPlan | Problem) -> bool:
+    held = GrantKind.ALREADY_GRANTED, GrantKind.BOOKED
+    return isinstance(plan, GrantPlan) and plan.kind in held

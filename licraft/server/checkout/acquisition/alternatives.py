@@ -26,6 +26,7 @@ from licraft.server.checkout.model.acquire_request import (
     Granted,
     Race,
 )
+from licraft.server.checkout.model.denial_helpers import is_worth_waiting
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.product_quotas import restate_for_product
 from licraft.server.seats.checkout_ownership import is_same_request
@@ -92,7 +93,7 @@ class AlternativeAcquirer:
             ):
                 return [choice]  # The request is a repetition.
             plan = self._admission.admit(choice, request.client, "", request.options)
-            if not isinstance(plan, Problem) or plan.opens:
+            if not isinstance(plan, Problem) or is_worth_waiting(plan):
                 admitted.append(choice)
                 if choice.count <= self._admission.count_obtainable_seats(choice.feature):
                     possible.append(choice)

@@ -18,6 +18,7 @@ from licraft.schema.queue import WaitReason
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.acquire_request import AcquireAttempt, Denied
+from licraft.server.checkout.model.denial_helpers import is_worth_waiting
 from licraft.server.checkout.model.grant_plan import (
     NO_TAKEOVER,
     GrantKind,
@@ -87,14 +88,14 @@ class WaitEvaluator:
         if not isinstance(plans, Denied):
             return self.wait_condition(attempt, plans)
         request = plans.request
-        if not plans.problem.opens:
+        if not is_worth_waiting(plans.problem):
             return None
         blocker = request.client_request.feature, "closed"
         return WaitCondition(
             request.feature,
             request.count,
             self._priority(request),
-            WaitReason.HOURS,
+            WaitReason.HOURS if plans.problem.opens else WaitReason.SEATS,
             blocker,
             product=request.product,
         )

@@ -15,6 +15,7 @@ from licraft.schema.problems import (
     SEATS_MOVING,
     SEATS_WITHHELD,
     SERVER_DOWN,
+    SITE_EXCESS,
     SITE_LEASE,
     Problem,
 )
@@ -23,6 +24,7 @@ from licraft.util.plurals import format_count
 _REMEDY_BY_CAUSE: dict[str | None, str] = {
     PRODUCT_CAP: "a price code that allows more seats of the product, or waiting for one",
     SITE_LEASE: "contact with the parent pool, or a checkout there",
+    SITE_EXCESS: "more seats in the parent pool, or waiting until the excess has ended",
     SEATS_MOVING: "trying again when all servers respond",
     SEATS_WITHHELD: "contact with all sites, or writing off the lost ones (`licraft site list`)",
     SERVER_DOWN: "starting the down server, or waiting until its allocation is reclaimed",
@@ -30,6 +32,11 @@ _REMEDY_BY_CAUSE: dict[str | None, str] = {
     OVER_LICENSE: "a larger license, or waiting until the excess is checked in",
     NAMED_USERS: "a place among the named users (`licraft named-users`)",
 }
+
+
+def is_worth_waiting(denial: Problem) -> bool:
+    """Return whether a request that is not admitted now may wait in the queue until it is."""
+    return bool(denial.opens) or denial.cause == SITE_EXCESS
 
 
 def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
