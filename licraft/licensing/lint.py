@@ -124,7 +124,7 @@ def lint_pool_license_codes(
             if code.code not in known_names:
                 faults = (check_option_value(name, value) for name, value in code.options)
                 yield from (f"{feature}: code {code.id}: {fault}" for fault in faults if fault)
-            missing = [id for id in code.replaces or () if (feature, id) not in ids]
+            missing = _list_missing_predecessors(code, ids)
             if missing and len(rows) > 1 and code.code not in known_names:
                 hint = suggest_spelling(
                     missing[0], [other.id for other in rows if other is not code]
@@ -157,3 +157,14 @@ def suggest_spelling(word: str, known_names: Collection[str]) -> str:
     near = get_close_matches(word.lower().replace("-", "_"), known_names, 1, 0.75)
     near = near or get_close_matches(word, known_names, 1, 0.75)
     return f" (did you mean {near[0]}?)" if near else ""
+
+
+def _list_missing_predecessors(code: LicenseCode, ids: Collection[tuple[str, str]]) -> list[str]:
+    """Return the IDs that `code` replaces and that are not among the features and `ids` of a pool.
+
+    An upgrade also replaces an order's renewals, such as `order-2:2031-12-31`. A pool that has
+    any code of that order need not have the others.
+    """
+    replaced = code.replaces or ()
+    orders = {id.partition(":")[0] for id in replaced if (code.feature, id) in ids}
+    return [id for id in replaced if id.partition(":")[0] not in orders]

@@ -213,6 +213,14 @@ def test_license_file_warns_of_a_duplicate_order_and_a_mistyped_upgrade():
     assert file(upgrade) == file(nine) == ""
 
 
+@pytest.mark.parametrize(("other", "warns"), [("order-2:2031-12-31", False), ("order-4", True)])
+def test_an_upgrade_may_replace_a_renewal_that_the_pool_has_skipped(other, warns):
+    codes = [made(*CAD, "--id", id)[0] for id in ("order-2", "order-3")]
+    codes.append(made(*CAD, "--version", "2028", "--replaces", "order-2", "--replaces", other)[0])
+    done = run("file", "--sequence", "1", *(code.code for code in codes))
+    assert (done.exit_code, "no code here has that id" in done.stderr) == (0, warns)
+
+
 def test_a_pools_key_is_taken_from_its_request():
     Path("mail.txt").write_text(REQUEST)
     assert made(*CAD, "--pool-key", "mail.txt")[0].pool_key == POOL_KEY
