@@ -355,6 +355,8 @@ class OfflineSeatManager:
             if seat.saved.left_s <= 0 and self.files.forget_if_expired(seat.id):
                 continue
             missing = required.missing_options(seat.saved.ticket.options)
+            if not covers_version(seat.saved.ticket.version or None, required.version):
+                missing = f"version {required.version}"
             if seat.saved.ticket.count != count or missing:
                 has = (
                     f"{feature}: this machine has {seat.saved.ticket.count} offline until "

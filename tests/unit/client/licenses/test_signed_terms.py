@@ -296,3 +296,13 @@ async def test_saved_offline_seat_is_used_only_within_the_signed_terms(pool, cli
             assert not seat.offline
     with pytest.raises(InvalidRequest, match="without edition=basic: return that checkout first"):
         await client.take_offline("cad", options={"edition": "basic"})
+
+
+@in_virtual_time
+async def test_an_offline_seat_is_not_renewed_in_place_of_a_newer_version(pool, client):
+    pool.shown = pool.code(version="2025")
+    await pool.install_code(pool.shown)
+    seat = await client.take_offline("cad", 1)
+    assert (await client.take_offline("cad", 1, version="2024")).id == seat.id
+    with pytest.raises(InvalidRequest, match="without version 2030: return that checkout first"):
+        await client.take_offline("cad", 1, version="2030")
