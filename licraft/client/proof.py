@@ -123,7 +123,10 @@ class LicenseProofVerifier:
         """
         proof = granted.proof
         if not proof or proof.code is None:
-            bound = "is the pool's license bound to its key (`licraft license request`)"
+            bound = (
+                "is the pool's license bound to its key (`licraft license request`) and signed "
+                "with this application's vendor key"
+            )
             asked = [f"version {required.version}"] if required.version else []
             if terms := ", ".join([*asked, *required.options]):
                 return f"sent no proof: {bound}, and does the vendor's code cover {terms}?"

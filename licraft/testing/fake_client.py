@@ -66,6 +66,7 @@ class FakeClient(Client):
     request.
 
     `versions` and `options` map a feature to the version and the options that its seats report.
+    Requested options are checked against these, but requested versions are not.
     `prices` is a list of `PriceCode`, for products that are paid with units.
     """
 
