@@ -148,6 +148,31 @@ async def test_the_advised_number_of_seats_is_just_enough(is_down, reserved, mis
             assert check.granted == (added == missing)
 
 
+@pytest.mark.parametrize("source", ["an administrator has left", "the license has"])
+async def test_a_denial_names_the_cause_of_an_excess(source):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 9})
+        await request(pool, "alpha", 3)
+        pool.crash("gamma")
+        await pool.advance(5)
+        if "license" in source:
+            await pool.install({"cad": 2})
+        else:
+            changes = pool.server("alpha").admin.change_handlers
+            await changes.add_or_retire_seats("cad", AllocationsRequest(-7))
+        await pool.advance(1)
+        assert f"; {source} only 2, " in (await request(pool, "alpha", 1)).summary
+
+
+async def test_the_advice_for_reserved_seats_names_the_reservation():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 4})
+        await set_policy(pool, "reserve: cad, for: boss, seats: 1")
+        await request(pool, "alpha", 2)
+        check = await pool.server("alpha").check("cad", 2, "", "ann", "ws1")
+        assert check.help == "a checkin, or a smaller reservation in the policy"
+
+
 async def test_shortages_include_those_of_products_but_no_other_denials():
     async with InProcessPool(1) as pool:
         await pool.install({"cad": 30}, prices=[PriceCode("solve", "cad", 16)])

@@ -12,6 +12,7 @@ from licraft.schema.problems import (
     OVER_LICENSE,
     PRODUCT_CAP,
     QUEUED,
+    RESERVED,
     SEATS_MOVING,
     SEATS_WITHHELD,
     SERVER_DOWN,
@@ -29,7 +30,8 @@ _REMEDY_BY_CAUSE: dict[str | None, str] = {
     SEATS_WITHHELD: "contact with all sites, or writing off the lost ones (`licraft site list`)",
     SERVER_DOWN: "starting the down server, or waiting until its allocation is reclaimed",
     QUEUED: "waiting in the queue",
-    OVER_LICENSE: "a larger license, or waiting until the excess is checked in",
+    RESERVED: "a checkin, or a smaller reservation in the policy",
+    OVER_LICENSE: "more seats in service, or waiting until the excess is checked in",
     NAMED_USERS: "a place among the named users (`licraft named-users`)",
 }
 

@@ -202,7 +202,8 @@ class ShortageDenials:
         if count <= counts.unused and seats.excess_seats and site is None:
             limit = seats.desired_seats_in_service
             retired = f"{counts.unit}s are retired as they are checked in"
-            return f"; the license has only {limit}, so {retired}", OVER_LICENSE
+            source = "an administrator has left" if seats.retired else "the license has"
+            return f"; {source} only {limit}, so {retired}", OVER_LICENSE
         if count <= counts.reachable:
             if bound := explain_borrowing_limit(seats, self._context.name, count):
                 return bound, None
