@@ -52,6 +52,10 @@ class EventGossip:
     def tick(self, status: EngineStatus) -> None:
         """Start sending new events to the connected peers."""
         now = self._context.now()
+        for server in self._last_sent.keys() - status.connected:
+            # A replacement with the same name fetches the older events with the usage history.
+            if server not in self._context.state.servers:
+                del self._last_sent[server]
         for server in sorted(status.connected):
             told = self._last_sent.setdefault(server, self._events.count)
             if told >= self._events.count or not self._context.peers.supports(server, EVENTS_RPC):

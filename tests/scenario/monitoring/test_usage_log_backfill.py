@@ -49,6 +49,28 @@ async def test_each_grant_is_logged_once_after_every_server_has_been_replaced():
         assert len(found) == len(set(found)) == 603
 
 
+@pytest.mark.gate
+async def test_a_replacement_logs_the_events_that_its_predecessor_missed_once():
+    async with InProcessPool(3, raft=True, ttl_s=12.0) as pool:
+        await pool.install({"cad": 6})
+        await use(pool, "alpha", 1)
+        pool.crash("beta")
+        await use(pool, "alpha", 1)
+        alpha = pool.server("alpha")
+        await alpha.admin.change_handlers.remove_server("beta")
+        await pool.until(lambda: "beta" not in alpha.state.servers)
+        pool.forget("beta")
+        await pool.advance(0.5)
+        await alpha.admin.change_handlers.add_server(
+            ServerRequest("beta", "http://beta:1", "beta:2")
+        )
+        pool.join("beta", generation=2)
+        pool.clocks["beta"].set_wall(pool.clocks["alpha"].wall())
+        await pool.advance(30.0)
+        assert len(grants(pool, "alpha")) == 2
+        assert grants(pool, "beta") == grants(pool, "alpha")
+
+
 async def test_usage_backup_is_imported_atomically_and_only_by_a_restored_pool():
     event = {"id": "old", "time": "2026-01-05T10:00:00Z", "kind": "granted", "server": "alpha"}
     lines = "\n".join([json.dumps(event), "damaged", json.dumps(event | {"time": "../../x"})])
