@@ -354,15 +354,7 @@ class OfflineSeatManager:
                 continue
             if seat.saved.left_s <= 0 and self.files.forget_if_expired(seat.id):
                 continue
-            missing = required.missing_options(seat.saved.ticket.options)
-            if not covers_version(seat.saved.ticket.version or None, required.version):
-                missing = f"version {required.version}"
-            if seat.saved.ticket.count != count or missing:
-                has = (
-                    f"{feature}: this machine has {seat.saved.ticket.count} offline until "
-                    f"{seat.saved.until}{missing and f', without {missing}'}"
-                )
-                raise InvalidRequest(f"{has}: return that checkout first", "invalid_request")
+            _check_serves_request(seat.saved, count, required)
             try:
                 return await self.extend(seat.id, days)
             except LicraftError as error:
@@ -728,6 +720,20 @@ def _belongs_to_pool(saved_seat: SavedSeat, pool_key: str) -> bool:
     Also return True if the seats do not record which pool issued them.
     """
     return saved_seat.ticket.pool_key in ("", pool_key)
+
+
+def _check_serves_request(saved_seat: SavedSeat, count: int, required: RequiredTerms) -> None:
+    """Raise InvalidRequest unless renewing this machine's seats gives what was requested."""
+    ticket = saved_seat.ticket
+    missing = required.missing_options(ticket.options)
+    if not covers_version(ticket.version or None, required.version):
+        missing = f"version {required.version}"
+    if ticket.count != count or missing:
+        has = (
+            f"{ticket.feature}: this machine has {ticket.count} offline until "
+            f"{saved_seat.until}{missing and f', without {missing}'}"
+        )
+        raise InvalidRequest(f"{has}: return that checkout first", "invalid_request")
 
 
 def _is_from_any(saved_seat: SavedSeat, pools: Sequence[ListedPool]) -> bool:
