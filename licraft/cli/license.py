@@ -38,6 +38,7 @@ from licraft.cli.common.terminal.output import (
     print_table,
     sanitize_for_terminal,
 )
+from licraft.cli.common.views.license_codes import format_pool_binding
 from licraft.cli.seats import validate_distribution
 from licraft.errors import ClientError, Denied, LicenseError, PoolUnavailable
 from licraft.schema.licenses import CodeView, Installed
@@ -57,7 +58,7 @@ _COLUMNS: Columns[CodeView] = {
     "SEATS": lambda code: "uncounted" if code.uncounted else code.count or None,
     "STARTS": lambda code: code.starts,
     "EXPIRES": lambda code: code.expires,
-    "POOL": lambda code: code.pool,
+    "POOL": lambda code: format_pool_binding(code.pool, code.pool_key),
     "VENDOR": lambda code: code.vendor,
     "REPLACES": lambda code: (
         "older versions" if code.replaces is None else ", ".join(code.replaces) or None

@@ -73,6 +73,7 @@ def test_a_new_key_keeps_the_terms_and_the_register_notices_copies(make_pool):
         assert (seat.version, dict(seat.options)) == ("2028", {"edition": "pro"})
     (valid,) = [line for line in run("license show").stdout.splitlines() if " valid " in line]
     assert "2091-12-31" in valid
+    assert ", key " in valid
     assert valid.endswith("max_ttl=5m")
 
     assert warnings_for(pool) == []
