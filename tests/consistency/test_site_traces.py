@@ -322,7 +322,7 @@ def test_holders_move_to_an_older_version_for_a_request(client, count, oldest, i
     assert run.driver.sessions["r4"].status == "running"
 
 
-def offer_everything(state, offer, held_seats, offered, cap, unrecorded=0, spare=None):
+def offer_everything(state, offer, held_seats, offered_classes, cap, unrecorded=0, spare=None):
     return +offer
 
 
