@@ -171,7 +171,7 @@ class FakeLicenseServer:
         # With these mocks, `GET /metrics` reports no servers and no features.
         self.engine = self.lease = self.state = self.grants = MagicMock()
         self.engine.status().syncs = self.state.uplink = None
-        self.policy_evaluator = self.products = MagicMock()
+        self.policy_evaluator = self.product_views = MagicMock()
         denials = MagicMock(list_recent=self.latest_denials)
         self.activity = SimpleNamespace(
             denials=denials,
