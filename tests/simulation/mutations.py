@@ -536,7 +536,7 @@ SERVER_MUTANTS = [
     ),
     Mutation(
         "believes a record that misses a move",
-        {(CheckoutMover, "is_ledger_complete"): lambda self, saved: True},
+        {(CheckoutMover, "is_ledger_complete"): lambda self, saved_ledger: True},
         40,
         {**MOVES, "faults": ("orphan", "orphan", "compact"), "calm_s": 2.0, "wanders": 0.5},
     ),

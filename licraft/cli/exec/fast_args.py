@@ -61,7 +61,7 @@ def parse_exec_args(args: Sequence[str]) -> dict[str, Any] | None:
     left = _consume_leading_options(left, job)
     if "=" in feature or (left and "=" in left[0]):
         return None  # FEATURE=N
-    job["wanted"] = {feature: job.pop("count", 1)}
+    job["requested_seats"] = {feature: job.pop("count", 1)}
     if left and left[0] == "--":
         left = left[1:]
     elif left and left[0].startswith("-"):

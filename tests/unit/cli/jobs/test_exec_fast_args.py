@@ -22,12 +22,12 @@ def seen_fixture():
     """The jobs that the command line runs."""
     seen = []
 
-    def run(pool, wanted, command, wait, version, grace, kill_after, leave_daemons, *terms):
+    def run(pool, requested_seats, command, wait, version, grace, kill_after, leave_daemons, *terms):
         required, alternatives = terms
         assert not required
         assert (version, kill_after, leave_daemons, pool.as_json) == (None, None, False, False)
         options = {"wait": wait, "grace": grace, "alternatives": alternatives}
-        seen.append({"wanted": wanted, "command": command, **options})
+        seen.append({"requested_seats": requested_seats, "command": command, **options})
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(command_line, "run_with_seats", run)
@@ -55,7 +55,7 @@ def test_fast_parser_agrees_with_the_full_parser(seen, words):
     ],
 )
 def test_fast_parser_accepts_common_arguments(words):
-    assert list(parse_exec_args(words)["wanted"]) == ["cad"]
+    assert list(parse_exec_args(words)["requested_seats"]) == ["cad"]
 
 
 @pytest.mark.parametrize(
