@@ -209,7 +209,7 @@ CLIENT_MUTANTS = [
         {(SeatValidity, "as_of"): never_expires},
         40,
         PROGRAMS,
-        first_seed=12,
+        first_seed=16,
     ),
     Mutation(
         "the client relies on what it has given back",
@@ -269,7 +269,7 @@ TABLE_MUTANTS = [
         {(ElectionGuards, "_SyncObj__connectedToAnyone"): election_without_pre_vote},
         30,
         {**FLAPPING, "duration_s": 240.0},
-        first_seed=26,
+        first_seed=23,
     ),
     Mutation(
         "each server that grants a pre-vote begins an election",

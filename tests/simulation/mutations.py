@@ -390,9 +390,9 @@ SERVER_MUTANTS = [
     Mutation(
         "designates a server as down before its lease is over",
         {("licraft.server.leader", "mark_down_time"): hasty_down},
-        80,
+        200,
         {**CROWDED, "faults": ("cut off",), "drift": 0.01, "calm_s": 30.0},
-        first_seed=22,
+        first_seed=82,
     ),
     Mutation(
         "designates a server as down though it has renewed its lease",
@@ -497,7 +497,7 @@ SERVER_MUTANTS = [
         {(Client, "_confirms"): lambda self, hold: True},
         40,
         NAPS,
-        first_seed=12,
+        first_seed=13,
     ),
     Mutation(
         "adopts twice",
@@ -526,7 +526,7 @@ SERVER_MUTANTS = [
         },
         10,
         MOVES,
-        first_seed=8,
+        first_seed=12,
     ),
     Mutation(
         "has the seats before the authorization",
@@ -580,7 +580,7 @@ SERVER_MUTANTS = [
         {(GrantManager, "expire_checkouts"): expire_during_handover},
         40,
         {**MOVES, "faults": ("bad log",), "calm_s": 2.0, "wanders": 0.5, "heartbeats": LAZY},
-        first_seed=27,
+        first_seed=13,
     ),
     Mutation(
         "grants the seats of what is being handed over",
