@@ -22,7 +22,9 @@ def seen_fixture():
     """The jobs that the command line runs."""
     seen = []
 
-    def run(pool, requested_seats, command, wait, version, grace, kill_after, leave_daemons, *terms):
+    def run(
+        pool, requested_seats, command, wait, version, grace, kill_after, leave_daemons, *terms
+    ):
         required, alternatives = terms
         assert not required
         assert (version, kill_after, leave_daemons, pool.as_json) == (None, None, False, False)
