@@ -57,7 +57,8 @@ def test_the_files_of_the_summaries_make_up_the_log(pool):
     has_summary = [bool(file["summary"]) for file in files]
     assert has_summary == [False, *[True] * (len(files) - 2), False]
     parts = [download(pool, "/v1/usage", file=f["file"], **{"from": begin}).text for f in files]
-    assert "".join(parts).encode().splitlines()[: len(pool.lines) - 200] == pool.lines[200:]
+    expected = [line for line in pool.lines if json.loads(line)["time"] >= begin]
+    assert "".join(parts).encode().splitlines()[: len(expected)] == expected
     other = download(pool, "/v1/usage", file=files[0]["file"].replace("alpha", "beta"))
     assert (other.status_code, other.json()["field"]) == (400, "file")
 
