@@ -390,7 +390,7 @@ SERVER_MUTANTS = [
     Mutation(
         "designates a server as down before its lease is over",
         {("licraft.server.leader", "mark_down_time"): hasty_down},
-        200,
+        80,
         {**CROWDED, "faults": ("cut off",), "drift": 0.01, "calm_s": 30.0},
         first_seed=82,
     ),
