@@ -405,6 +405,8 @@ def test_unreferenced_client_checks_in_its_seats_despite_reference_cycles(pool, 
         await request()
         gc.collect()
         await asyncio.to_thread(eventually, lambda: not in_use(pool))
+        # The pool sees the checkin before the client has read the response and disconnected.
+        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
 
     def run(warned):
         asyncio.run(service()) if kind == "async" else plain()
