@@ -17,6 +17,7 @@ from support.delayed_commands import (
     move_hidden_by_a_snapshot_is_not_masked_by_the_next_move,
     resumed_machine_does_not_grant_reclaimed_seats,
     returning_server_learns_which_checkouts_were_adopted,
+    seat_renewed_at_the_end_of_a_lease_is_not_reclaimed_early,
 )
 
 from licraft.core import leases
@@ -392,6 +393,7 @@ SERVER_MUTANTS = [
         {("licraft.server.leader", "mark_down_time"): hasty_down},
         80,
         {**CROWDED, "faults": ("cut off",), "drift": 0.01, "calm_s": 30.0},
+        scenario=seat_renewed_at_the_end_of_a_lease_is_not_reclaimed_early,
         first_seed=82,
     ),
     Mutation(

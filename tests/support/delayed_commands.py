@@ -18,7 +18,12 @@ from licraft.core.log.commands import (
     ServerDown,
     unwrap_audited,
 )
-from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo, HeartbeatResult
+from licraft.schema.checkouts import (
+    Authorization,
+    CheckoutRequest,
+    ClientInfo,
+    HeartbeatResult,
+)
 from licraft.schema.problems import Problem
 from licraft.server.license_server import LicenseServer
 from licraft.testing import COMMITTED, InProcessPool, late, run_virtual
@@ -347,6 +352,32 @@ def resumed_machine_does_not_grant_reclaimed_seats():
             while isinstance(await _checkout_at_any(pool, ("gamma",)), Authorization):
                 held += 1
             assert held == SEATS
+
+    run_virtual(program())
+
+
+def seat_renewed_at_the_end_of_a_lease_is_not_reclaimed_early():
+    """A server that is cut off renews a seat until its lease expires. The client may use that seat
+    for another `ttl`.
+    """
+
+    async def program():
+        async with InProcessPool(
+            3, lease_s=LEASE_S, ttl_s=TTL_S, drift=DRIFT, raft=True, seed=1
+        ) as pool:
+            await pool.install({"cad": SEATS})
+            token = await must_checkout(pool, "gamma")
+            pool.log.isolate("gamma")
+            now = asyncio.get_running_loop().time
+            while True:
+                sent_s = now()
+                results = await pool.heartbeat("gamma", token)
+                if isinstance(results, Problem) or results[0].status != "renewed":
+                    break
+                valid_until_s = sent_s + TTL_S
+                await pool.advance(0.05)
+            await must_checkout(pool, "alpha", SEATS, wait=20.0)
+            assert now() >= valid_until_s, "the client's seat was granted a second time"
 
     run_virtual(program())
 
