@@ -1,8 +1,9 @@
 """Benchmark checkouts at a site that is 150 ms away from its parent. Needs root and iproute2.
 
-Four pools run in network namespaces (see `tests.support.wan`): an ordinary pool, a parent and two
-sites. A relay delays every packet between them by 75 ms each way. One Python client for each pool
-checks out one seat at a time. Checkouts at the ordinary pool, its control and a site alternate.
+Four pools run in network namespaces (see `tests.support.network.wan`): an ordinary pool, a parent
+and two sites. A relay delays every packet between them by 75 ms each way. One Python client for
+each pool checks out one seat at a time. Checkouts at the ordinary pool, its control and a site
+alternate.
 
 Usage: python -m benchmarks.site_latency [--servers 3] [--checkouts 2000] [--runs 5] [--json FILE]
 """
@@ -34,7 +35,7 @@ from licraft.daemon.child_processes import build_run_command
 from licraft.licensing.keys import write_keys
 from licraft.provisioning.pool_files import PlannedPool, plan_local_servers, write_new_pool_files
 from licraft.schema.sites import SiteLimitsBody, SiteSettings
-from tests.support.wan import ROUND_TRIP_S, Wan
+from tests.support.network.wan import ROUND_TRIP_S, Wan
 
 _SITES = "lyon", "pune"
 _OFFICES = "local", "hq", *_SITES

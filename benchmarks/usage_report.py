@@ -24,7 +24,7 @@ from benchmarks.support.reporting import make_argument_parser, report_results
 from benchmarks.support.systems import Cluster, PoolSetup, run_licraft_pool, wait_until_deployed
 from licraft.server.usage.log_files import SUMMARY_SUFFIX, list_usage_files
 from licraft.server.usage.summary_files import list_unsummarized_files
-from tests.support.usage_year import FEATURES, USERS, write_usage_log
+from tests.support.samples.usage_year import FEATURES, USERS, write_usage_log
 
 GROUPS = 30
 YEAR = "usage --from 2025-12-01 --to 2026-11-30"

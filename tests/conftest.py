@@ -11,8 +11,8 @@ import pysyncobj.syncobj
 import pytest
 import uvloop
 from httpx._transports import default as httpx_transport
-from support import hangs, profiles, workers
-from support.failover_helpers import heartbeats_not_forwarded
+from support.runner import hangs, profiles, workers
+from support.virtual.failover_helpers import heartbeats_not_forwarded
 
 from licraft.testing import run_virtual
 
@@ -24,11 +24,11 @@ pytest.register_assert_rewrite(
     "interrupted_calls",
     "license_machine",
     "released.upgrade_fixtures",
-    "support.bound_licenses",
-    "support.event_streams",
-    "support.license_installation",
-    "support.loopback_engines",
-    "support.site_steps",
+    "support.real.bound_licenses",
+    "support.real.event_streams",
+    "support.virtual.license_installation",
+    "support.real.loopback_engines",
+    "support.virtual.site_steps",
     "table_machine",
 )
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from simulation.all_mutants import MUTATIONS
+from simulation.mutants.all_mutants import MUTATIONS
 from simulation.scenarios import SCENARIOS
 from simulation.suite import main
 

@@ -7,6 +7,7 @@ TYPE_CHECKING is treated like any other.
 import ast
 import functools
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -18,6 +19,8 @@ PACKAGE = ROOT / "licraft"
 
 MAX_LINES = 1000
 """A longer file almost certainly has two subjects."""
+MAX_MODULES = 40
+"""The listing of a larger directory does not fit on a screen."""
 
 _BASE = ("errors", "util")
 _SERVER = (
@@ -218,6 +221,13 @@ def test_only_the_replication_package_imports_pysyncobj():
 def test_no_file_is_too_long(directory):
     paths = (ROOT / directory).rglob("*.py")
     assert [path for path in paths if path.read_bytes().count(b"\n") > MAX_LINES] == []
+
+
+def test_no_directory_is_too_large():
+    tops = ("licraft", "tests", "benchmarks")
+    sizes = Counter(path.parent for top in tops for path in (ROOT / top).rglob("*.py"))
+    del sizes[PACKAGE / "client"]  # Its import paths are released.
+    assert [directory for directory, size in sizes.items() if size > MAX_MODULES] == []
 
 
 def test_each_module_has_a_docstring():

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.workers import units
+from support.runner.workers import units
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -12,8 +12,8 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from support.over_issue import now
-from support.processes import ServerResponse
+from support.real.over_issue import now
+from support.real.processes import ServerResponse
 
 from chaos.history import HistoryWriter, Order
 from chaos.pool import ChaosPool

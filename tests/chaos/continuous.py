@@ -21,10 +21,10 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from support.over_issue import now
-from support.processes import POOL
-from support.proxies import PREFIX, LoadBalancer
-from support.token_model import Code
+from support.external.proxies import PREFIX, LoadBalancer
+from support.real.over_issue import now
+from support.real.processes import POOL
+from support.tokens.token_model import Code
 
 from chaos.administrator import Administrator
 from chaos.client_processes import ClientProcesses

@@ -8,8 +8,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 
-from support.over_issue import now
-from support.slow_disk import HANGS
+from support.patches.slow_disk import HANGS
+from support.real.over_issue import now
 
 from chaos.fault_plan import OF_CUTS, OF_SLOW_DISKS, PERIODIC, PlannedFault, dropped_links
 from chaos.history import Broken, Exited, HistoryWriter, Mended

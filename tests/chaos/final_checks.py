@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from shutil import copy
 
-from support.processes import POOL, balanced
+from support.real.processes import POOL, balanced
 
 from chaos.pool import ChaosPool
 from licraft.core.codec import state_digest

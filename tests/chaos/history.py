@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, Any, TypeVar
 
 import msgspec
-from support.token_model import Code
+from support.tokens.token_model import Code
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from support.token_model import Use, exceeded_caps, group_charges, units_in_use
+from support.tokens.token_model import Use, exceeded_caps, group_charges, units_in_use
 
 from chaos.history import (
     Audited,

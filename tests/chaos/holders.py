@@ -14,7 +14,7 @@ from typing import Any
 from unittest.mock import patch
 
 import msgspec
-from support.over_issue import now
+from support.real.over_issue import now
 
 from chaos.reports import ClientConfig, Hold, HolderReport, Renewal, SeatDemand, Tally
 from licraft.client.async_client import AsyncClient, AsyncSeat

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 import httpx
-from support.over_issue import now
+from support.real.over_issue import now
 
 from chaos.history import CONDITIONS, Count, HistoryWriter, Seen
 from chaos.pool import ChaosPool

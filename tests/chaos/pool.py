@@ -5,8 +5,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from support import slow_disk
-from support.processes import ServerPool
+from support.patches import slow_disk
+from support.real.processes import ServerPool
 
 from chaos.clocks import WallClocks, check_clock_shift, library
 from chaos.disks import SmallDisks

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from support.over_issue import now
-from support.processes import ServerPool
+from support.real.over_issue import now
+from support.real.processes import ServerPool
 
 from chaos.client_processes import ClientProcesses
 from chaos.reports import FAR, NEAR, ClientConfig, SeatDemand

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
-from support.slow_disk import HANGS
+from support.patches.slow_disk import HANGS
 
 from chaos.fault_plan import DAY_S, HOUR_S, dropped_links
 from chaos.network import Network

@@ -14,8 +14,8 @@ import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 
-from support.processes import wait_for
-from support.proxies import PROXIES
+from support.external.proxies import PROXIES
+from support.real.processes import wait_for
 
 from chaos import continuous
 from chaos.fault_plan import FAULT_DESCRIPTIONS

@@ -2,7 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
-from support.token_model import Code
+from support.tokens.token_model import Code
 
 from chaos.histories import LENGTH_S, SERVERS, fault, held, quiet
 from chaos.history import (

@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 
 import pytest
-from support.over_issue import Interval, Overlap, peaks
+from support.real.over_issue import Interval, Overlap, peaks
 
 from chaos.reports import FAR, NEAR, Hold, HolderReport, Renewal
 from chaos.verdict import Bounds, FaultTimeline, judge, percentile, served_after

@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from support.over_issue import Interval, peaks
+from support.real.over_issue import Interval, peaks
 
 from chaos.reports import FAR, HolderReport
 

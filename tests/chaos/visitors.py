@@ -1,8 +1,8 @@
 """A process that runs short-lived clients ("visitors"): `python -m chaos.visitors`.
 
-It drives the client library, and also the plain HTTP clients of `support.over_issue`. It reads its
-configuration as one line from standard input, then the commands `tally` or `end`, and responds to
-each command with one line. It writes all checkouts and denials to its own history file. Demand
+It drives the client library, and also the plain HTTP clients of `support.real.over_issue`. It reads
+its configuration as one line from standard input, then the commands `tally` or `end`, and responds
+to each command with one line. It writes all checkouts and denials to its own history file. Demand
 oscillates, so seats are scarce at some times and plentiful at others.
 """
 
@@ -15,7 +15,7 @@ from collections import Counter
 from pathlib import Path
 
 import msgspec
-from support.over_issue import Holders, now
+from support.real.over_issue import Holders, now
 
 from chaos.history import Denied, Held, HistoryWriter, Stalled
 from chaos.reports import ClientConfig, SeatDemand, Tally

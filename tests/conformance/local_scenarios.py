@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import date
 from pathlib import Path
 
-from support.license_directories import private_license_directories
+from support.runner.license_directories import private_license_directories
 
 from conformance.scenarios import OPTIONS, Holder, ScenarioPool, wait_for_exit
 from licraft.licensing.codes import make_code

@@ -12,9 +12,9 @@ from contextlib import ExitStack, suppress
 from itertools import count, cycle
 from pathlib import Path
 
-from support.expiring_ca import https_server
-from support.processes import ServerPool, untrusted_vendor_key, wait_for
-from support.tinyproxy import run_tinyproxy
+from support.external.tinyproxy import run_tinyproxy
+from support.real.expiring_ca import https_server
+from support.real.processes import ServerPool, untrusted_vendor_key, wait_for
 
 from conformance.projects import key_line
 from licraft.licensing.codes import make_code, read_code

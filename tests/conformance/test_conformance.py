@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support.processes import untrusted_vendor_key
+from support.real.processes import untrusted_vendor_key
 
 from conformance import local_scenarios, scenarios
 from conformance.projects import (
@@ -24,7 +24,7 @@ from conformance.projects import (
     shell,
 )
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 AVAILABLE_LANGUAGES = [name for name in LANGUAGES if not missing_tools(name)]
 PACKAGES = sorted({language.folder for language in LANGUAGES.values()})

@@ -9,14 +9,14 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from conformance.projects import ROOT, environment, key_line, missing_tools, new_project, shell
 from conformance.scenarios import PATIENCE_S, key_of
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 PROGRAMS = Path(__file__).with_name("programs")
 PROJECT = """<Project Sdk="Microsoft.NET.Sdk">

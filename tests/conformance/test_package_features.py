@@ -15,7 +15,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from conformance.projects import (
     LANGUAGES,
@@ -31,7 +31,7 @@ from conformance.scenarios import CODES, PATIENCE_S, key_of
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 PROBES = Path(__file__).with_name("probes")
 APP_NAMES = {"cpp": "holder", "go": "holder", "java": "Main", "rust": "draw"}

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
-from support.profiles import examples
+from support.runner.profiles import examples
 
 from consistency import vocabulary as v
 from consistency import wire

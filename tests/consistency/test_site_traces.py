@@ -3,7 +3,7 @@
 from math import inf
 
 import pytest
-from support.mutants import Mutant, assert_killed
+from support.runner.mutants import Mutant, assert_killed
 
 from consistency import vocabulary as v
 from consistency.generator import Configuration

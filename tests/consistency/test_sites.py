@@ -2,7 +2,7 @@
 
 import pytest
 from msgspec import structs
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from consistency.generator import generate_with_sites
 from consistency.site_run import SiteRun

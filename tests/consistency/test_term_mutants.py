@@ -8,7 +8,7 @@ one of the rules that enforce the terms.
 from dataclasses import replace
 
 import pytest
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from consistency import vocabulary as v
 from consistency import wire

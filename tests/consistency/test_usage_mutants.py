@@ -1,7 +1,7 @@
 """The comparison at the end of a run notices a wrong usage report or statement."""
 
 import pytest
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from consistency.generator import generate
 from consistency.run import Run

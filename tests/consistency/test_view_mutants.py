@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from msgspec import structs
-from support.mutants import Mutant, try_to_kill
+from support.runner.mutants import Mutant, try_to_kill
 
 from consistency import vocabulary as v
 from consistency.generator import Configuration

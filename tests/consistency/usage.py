@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from unittest.mock import patch
 
 import msgspec
-from support.usage_reports import run_job
+from support.virtual.usage_reports import run_job
 
 from consistency import sold
 from consistency import vocabulary as v

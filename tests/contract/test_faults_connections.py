@@ -24,7 +24,7 @@ from exposed import (
 )
 from pysyncobj.tcp_connection import CONNECTION_STATE
 from stock_bench import GUARDED, StockBench, bench_for, deliver_messages, submit
-from support.loopback import until
+from support.network.loopback import until
 from sync_bench import Bench
 
 from licraft.replication import peer_transport

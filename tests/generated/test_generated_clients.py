@@ -14,11 +14,11 @@ from importlib import util
 from pathlib import Path
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 pytestmark = pytest.mark.gate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 HERE = Path(__file__).parent
 PAGE = HERE.parents[1] / "docs/sell/http-clients.rst"

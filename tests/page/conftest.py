@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from page.browser import chromium, missing
 from page.helpers import EXPECT_TIMEOUT_MS, XSS_NAME, BrowserPages

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, ConsoleMessage, Page

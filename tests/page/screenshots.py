@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file

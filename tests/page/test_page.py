@@ -4,7 +4,7 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.licensing.codes import make_code
 from page.browser import missing

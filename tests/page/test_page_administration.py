@@ -7,7 +7,7 @@ from typing import get_args
 
 import msgspec
 import pytest
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.alerts.alerts import make_alert
 from licraft.schema.pool import Topic

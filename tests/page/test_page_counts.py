@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 import pytest
 from click.testing import CliRunner
-from support.processes import READY_S, ServerPool, wait_for
-from support.site_processes import add_site, join, wait_until_usable
+from support.real.processes import READY_S, ServerPool, wait_for
+from support.real.site_processes import add_site, join, wait_until_usable
 
 from licraft.cli.main import cli
 from licraft.licensing.codes import make_code

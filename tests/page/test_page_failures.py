@@ -5,7 +5,7 @@ import signal
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.licensing.codes import make_code
 from page.browser import missing

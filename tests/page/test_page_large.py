@@ -6,7 +6,7 @@
 import time
 
 import pytest
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from page.browser import missing
 from page.helpers import SEARCH_LABEL, accessibility_problems, click_buttons, headline

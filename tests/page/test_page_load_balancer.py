@@ -1,8 +1,8 @@
 """The web UI below the path prefix of a round-robin nginx, which is the pool's only address."""
 
 import pytest
-from support.processes import READY_S, ServerPool
-from support.proxies import PREFIX, LoadBalancer
+from support.external.proxies import PREFIX, LoadBalancer
+from support.real.processes import READY_S, ServerPool
 
 from page.browser import missing
 from page.helpers import feature_row

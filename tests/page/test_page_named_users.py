@@ -1,7 +1,7 @@
 """The web UI lists, adds and removes the named users of a feature."""
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.licensing.codes import make_code
 from page.browser import missing

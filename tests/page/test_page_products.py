@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support.token_pool import check_out, run_token_pool
+from support.tokens.token_pool import check_out, run_token_pool
 
 from licraft.licensing.codes import make_code
 from page.browser import missing

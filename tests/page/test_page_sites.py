@@ -2,9 +2,9 @@
 
 import msgspec
 import pytest
-from support.processes import ServerPool
-from support.relays import Network
-from support.site_processes import add_site, join, relay_to, wait_until_usable
+from support.network.relays import Network
+from support.real.processes import ServerPool
+from support.real.site_processes import add_site, join, relay_to, wait_until_usable
 
 from licraft.cli.site.site_file import read_site_file
 from page.browser import missing

@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest.mock import ANY
 
 import pytest
-from support.synthetic_usage import (
+from support.real.synthetic_usage import (
     FORMULA,
     SEATS,
     product_days,
@@ -45,7 +45,7 @@ def browser():
 @pytest.fixture(scope="module")
 def pool(tmp_path_factory):
     directory = tmp_path_factory.mktemp("use") / "pool"
-    running = start_server_with_usage(directory, year(), changed="support.gated_counting")
+    running = start_server_with_usage(directory, year(), changed="support.patches.gated_counting")
     yield running
     running.close()
 

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.licensing.codes import make_code
 from page.browser import missing

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from page.browser import chromium, missing
 

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
 
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from released import data

@@ -26,7 +26,7 @@ from unittest import mock
 
 import httpx
 from licraft.vendor.codes import make_code
-from support.processes import POOL, ServerPool, free_ports, wait_for
+from support.real.processes import POOL, ServerPool, free_ports, wait_for
 
 from licraft import __version__
 from licraft.cli.main import main

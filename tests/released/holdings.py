@@ -10,7 +10,7 @@ import json
 import secrets
 from datetime import date, timedelta
 
-from support.processes import READY_S, wait_for
+from support.real.processes import READY_S, wait_for
 
 from licraft.vendor import make_code, read_code, write_license_file
 

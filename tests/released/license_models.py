@@ -12,8 +12,8 @@ from pathlib import Path
 from unittest import mock
 
 import httpx
-from support import site_processes
-from support.processes import POOL, READY_S, ServerPool, wait_for
+from support.real import site_processes
+from support.real.processes import POOL, READY_S, ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.core.codec import decode_entry

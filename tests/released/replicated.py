@@ -20,7 +20,7 @@ from typing import Any
 
 from hypothesis import HealthCheck, Phase, given, settings
 from property.any_commands.walk import Walk
-from support.strategies import histories
+from support.state.strategies import histories
 
 from licraft import core
 from licraft.core.apply import apply

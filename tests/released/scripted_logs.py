@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import replace
 from datetime import timedelta
 
-from support.pools import ALPHA, BETA, CAD, CAM, GAMMA, NAMES, TODAY, code, form, noon
+from support.state.pools import ALPHA, BETA, CAD, CAM, GAMMA, NAMES, TODAY, code, form, noon
 
 from licraft.core.apply import apply
 from licraft.core.client_identity import ClientIdentity

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.processes import READY_S, ServerPool, wait_for
+from support.real.processes import READY_S, ServerPool, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 TODAY = "today"

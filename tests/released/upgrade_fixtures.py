@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.builds import build_shared
-from support.processes import POOL, ServerPool, wait_for
+from support.real.processes import POOL, ServerPool, wait_for
+from support.runner.builds import build_shared
 
 from released import holdings
 

@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Protocol
 
-from support.token_model import Use
+from support.tokens.token_model import Use
 
 from licraft.client.validity import SeatValidity
 from licraft.testing.clock import ManualClock

@@ -11,7 +11,7 @@ from itertools import combinations
 from licraft.testing.pool import InProcessPool
 from licraft.testing.raft.environment import DISK_S
 from simulation.holders import SafetyBroken
-from simulation.network import FaultRates, Network
+from simulation.injection.network import FaultRates, Network
 
 LEASES_PER_TTL = 10
 """A shorter `ttl` leaves too little time for the failover from every kind of fault."""

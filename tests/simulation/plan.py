@@ -5,7 +5,7 @@ import random
 from dataclasses import dataclass, field
 from typing import Any
 
-from support.token_model import Code
+from support.tokens.token_model import Code
 
 from licraft.testing.pool import NAMES
 

@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
 
-from support.token_model import Code, Use
+from support.tokens.token_model import Code, Use
 
 from licraft.testing import PriceCode
 

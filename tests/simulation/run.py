@@ -18,7 +18,7 @@ from typing import TypeVar
 from unittest.mock import patch
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from support.failover_helpers import heartbeats_not_forwarded
+from support.virtual.failover_helpers import heartbeats_not_forwarded
 
 from licraft.core.codec import decode_entry
 from licraft.errors import InvariantBroken
@@ -27,23 +27,23 @@ from licraft.schema.policies import PolicyRequest
 from licraft.testing.clock import WALL_S, ManualClock
 from licraft.testing.loop import VirtualLoop, run_virtual
 from licraft.testing.pool import InProcessPool, scratch
-from simulation.administrator import Administrator
+from simulation.actors.administrator import Administrator
+from simulation.actors.client_behavior import ClientBehavior
+from simulation.actors.clients import Client
+from simulation.actors.jobs import Job
+from simulation.actors.offline_clients import OfflineClient
+from simulation.actors.real_clients import Application
 from simulation.checkers import Checker
-from simulation.client_behavior import ClientBehavior
-from simulation.clients import Client
-from simulation.faults import FaultInjector
 from simulation.holders import Holders, SafetyBroken
-from simulation.jobs import Job
+from simulation.injection.faults import FaultInjector
+from simulation.injection.network import Network
+from simulation.injection.upgrades import next_release
 from simulation.liveness import Liveness
-from simulation.network import Network
-from simulation.offline_clients import OfflineClient
 from simulation.plan import FAULTS, Plan, clock_rate, plan, storm
 from simulation.prices import as_price_codes, write_policy
 from simulation.randomness import seeded
-from simulation.real_clients import Application
 from simulation.settling import Settling
 from simulation.trace import Trace
-from simulation.upgrades import next_release
 
 __all__ = ["FAULTS", "Plan", "SafetyBroken", "plan", "run_plan", "simulate", "storm"]
 

@@ -14,7 +14,7 @@ from licraft.schema.problems import Problem
 from licraft.testing.pool import InProcessPool
 from simulation.checkers.bounds import oversized_collections
 from simulation.holders import HeldSeats, Holders, SafetyBroken
-from simulation.network import Network
+from simulation.injection.network import Network
 from simulation.plan import Plan
 
 

@@ -21,8 +21,8 @@ from typing import Any
 
 import click
 
-from simulation import all_mutants
 from simulation.combinations import run as combinations
+from simulation.mutants import all_mutants
 from simulation.run import Outcome, try_plan, try_run
 from simulation.scenarios import SCENARIOS, chosen
 from simulation.shrink import shrink_plan

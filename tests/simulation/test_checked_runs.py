@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from unittest.mock import patch
 
 import pytest
-from support.mutants import Mutant, assert_killed
-from support.scenario_helpers import must_checkout
+from support.runner.mutants import Mutant, assert_killed
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.licenses.license import pack_license
 from licraft.core.log.commands import Audited, InstallLicense
@@ -17,7 +17,7 @@ from licraft.server.checkout.failover import FailoverHandler
 from licraft.testing import InProcessPool, run_virtual
 from simulation.checkers import Checker
 from simulation.holders import Holders
-from simulation.mutations import MOVES
+from simulation.mutants.mutations import MOVES
 from simulation.run import plan, run_plan
 
 pytestmark = pytest.mark.gate

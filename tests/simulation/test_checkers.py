@@ -4,8 +4,8 @@ from collections import Counter
 from dataclasses import replace
 from typing import Any
 
-from support.next_release import NEXT, Note
-from support.token_model import Code, Use
+from support.patches.next_release import NEXT, Note
+from support.tokens.token_model import Code, Use
 
 from licraft.client.validity import SeatValidity
 from licraft.core.licenses.license import LicenseFile

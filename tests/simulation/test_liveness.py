@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.pool import flap_damping
 from licraft.server.consensus.health_monitor import HealthMonitor

@@ -5,9 +5,9 @@ unmutated product must pass the same run. The engine's guards are removed in `si
 """
 
 import pytest
-from support.mutants import assert_killed, assert_killed_by_a_seed
+from support.runner.mutants import assert_killed, assert_killed_by_a_seed
 
-from simulation.all_mutants import MUTATIONS
+from simulation.mutants.all_mutants import MUTATIONS
 from simulation.run import plan, run_plan
 
 pytestmark = pytest.mark.mutant

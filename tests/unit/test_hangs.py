@@ -7,7 +7,7 @@ from pathlib import Path
 
 TESTS = """
 import contextlib, time, pytest
-from support import hangs
+from support.runner import hangs
 
 def test_swallows_the_first_failure():
     with contextlib.suppress(BaseException):
@@ -23,7 +23,7 @@ def test_waits_for_a_processor(monkeypatch):
 def test_a_hung_test_fails_and_a_delayed_one_does_not(tmp_path):
     (tmp_path / "test_inner.py").write_text(TESTS)
     environ = {"PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    plugins = ["-p", "pytest_timeout", "-p", "support.hangs"]
+    plugins = ["-p", "pytest_timeout", "-p", "support.runner.hangs"]
     command = [sys.executable, "-m", "pytest", *plugins, "--timeout=1", "-rA"]
     output = subprocess.run(
         command, cwd=tmp_path, env=os.environ | environ, capture_output=True, text=True, check=False

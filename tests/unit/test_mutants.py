@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule
-from simulation.all_mutants import MUTATIONS
-from support.mutants import (
+from simulation.mutants.all_mutants import MUTATIONS
+from support.runner.mutants import (
     BrokenMutant,
     Mutant,
     MutantSurvived,
@@ -87,7 +87,7 @@ def test_a_machine_kills_with_the_same_example_every_time():
 
 
 def test_a_surviving_mutant_fails_the_test(monkeypatch):
-    monkeypatch.setattr("support.mutants.MAX_EXAMPLES", 3)
+    monkeypatch.setattr("support.runner.mutants.MAX_EXAMPLES", 3)
     with pytest.raises(MutantSurvived):
         assert_killed(EQUIVALENT, check)
     with pytest.raises(MutantSurvived):

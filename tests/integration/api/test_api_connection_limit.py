@@ -16,7 +16,7 @@ from integration.helpers.api_fakes import (
     serving,
     until,
 )
-from support.processes import MakePool, wait_for
+from support.real.processes import MakePool, wait_for
 
 from licraft.api.protocol import ConnectionLimits
 from licraft.client import Client
@@ -24,7 +24,7 @@ from licraft.daemon.child_processes import build_run_command
 from licraft.schema.problems import Problem
 
 pytestmark = pytest.mark.real_time
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 GONE = 404, Problem(404, "unknown_feature", "gone")
 

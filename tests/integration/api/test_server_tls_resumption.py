@@ -6,9 +6,9 @@ from contextlib import closing
 
 import pytest
 from integration.helpers.api_fakes import FakeLicenseServer, serving
-from support.company_ca import CompanyCa
-from support.processes import ServerPool, wait_for
-from support.tls_sessions import connect, resumes
+from support.network.company_ca import CompanyCa
+from support.network.tls_sessions import connect, resumes
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.client._tls_sessions import TICKET_LIFETIME_S

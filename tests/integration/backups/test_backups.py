@@ -12,7 +12,7 @@ from io import BytesIO
 
 import msgspec
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from licraft.core.backup_parts import decode_backup, encode_backup
@@ -28,7 +28,7 @@ from licraft.provisioning.backup_archive import (
     write_archive,
 )
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 @pytest.fixture(name="run")

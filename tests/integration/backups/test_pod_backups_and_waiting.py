@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.cli.kubernetes import pods
 from licraft.cli.kubernetes.startup import PodStartup
@@ -17,7 +17,7 @@ from licraft.errors import PoolUnavailable
 from licraft.provisioning import pool_directory
 from licraft.provisioning.directory_backup import POD_MARKER_FILE
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def write_pod_directory(pool, run, monkeypatch):

@@ -7,14 +7,14 @@ import subprocess
 
 import httpx
 import pytest
-from support.processes import forker, free_ports, wait_for
+from support.real.processes import forker, free_ports, wait_for
 
 from licraft.client import Client, NoSeatsAvailable
 from licraft.config.loading import load_settings
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 POLICY = "number: 3\nrules:\n- deny: cad\n  for: bob\n"
 

@@ -3,11 +3,11 @@
 import shutil
 
 import pytest
-from support.processes import ServerPool, forker, wait_for
+from support.real.processes import ServerPool, forker, wait_for
 
 from licraft.config.loading import load_settings
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def run(pool: ServerPool, *words: str) -> str:

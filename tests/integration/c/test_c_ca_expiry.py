@@ -11,7 +11,7 @@ from integration.helpers.c_event_driver import kind_fixture as kind_fixture
 from integration.helpers.c_event_driver import wine_fixture as wine_fixture
 from integration.helpers.c_programs import CAPTURE_TEXT, SOURCES
 from integration.helpers.c_programs import reader_fixture as reader_fixture
-from support.expiring_ca import ca_expiring, https_server
+from support.real.expiring_ca import ca_expiring, https_server
 
 from licraft.client import Client
 from licraft.provisioning.certificate_authority import VALIDITY, create_ca, issue_certificate

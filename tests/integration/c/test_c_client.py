@@ -46,13 +46,13 @@ from integration.helpers.client_responses import (
 )
 from integration.helpers.client_responses import authority as authority
 from integration.helpers.client_responses import pool_fixture as pool_fixture
-from support.bound_licenses import bound_code, install, license_request
-from support.company_ca import CompanyCa
+from support.network.company_ca import CompanyCa
+from support.real.bound_licenses import bound_code, install, license_request
 
 from licraft.licensing.keys import generate, public_text
 from licraft.provisioning.certificate_authority import create_ca, issue_certificate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
 NO_SEATS, UNKNOWN, NOT_PROVED, INVALID, UNAVAILABLE = 1, 2, 5, 6, 7

@@ -22,7 +22,7 @@ from integration.helpers.c_event_driver import (
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.client_fakes import FakePool, Lose, Reply, eventually
 from msgspec.structs import replace
-from support.bound_licenses import install, license_request
+from support.real.bound_licenses import install, license_request
 
 from licraft.client import Client, PoolUnavailable
 from licraft.errors import InvalidRequest
@@ -30,7 +30,7 @@ from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate, public_text
 from licraft.offline.saved_seats import OfflineSeatStore
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
 DAY_S = 86_400

@@ -5,10 +5,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from support.bound_licenses import pool_fixture as pool_fixture
-from support.bound_licenses import vendor_key
+from support.real.bound_licenses import pool_fixture as pool_fixture
+from support.real.bound_licenses import vendor_key
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.soak
 
 ROOT = Path(__file__).resolve().parents[3]

@@ -12,12 +12,12 @@ from integration.helpers.client_fakes import eventually
 from released.upgrade_fixtures import PATIENCE_S
 from released.upgrade_fixtures import pool as pool
 from released.upgrade_fixtures import python as python
-from support.bound_licenses import install
+from support.real.bound_licenses import install
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import load_private_key, public_text
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.soak
 
 TOMORROW = datetime.now(UTC).date() + timedelta(days=1)

@@ -19,7 +19,7 @@ from integration.helpers.c_event_driver import wine_fixture as wine_fixture
 from integration.helpers.c_programs import Authority
 from integration.helpers.client_fakes import FakePool, Lose, Reply, eventually
 from integration.helpers.client_responses import GRANT
-from support.expiring_ca import ca_expiring
+from support.real.expiring_ca import ca_expiring
 
 pytestmark = [
     pytest.mark.gate,

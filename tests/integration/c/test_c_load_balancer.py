@@ -24,8 +24,8 @@ from integration.helpers.client_responses import (
     problem,
 )
 from integration.helpers.client_responses import pool_fixture as pool_fixture
-from support.processes import ServerPool
-from support.proxies import PREFIX, PROXIES, LoadBalancer
+from support.external.proxies import PREFIX, PROXIES, LoadBalancer
+from support.real.processes import ServerPool
 
 from licraft.client.servers import MAX_REPEATS
 

@@ -14,8 +14,8 @@ from integration.helpers.c_event_driver import wine_fixture as wine_fixture
 from integration.helpers.c_programs import Authority
 from integration.helpers.client_fakes import FakePool, eventually
 from integration.helpers.client_responses import BEAT, GRANT
-from support.processes import free_ports
-from support.tinyproxy import PASSWORD, run_tinyproxy
+from support.external.tinyproxy import PASSWORD, run_tinyproxy
+from support.real.processes import free_ports
 
 pytestmark = pytest.mark.gate
 

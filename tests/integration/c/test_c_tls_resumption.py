@@ -8,7 +8,7 @@ from integration.helpers.c_event_driver import UNAVAILABLE
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.client_fakes import FakePool, Reply
 from integration.helpers.client_responses import GRANT
-from support.company_ca import CompanyCa
+from support.network.company_ca import CompanyCa
 
 pytestmark = [pytest.mark.gate, pytest.mark.parametrize("kind", ["memory"])]
 

@@ -2,7 +2,7 @@
 
 from contextlib import ExitStack
 
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client
 

@@ -19,7 +19,7 @@ from licraft.cli.completion import LOOKUP_TIMEOUT_S
 
 pytestmark = pytest.mark.gate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs/reference/commands.rst").read_text("utf-8")
 FILES = {"bash": ".bashrc", "zsh": ".zshrc", "fish": ".config/fish/config.fish"}

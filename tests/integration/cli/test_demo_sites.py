@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from support.processes import READY_S, free_demo_port, wait_for
+from support.real.processes import READY_S, free_demo_port, wait_for
 
 from licraft.cli.main import cli
 from licraft.client import Client, NoSeatsAvailable

@@ -9,7 +9,7 @@ from collections import Counter
 from itertools import islice
 
 import pytest
-from support.processes import free_demo_port, wait_for
+from support.real.processes import free_demo_port, wait_for
 
 from licraft.cli.demo_users import (
     DEFAULT_SEED,

@@ -12,13 +12,13 @@ from typing import IO, Any
 
 import httpx
 import pytest
-from support.processes import POOL, ServerPool, free_demo_port, wait_for
+from support.real.processes import POOL, ServerPool, free_demo_port, wait_for
 
 from licraft.client import Client
 
 pytestmark = pytest.mark.gate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 LICRAFT = [sys.executable, "-m", "licraft"]
 READY_WITHIN_S = 8.0

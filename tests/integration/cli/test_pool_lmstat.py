@@ -14,14 +14,14 @@ from typing import Literal, NoReturn
 from unittest.mock import patch
 
 import pytest
-from support.lmstat_readers import by_lines, by_paragraphs, check
-from support.processes import ServerPool, wait_for
-from support.token_pool import check_out, run_token_pool
+from support.external.lmstat_readers import by_lines, by_paragraphs, check
+from support.real.processes import ServerPool, wait_for
+from support.tokens.token_pool import check_out, run_token_pool
 
 from licraft.cli.lmutil import main as lmutil_main
 from licraft.cli.main import main as licraft_main
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 @dataclass

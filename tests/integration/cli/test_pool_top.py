@@ -14,7 +14,7 @@ import pytest
 
 from licraft.client import Client
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 LICRAFT = f"{sys.executable} -m licraft"
 OWN_SCREEN, SHELLS_SCREEN = b"\x1b[?1049h", b"\x1b[?1049l"

@@ -2,11 +2,11 @@
 
 import json
 
-from support.processes import free_ports
+from support.real.processes import free_ports
 
 from licraft.client import Client
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_why_and_free_agree_with_a_checkout(calm):

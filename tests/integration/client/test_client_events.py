@@ -3,11 +3,11 @@
 from itertools import islice
 
 import pytest
-from support.processes import free_ports
+from support.real.processes import free_ports
 
 from licraft.client import Client, ClientError, NotAuthorized, PoolUnavailable
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_event_stream_resumes_after_a_server_failure(enduring):

@@ -6,7 +6,7 @@ from integration.helpers.client_fakes import eventually
 
 from licraft.client import Client
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 POLICY = """
 number: 1
 rules:

@@ -18,7 +18,7 @@ from integration.helpers.client_responses import CHECKIN, GRANT, ROOT, problem
 from integration.helpers.client_responses import authority as authority
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from integration.helpers.client_responses import tls_pool as tls_pool
-from support.loopback import open_connection
+from support.network.loopback import open_connection
 
 from licraft.client import (
     Client,

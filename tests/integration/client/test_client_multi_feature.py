@@ -7,7 +7,7 @@ import pytest
 from licraft.client import AsyncClient, Client, InvalidRequest, NoSeatsAvailable, SeatLost
 
 pytestmark = pytest.mark.real_time
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 BOTH = {"cad": 1, "sim": 2}
 

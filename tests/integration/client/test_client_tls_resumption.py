@@ -13,8 +13,8 @@ from types import SimpleNamespace
 import pytest
 import uvloop
 from integration.helpers.client_fakes import FakePool, ManualClock
-from support.company_ca import CompanyCa
-from support.tinyproxy import run_tinyproxy
+from support.external.tinyproxy import run_tinyproxy
+from support.network.company_ca import CompanyCa
 
 from licraft.client import AsyncClient, Client, _tls_sessions
 from licraft.client._tls_sessions import REVERIFY_S, TICKET_LIFETIME_S

@@ -8,8 +8,8 @@ import os
 import threading
 
 import pytest
-from support.loopback import until
-from support.loopback_engines import NAMES, Digest, Pool, echo
+from support.network.loopback import until
+from support.real.loopback_engines import NAMES, Digest, Pool, echo
 
 from licraft.errors import (
     DataError,

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from support.attackers import (
+from support.network.attackers import (
     AT_ONCE_S,
     CanaryPickle,
     CertificateDirectory,
@@ -25,9 +25,9 @@ from support.attackers import (
     frames_of,
     send_until_closed,
 )
-from support.loopback import until
-from support.loopback_engines import NAMES, Pool
-from support.relays import Network
+from support.network.loopback import until
+from support.network.relays import Network
+from support.real.loopback_engines import NAMES, Pool
 
 from licraft.replication.peer_connection import PeerConnection
 from licraft.replication.peer_messages import (

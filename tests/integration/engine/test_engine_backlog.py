@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.loopback_engines import Pool
+from support.real.loopback_engines import Pool
 
 from licraft.replication import peer_connection, pysyncobj_engine, pysyncobj_guards
 

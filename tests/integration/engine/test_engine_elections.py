@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 from integration.helpers.relayed_pool import RelayedPool
-from support.processes import wait_for
-from support.relays import Network
+from support.network.relays import Network
+from support.real.processes import wait_for
 
 from licraft.provisioning.pool_files import DEFAULT_SERVER_NAMES
 

@@ -20,8 +20,8 @@ from integration.helpers.connection_floods import (
     measured,
     repeat_handshakes,
 )
-from support.attackers import CertificateDirectory, caller_context, frame
-from support.processes import ServerPool, free_ports, wait_for
+from support.network.attackers import CertificateDirectory, caller_context, frame
+from support.real.processes import ServerPool, free_ports, wait_for
 
 from licraft.core import state_version
 from licraft.core.codec import encode_entry

@@ -4,7 +4,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client, NoSeatsAvailable
 from licraft.licensing.codes import make_code

@@ -6,7 +6,7 @@ import pytest
 from integration.helpers.client_fakes import Hang, Lose, Reply
 from integration.helpers.client_responses import BEAT, CHECKIN, GRANT, problem
 from integration.helpers.client_responses import pool_fixture as pool_fixture
-from support.short_commands import run
+from support.real.short_commands import run
 
 HEAVY = {"asyncio", "ssl", "h11", "licraft.client", "http.client", "email", "rich", "yaml"}
 

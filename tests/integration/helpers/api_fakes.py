@@ -12,7 +12,7 @@ from unittest.mock import MagicMock
 
 import msgspec
 import uvloop
-from support.loopback import open_connection
+from support.network.loopback import open_connection
 
 from licraft.api.access import SharedTokens
 from licraft.api.openapi.document import EXAMPLES

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.builds import build_shared
-from support.expiring_ca import readable_by_wine
+from support.real.expiring_ca import readable_by_wine
+from support.runner.builds import build_shared
 
 from licraft.provisioning.certificate_authority import create_ca, issue_certificate
 

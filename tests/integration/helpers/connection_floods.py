@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 RECONNECT_DELAY_S = 0.05
 """How long a rejected connection waits before it reconnects."""

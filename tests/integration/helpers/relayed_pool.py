@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
-from support.processes import ServerPool, ServerResponse, wait_for
-from support.relays import Network
+from support.network.relays import Network
+from support.real.processes import ServerPool, ServerResponse, wait_for
 
 SAMPLE_S = 0.02
 COMMITS_WITHIN_S = 20.0

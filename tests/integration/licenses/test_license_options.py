@@ -8,7 +8,7 @@ from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 from licraft.testing import FakeClient
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 PRO, BASIC = {"edition": "pro"}, {"edition": "basic"}
 

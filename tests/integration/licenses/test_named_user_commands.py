@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.licensing.codes import make_code
 

@@ -7,7 +7,7 @@ from textwrap import indent
 
 import pytest
 from click.testing import CliRunner
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.cli.common.parameters.input_files import read_license
 from licraft.cli.common.parameters.license_requests import read_pool_key

@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.old_codes import old_code
-from support.processes import POOL, ServerPool, ServerResponse, wait_for
+from support.real.processes import POOL, ServerPool, ServerResponse, wait_for
+from support.samples.old_codes import old_code
 
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import write_keys
 from licraft.licensing.license_file import write_license_file
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 SEATS = {"cad": 30}
 

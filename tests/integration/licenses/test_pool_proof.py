@@ -11,10 +11,10 @@ from datetime import date
 import httpx
 import pytest
 from integration.helpers.client_fakes import FakePool, Reply
-from support.bound_licenses import bound_code, install, license_request, vendor_key
-from support.bound_licenses import pool_fixture as pool_fixture
-from support.event_streams import events
-from support.processes import wait_for
+from support.real.bound_licenses import bound_code, install, license_request, vendor_key
+from support.real.bound_licenses import pool_fixture as pool_fixture
+from support.real.event_streams import events
+from support.real.processes import wait_for
 
 from licraft.client import Client, NotProved, SeatState
 from licraft.licensing.codes import make_code, read_code
@@ -22,7 +22,7 @@ from licraft.licensing.keys import public_text, write_keys
 from licraft.licensing.license_file import write_license_file
 from licraft.server.consensus.pool_key import PoolKey
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 TTL_S = 6.0  # of the pools that tests make
 GRANT, BEAT, CHECKIN = "/v1/authorizations", "/v1/heartbeats", "/v1/checkins"

@@ -8,13 +8,13 @@ import asyncio
 from contextlib import AsyncExitStack, aclosing
 
 import pytest
-from support.processes import POOL
-from support.token_cases import CASES, CaseRunner
-from support.token_model import Code, sign_license
+from support.real.processes import POOL
+from support.tokens.token_cases import CASES, CaseRunner
+from support.tokens.token_model import Code, sign_license
 
 from licraft.client import AsyncClient
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.real_time
 
 LEASE_S, TTL_S = 1.5, 15.0

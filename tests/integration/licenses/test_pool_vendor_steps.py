@@ -4,11 +4,11 @@ import shutil
 import signal
 from contextlib import ExitStack, suppress
 
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client, ClientError
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def count_proved_seats(pool: ServerPool, *key_files):

@@ -5,11 +5,11 @@ import pty
 import subprocess
 import sys
 
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.licensing.keys import write_keys
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def trust_another(pool: ServerPool, name: str):

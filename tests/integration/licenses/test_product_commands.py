@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.cli.slurm.command import compute_desired_resources
 from licraft.client import Client

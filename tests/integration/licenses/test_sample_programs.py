@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 import pytest
 from integration.helpers.c_programs import CAPTURE_TEXT, ROOT, STRICT
-from support.license_directories import private_license_directories
-from support.processes import ServerPool
+from support.real.processes import ServerPool
+from support.runner.license_directories import private_license_directories
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 WORK = "walls\nroof\ndoor\n"
 

@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.client import Client
 

@@ -8,8 +8,8 @@ from importlib import metadata
 from threading import Thread
 
 import pytest
-from support.notifications import alert, message, self_signed
-from support.processes import free_ports
+from support.external.notifications import alert, message, self_signed
+from support.real.processes import free_ports
 
 from licraft.config.settings import NotifySettings
 from licraft.errors import SettingsError
@@ -22,7 +22,7 @@ from licraft.system.notifications import (
     make_test_notification,
 )
 
-pytest_plugins = ["support.recipients"]
+pytest_plugins = ["support.external.recipients"]
 
 KEY = "0123456789abcdef0123456789abcdef"
 DOWN = alert("gamma is down", code="server_down", severity="critical", fix="licraft status")

@@ -14,8 +14,8 @@ from email.utils import formatdate
 import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
-from support.notifications import RecordingMailHandler, alert, message, self_signed
-from support.processes import free_ports
+from support.external.notifications import RecordingMailHandler, alert, message, self_signed
+from support.real.processes import free_ports
 
 from licraft.config.settings import NotifySettings
 from licraft.server.health.channels import build_usable_channels
@@ -28,7 +28,7 @@ from licraft.system.notifications import (
     mail,
 )
 
-pytest_plugins = ["support.recipients"]
+pytest_plugins = ["support.external.recipients"]
 
 DOWN = message(alert("server gâmma is down", code="server_down", subject="gâmma", fix="start it"))
 HOSTILE_NAMES = [

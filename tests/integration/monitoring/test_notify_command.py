@@ -5,9 +5,9 @@ cannot.
 import json
 
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
-pytest_plugins = ["support.recipients"]
+pytest_plugins = ["support.external.recipients"]
 
 
 @pytest.fixture

@@ -1,8 +1,8 @@
 """Which tokens may read which alerts of a real pool."""
 
-from support.processes import wait_for
+from support.real.processes import wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_only_administrators_learn_which_secret_is_weak(make_pool):

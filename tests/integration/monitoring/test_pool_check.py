@@ -2,9 +2,9 @@
 
 import json
 
-from support.processes import wait_for
+from support.real.processes import wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_each_alert_is_reported_once_when_raised_and_when_resolved(make_pool, tmp_path):

@@ -2,9 +2,9 @@
 
 import json
 
-from support.processes import wait_for
+from support.real.processes import wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_each_checkout_is_one_row_with_its_real_end(make_pool):

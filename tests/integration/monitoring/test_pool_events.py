@@ -2,12 +2,12 @@
 
 import httpx
 import pytest
-from support.event_streams import events, stream_lines
-from support.processes import ServerPool
+from support.real.event_streams import events, stream_lines
+from support.real.processes import ServerPool
 
 from licraft.client import Client, LicraftError
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def check_out_and_in(pool: ServerPool, server: str, feature: str = "cad"):

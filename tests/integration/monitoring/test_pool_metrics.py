@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.processes import ServerPool, wait_for
-from support.token_pool import run_token_pool
+from support.real.processes import ServerPool, wait_for
+from support.tokens.token_pool import run_token_pool
 
 from docs.reference import load_generator
 from licraft.licensing.codes import make_code
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 CONFIG = Path(__file__).resolve().parents[3] / "config"
 RULES = CONFIG / "prometheus"
 PROMTOOL = shutil.which("promtool")

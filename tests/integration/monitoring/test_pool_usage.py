@@ -6,9 +6,9 @@ import json
 import shutil
 import time
 
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def report(pool: ServerPool, *options: str, **more):

@@ -7,8 +7,8 @@ from pathlib import Path
 import httpx
 import pytest
 from click.testing import CliRunner
-from support.processes import wait_for
-from support.synthetic_usage import start_server_with_usage, wait_if_near_midnight, year
+from support.real.processes import wait_for
+from support.real.synthetic_usage import start_server_with_usage, wait_if_near_midnight, year
 
 from licraft.cli.main import cli
 from licraft.cli.report import usage_logs
@@ -109,7 +109,7 @@ def test_a_report_preempts_the_building_of_summaries(pool, request):
     data = folder(pool).parent
     (data / "summary-gate").touch()
     request.addfinalizer((data / "summary-gate").unlink)
-    pool.start(changed="support.gated_counting")
+    pool.start(changed="support.patches.gated_counting")
     pool.wait_ready()
     (blocked,) = wait_for(lambda: list(data.glob("counting-*")), 90, "the summary job")
     wait_for(lambda: download(pool, "/v1/usage/report").status_code == 200, 90, "the report")

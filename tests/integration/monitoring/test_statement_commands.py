@@ -6,7 +6,7 @@ from click.testing import CliRunner
 
 from licraft.cli.main import cli
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_statements_are_written_chained_and_verified(make_pool, tmp_path):

@@ -11,12 +11,12 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from support import usage_year
-from support.processes import wait_for
-from support.synthetic_usage import FORMULA, SEATS, start_server_with_usage, today, year
+from support.real.processes import wait_for
+from support.real.synthetic_usage import FORMULA, SEATS, start_server_with_usage, today, year
+from support.samples import usage_year
 
 WITHIN_S = 90
-GATED = "support.gated_counting"
+GATED = "support.patches.gated_counting"
 
 
 @pytest.fixture(scope="module")

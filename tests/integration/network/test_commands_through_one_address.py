@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 import httpx
 import pytest
-from support.processes import READY_S, ServerPool, free_ports, wait_for
-from support.proxies import PREFIX, LoadBalancer
+from support.external.proxies import PREFIX, LoadBalancer
+from support.real.processes import READY_S, ServerPool, free_ports, wait_for
 
 pytestmark = pytest.mark.gate
 

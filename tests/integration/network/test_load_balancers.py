@@ -12,9 +12,9 @@ from functools import partial
 
 import httpx
 import pytest
-from support import slow_disk
-from support.processes import ServerPool, wait_for
-from support.proxies import PREFIX, PROXIES, LoadBalancer
+from support.external.proxies import PREFIX, PROXIES, LoadBalancer
+from support.patches import slow_disk
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client
 

@@ -13,8 +13,8 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
-from support.processes import wait_for
-from support.proxies import PREFIX, PROXIES, LoadBalancer
+from support.external.proxies import PREFIX, PROXIES, LoadBalancer
+from support.real.processes import wait_for
 
 pytestmark = [
     pytest.mark.gate,

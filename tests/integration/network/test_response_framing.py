@@ -8,7 +8,7 @@ from integration.helpers.c_programs import commands_fixture as commands_fixture
 from integration.helpers.client_fakes import Reply
 from integration.helpers.client_responses import CHECKIN, GRANT
 from integration.helpers.client_responses import pool_fixture as pool_fixture
-from support.short_commands import run
+from support.real.short_commands import run
 
 from licraft.cli.common.connection import fast_http
 from licraft.cli.common.connection.connection_settings import PoolOptions

@@ -6,12 +6,12 @@ import sys
 import time
 
 import pytest
-from support.processes import wait_for
-from support.relays import Network
+from support.network.relays import Network
+from support.real.processes import wait_for
 
 from licraft.client import Client
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
 

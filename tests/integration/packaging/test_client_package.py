@@ -19,7 +19,7 @@ import pytest
 
 pytestmark = pytest.mark.gate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 ROOT = Path(__file__).resolve().parents[3]
 SOURCE = ROOT / "clients" / "python"

@@ -17,7 +17,7 @@ import pytest
 import yaml
 from packaging.metadata import Metadata
 from packaging.requirements import Requirement
-from support.containers import (
+from support.external.containers import (
     IGNORE_BUILD_FILES,
     ROOT,
     SYSTEM_CA_BUNDLE,
@@ -27,8 +27,8 @@ from support.containers import (
     run,
     soak,
 )
-from support.containers import podman_fixture as podman_fixture
-from support.processes import ServerPool
+from support.external.containers import podman_fixture as podman_fixture
+from support.real.processes import ServerPool
 
 from licraft import __version__
 from licraft.provisioning.pool_files import PlannedPool, plan_local_servers, write_new_pool_files
@@ -113,7 +113,7 @@ def test_systemd_unit_has_a_low_exposure_level():
 def notification_check() -> list[Path]:
     """The script that tests a unit's notification channels, and the packages that it imports."""
     packages = [Path(import_module(name).__path__[0]) for name in ("aiosmtpd", "attr", "public")]
-    return [ROOT / "tests/support/sandboxed_notifications.py", *packages]
+    return [ROOT / "tests/support/external/sandboxed_notifications.py", *packages]
 
 
 def assert_the_unit_notifies(inside: Podman, unit: str, config: str) -> None:

@@ -4,11 +4,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.processes import MakePool, ServerPool, wait_for
+from support.real.processes import MakePool, ServerPool, wait_for
 
 from licraft.config.loading import load_settings
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def wipe_data(pool: ServerPool, *names: str):

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from support.processes import POOL, ServerPool, ServerResponse, wait_for
+from support.real.processes import POOL, ServerPool, ServerResponse, wait_for
 
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 CAD, SIM = "/v1/features/cad", "/v1/features/sim"
 LICENSE_S = 15.0

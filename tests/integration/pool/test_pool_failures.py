@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 LICRAFT = [sys.executable, "-m", "licraft"]
 

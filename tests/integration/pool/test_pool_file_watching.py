@@ -7,8 +7,8 @@ import time
 from contextlib import contextmanager
 
 import pytest
-from support.company_ca import CompanyCa
-from support.processes import ServerPool, free_ports, is_free, wait_for
+from support.network.company_ca import CompanyCa
+from support.real.processes import ServerPool, free_ports, is_free, wait_for
 
 from licraft.daemon.child_processes import build_run_command
 from licraft.licensing.keys import generate, public_text
@@ -32,7 +32,9 @@ def run_server(directory, patch):
 
 @pytest.fixture(scope="module")
 def pool(tmp_path_factory):
-    with run_server(tmp_path_factory.mktemp("watching"), "support.endless_grace") as running:
+    with run_server(
+        tmp_path_factory.mktemp("watching"), "support.patches.endless_grace"
+    ) as running:
         yield running
 
 
@@ -128,7 +130,7 @@ def test_a_license_file_is_installed_when_its_vendor_key_arrives(pool):
 
 
 def test_a_change_that_stays_incomplete_is_applied_or_reported(tmp_path):
-    with run_server(tmp_path, "support.short_grace") as pool:
+    with run_server(tmp_path, "support.patches.short_grace") as pool:
         token = pool.directory / "client.token"
         (pool.directory / "alpha.lic").write_text(pool.license_text({"cad": 2}, sequence=2))
         token.write_text(pool.client[:20])

@@ -6,7 +6,7 @@ import threading
 from typing import Any
 
 import pytest
-from support.processes import (
+from support.real.processes import (
     POOL,
     ServerPool,
     ServerResponse,
@@ -17,7 +17,7 @@ from support.processes import (
 from licraft.licensing.codes import make_code
 from licraft.provisioning.pool_files import PlannedServer
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 SEATS = 60
 

@@ -6,9 +6,9 @@ import signal
 import socket
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 NEW = "c3" * 20
 WEBHOOK = "chat.example/hooks/hunter2"

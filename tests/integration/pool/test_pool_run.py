@@ -5,11 +5,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-from support.processes import MakePool, free_ports, wait_for
+from support.real.processes import MakePool, free_ports, wait_for
 
 from licraft.daemon.child_processes import build_run_command
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 SOFT = 256
 

@@ -5,8 +5,8 @@ from functools import partial
 import httpx
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support import slow_disk
-from support.processes import ServerPool, wait_for
+from support.patches import slow_disk
+from support.real.processes import ServerPool, wait_for
 
 pytestmark = pytest.mark.gate
 

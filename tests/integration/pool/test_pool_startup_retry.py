@@ -6,11 +6,11 @@ import socket
 import subprocess
 
 import pytest
-from support.processes import ServerPool, free_ports, wait_for
+from support.real.processes import ServerPool, free_ports, wait_for
 
 from licraft.replication.data_directory import DirectoryLock
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 @pytest.fixture

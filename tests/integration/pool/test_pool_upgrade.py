@@ -1,10 +1,10 @@
 """A rolling upgrade: servers of two releases share a pool, and a later downgrade is refused."""
 
 import pytest
-from support.next_release import NEXT, NOTED
-from support.processes import ServerPool, wait_for
+from support.patches.next_release import NEXT, NOTED
+from support.real.processes import ServerPool, wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def has_logged_new_version(pool: ServerPool, name: str) -> bool:
@@ -13,7 +13,7 @@ def has_logged_new_version(pool: ServerPool, name: str) -> bool:
 
 def restart(pool: ServerPool, name: str, *, new: bool):
     pool.stop(name)
-    pool.start(name, changed="support.next_release" if new else "")
+    pool.start(name, changed="support.patches.next_release" if new else "")
 
 
 @pytest.mark.gate
@@ -45,5 +45,5 @@ def test_a_pool_is_upgraded_server_by_server(make_pool):
     end = (pool.directory / "beta.log").read_text().splitlines()[-40:]
     assert any(f"version {NEXT}" in line and "upgrade this server" in line for line in end), end
     assert pool.checkout("gamma", "cad").status == 201
-    pool.start("beta", changed="support.next_release")
+    pool.start("beta", changed="support.patches.next_release")
     pool.wait_ready("beta")

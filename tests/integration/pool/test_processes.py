@@ -11,8 +11,8 @@ from pathlib import Path
 
 import httpx
 import pytest
-from support import processes
-from support.processes import ServerPool, is_free, wait_for
+from support.real import processes
+from support.real.processes import ServerPool, is_free, wait_for
 
 from licraft.client import Client
 from licraft.daemon.child_processes import build_run_command

@@ -7,9 +7,9 @@ import itertools
 import time
 
 import yaml
-from support.processes import ServerPool, ServerResponse, wait_for
+from support.real.processes import ServerPool, ServerResponse, wait_for
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def only_result(answer: ServerResponse) -> dict[str, object]:

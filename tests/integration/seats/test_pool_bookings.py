@@ -5,11 +5,11 @@ import sys
 from datetime import datetime, timedelta
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client, Denied, InvalidRequest, NoSeatsAvailable
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 SHOW_ID = 'import os; print(os.environ["LICRAFT_SEAT_ID"])'
 

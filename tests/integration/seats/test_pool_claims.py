@@ -2,12 +2,12 @@
 
 import time
 
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from licraft.schema.public_client_ids import hash_client_id
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 NOBODY_BORROWS = {"alpha": 34, "beta": 33, "gamma": 33}
 

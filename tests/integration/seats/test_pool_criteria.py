@@ -8,12 +8,12 @@ import json
 from typing import Any
 
 import pytest
-from support.processes import ServerPool, ServerResponse, wait_for
+from support.real.processes import ServerPool, ServerResponse, wait_for
 
 from licraft.client import Client
 from licraft.errors import Denied, UnknownFeature
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 CAD = "/v1/features/cad"
 EVEN = {"alpha": 34, "beta": 33, "gamma": 33}

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client, NoSeatsAvailable, NotProved, PoolUnavailable, SeatState
 from licraft.licensing.codes import make_code, read_code
@@ -17,7 +17,7 @@ from licraft.licensing.license_file import write_license_file
 from licraft.offline import by_hand, saved_seats
 from licraft.offline.text_exchange import encode_return_text, generate_offline_id
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
 DAY_S = 86_400.0

@@ -2,7 +2,7 @@
 wait.
 """
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_oversized_booking_is_denied_once_with_the_reason(calm):

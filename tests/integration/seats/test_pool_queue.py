@@ -3,11 +3,11 @@
 import json
 import threading
 
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def queue_entries(pool: ServerPool, at: str = "") -> list[tuple[int, str]]:

@@ -6,11 +6,11 @@ import logging
 import subprocess
 import sys
 
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_holder_is_notified_once_and_keeps_its_seat(calm, caplog):

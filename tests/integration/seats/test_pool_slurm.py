@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 pytestmark = pytest.mark.gate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 # Responds as sacctmgr 24.11 does, and records each command that changes anything in `orders`.
 # `jobs` holds the seats of Slurm's own jobs, and `others` the seats that Slurm has considered in

@@ -4,12 +4,12 @@ import subprocess
 import sys
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from licraft.errors import Denied
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 POLICY = """
 number: 1
 rules:

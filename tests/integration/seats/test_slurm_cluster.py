@@ -9,7 +9,7 @@ import re
 import shutil
 import textwrap
 
-from support.containers import (
+from support.external.containers import (
     IGNORE_BUILD_FILES,
     ROOT,
     SYSTEM_CA_BUNDLE,
@@ -17,8 +17,8 @@ from support.containers import (
     booted_machine,
     soak,
 )
-from support.containers import podman_fixture as podman_fixture
-from support.processes import wait_for
+from support.external.containers import podman_fixture as podman_fixture
+from support.real.processes import wait_for
 
 PATIENCE_S = 300
 

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.cli.slurm.command import compute_desired_resources
 from licraft.cli.slurm.job_booking import (
@@ -24,7 +24,7 @@ from licraft.client import Client
 
 pytestmark = pytest.mark.gate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 SCRIPTS = Path(__file__).resolve().parents[3] / "config/slurm"
 BEFORE, AFTER = "prolog_slurmctld", "epilog_slurmctld"

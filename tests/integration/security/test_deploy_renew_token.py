@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 
 import httpx
 import pytest
-from support.processes import ServerPool, free_ports, wait_for
+from support.real.processes import ServerPool, free_ports, wait_for
 
 from licraft.client import Client
 from licraft.errors import NotAuthorized, PoolUnavailable
@@ -22,7 +22,7 @@ from licraft.provisioning.certificate_authority import (
     issue_certificate,
 )
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
 

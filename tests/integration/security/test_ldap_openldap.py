@@ -9,8 +9,18 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from support.processes import ServerPool, free_ports, wait_for
-from support.slapd import BASE, LIMITED, READER, USERS, Slapd, group, group_dn, ldif, user_dn
+from support.external.slapd import (
+    BASE,
+    LIMITED,
+    READER,
+    USERS,
+    Slapd,
+    group,
+    group_dn,
+    ldif,
+    user_dn,
+)
+from support.real.processes import ServerPool, free_ports, wait_for
 
 from licraft.provisioning.certificate_authority import create_ca
 from licraft.system.ldap.directory import LdapDirectory

@@ -7,12 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import msgspec
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.api.openapi.document import EXAMPLES
 from licraft.api.routes import ROUTES
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 POLICY = """number: 1
 groups: {secret-group: [secret-denied]}

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from support.processes import ServerPool, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.licensing.codes import make_code
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def audit_file(pool: ServerPool, name: str) -> Path:

@@ -11,14 +11,14 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
 import pytest
-from support.processes import ServerPool, free_ports, untrusted_vendor_key, wait_for
+from support.real.processes import ServerPool, free_ports, untrusted_vendor_key, wait_for
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.license_file import MAX_CODES
 
 pytestmark = pytest.mark.gate
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 START_S = 60.0
 REFUSED_S = 60.0

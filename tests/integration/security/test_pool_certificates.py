@@ -6,8 +6,8 @@ import subprocess
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from support.company_ca import CompanyCa
-from support.processes import ServerPool, free_ports, wait_for
+from support.network.company_ca import CompanyCa
+from support.real.processes import ServerPool, free_ports, wait_for
 
 from licraft.provisioning.certificate_authority import (
     VALIDITY,
@@ -16,7 +16,7 @@ from licraft.provisioning.certificate_authority import (
     issue_certificate,
 )
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def issue_expiring_certificate(pool: ServerPool, name: str, days_left: float):

@@ -10,11 +10,11 @@ from urllib.parse import quote
 
 import httpx
 import pytest
-from support.processes import ServerPool
+from support.real.processes import ServerPool
 
 from licraft.server.admin.views.event_subscriptions import MAX_SUBSCRIBERS
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 HOSTILE_TEXT = "x\n\x1b[2J\x85\u2028\u202e=?utf-8?q?a=0D=0A?="
 UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u202e]|=\\?utf")

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 import yaml
 from integration.helpers.api_fakes import request
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 pytestmark = [pytest.mark.gate, pytest.mark.real_time]
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 CLIENTS = 1000
 VALUES = Path(__file__).parents[3] / "packaging/helm/licraft/values.yaml"

@@ -3,12 +3,12 @@
 import signal
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.config.loading import load_settings
 from licraft.daemon.config_alerts import find_exposed_secrets
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 @pytest.mark.parametrize(("mode", "found"), [(0o600, 0), (0o640, 0), (0o644, 6), (0o604, 6)])

@@ -4,14 +4,14 @@ import json
 import shutil
 
 import pytest
-from support.processes import READY_S, wait_for
-from support.relays import Network
-from support.site_processes import leased, relay_to, wait_until_usable
+from support.network.relays import Network
+from support.real.processes import READY_S, wait_for
+from support.real.site_processes import leased, relay_to, wait_until_usable
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import public_text
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
 

@@ -2,10 +2,10 @@
 
 import json
 
-from support.processes import READY_S, wait_for
-from support.site_processes import add_site, join, wait_until_usable
+from support.real.processes import READY_S, wait_for
+from support.real.site_processes import add_site, join, wait_until_usable
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_reports_at_both_ends(make_pool):

@@ -8,9 +8,9 @@ import time
 from contextlib import closing, contextmanager
 
 import pytest
-from support.processes import READY_S, ServerPool, wait_for
-from support.site_processes import add_site, join, leased, wait_until_usable
-from support.wan import ROUND_TRIP_S, Wan
+from support.network.wan import ROUND_TRIP_S, Wan
+from support.real.processes import READY_S, ServerPool, wait_for
+from support.real.site_processes import add_site, join, leased, wait_until_usable
 
 from licraft.client import Client
 from licraft.daemon.child_processes import build_run_command

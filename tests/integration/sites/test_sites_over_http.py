@@ -4,12 +4,12 @@ import json
 import shutil
 
 import pytest
-from support.processes import READY_S, wait_for
-from support.relays import Network
-from support.site_processes import add_site, join, leased, relay_to, wait_until_usable
-from support.tinyproxy import run_tinyproxy
+from support.external.tinyproxy import run_tinyproxy
+from support.network.relays import Network
+from support.real.processes import READY_S, wait_for
+from support.real.site_processes import add_site, join, leased, relay_to, wait_until_usable
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 LEASE, WATCH = "/v1/site/lease", "/v1/site/watch"
 LONE = {"servers": 1, "lease_s": 3.0, "ttl_s": 120.0}

@@ -11,8 +11,8 @@ from dataclasses import replace
 
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from support.pools import CAD, NAMES, Pool, code, licensed
-from support.strategies import NOBODY, bounds, few, late, seats
+from support.state.pools import CAD, NAMES, Pool, code, licensed
+from support.state.strategies import NOBODY, bounds, few, late, seats
 from table_oracle import Holders, Numbers
 
 from licraft.core.codec import decode_entry, decode_state, encode_entry, encode_state

@@ -8,9 +8,9 @@ position.
 import pytest
 from hypothesis import given
 from seat_model import FREE, SeatModel
-from support.pools import FEATURES
-from support.profiles import examples
-from support.strategies import histories
+from support.runner.profiles import examples
+from support.state.pools import FEATURES
+from support.state.strategies import histories
 
 from licraft.core.apply import apply
 from licraft.core.codec import encode_state

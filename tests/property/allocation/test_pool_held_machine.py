@@ -10,10 +10,10 @@ from dataclasses import dataclass, field, replace
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
-from support.mutants import Mutant, assert_killed_by_machine
-from support.pools import CAD
-from support.profiles import examples
-from support.strategies import NOBODY
+from support.runner.mutants import Mutant, assert_killed_by_machine
+from support.runner.profiles import examples
+from support.state.pools import CAD
+from support.state.strategies import NOBODY
 from table_machine import TableMachine, servers, some
 
 from licraft.core.command_outcomes import CommandEffect

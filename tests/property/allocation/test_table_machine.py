@@ -1,6 +1,6 @@
 """Runs the state machine of `table_machine` against the product."""
 
-from support.profiles import examples
+from support.runner.profiles import examples
 from table_machine import TableMachine
 
 TestTable = TableMachine.TestCase

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from support.mutants import Mutant, assert_killed_by_machine
+from support.runner.mutants import Mutant, assert_killed_by_machine
 from table_machine import TableMachine
 
 from licraft.core.command_outcomes import CommandOutcome

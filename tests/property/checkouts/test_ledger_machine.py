@@ -17,10 +17,10 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from ledger_oracle import LedgerOracle, Request
-from support.mutants import Mutant, assert_killed_by_machine
-from support.pools import ALPHA, FEATURES, licensed
-from support.profiles import examples
-from support.strategies import clients, features, record_ids, record_pauses_s, seats
+from support.runner.mutants import Mutant, assert_killed_by_machine
+from support.runner.profiles import examples
+from support.state.pools import ALPHA, FEATURES, licensed
+from support.state.strategies import clients, features, record_ids, record_pauses_s, seats
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from queue_model import Model, Request, Rules, Seat, tally
-from support.mutants import Mutant, assert_killed_by_a_seed
-from support.profiles import examples
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.profiles import examples
 
 from licraft.policies.policy import read_policy
 from licraft.schema.bookings import BookingRequest

@@ -18,10 +18,10 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from seat_oracle import Account, ModelPool
-from support.mutants import Mutant, assert_killed_by_machine
-from support.pools import NAMES
-from support.profiles import examples
-from support.strategies import servers
+from support.runner.mutants import Mutant, assert_killed_by_machine
+from support.runner.profiles import examples
+from support.state.pools import NAMES
+from support.state.strategies import servers
 
 from licraft.client import heartbeats
 from licraft.client.checkout import CheckoutRequester

@@ -7,10 +7,10 @@ waiting. When all seats have been checked in, no request may be left.
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
-from support.mutants import Mutant, assert_killed_by_machine
-from support.pools import NAMES
-from support.profiles import examples
-from support.waiting_clients import WaitingClient, WaitingClients
+from support.runner.mutants import Mutant, assert_killed_by_machine
+from support.runner.profiles import examples
+from support.state.pools import NAMES
+from support.virtual.waiting_clients import WaitingClient, WaitingClients
 
 from licraft.core.rules import pool_clock
 from licraft.schema.checkouts import Authorization, CheckoutRequest

@@ -7,8 +7,8 @@ from functools import partial
 
 from hypothesis import strategies as st
 from license_oracle import Code, File, Share
-from support.old_codes import old_code
-from support.pools import CAD, CAM, TODAY
+from support.samples.old_codes import old_code
+from support.state.pools import CAD, CAM, TODAY
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate

@@ -25,8 +25,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from license_codes import CODES, KEYS, WRITTEN, of_one_vendor, some_rows, some_shares, written
 from license_oracle import NOTHING, Code, File, LicenseOracle, Share
-from support.pools import NAMES, TODAY, form, noon
-from support.strategies import servers
+from support.state.pools import NAMES, TODAY, form, noon
+from support.state.strategies import servers
 
 from licraft.core.codec import encode_entry
 from licraft.core.command_outcomes import CommandOutcome

@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
-from support import pools
-from support.mutants import assert_killed_by_machine
-from support.profiles import examples
-from support.token_model import (
+from support.runner.mutants import assert_killed_by_machine
+from support.runner.profiles import examples
+from support.state import pools
+from support.tokens.token_model import (
     UNAFFORDABLE,
     Code,
     Use,
@@ -20,7 +20,7 @@ from support.token_model import (
     group_charges,
     units_in_use,
 )
-from support.token_mutants import STATE_MUTANTS
+from support.tokens.token_mutants import STATE_MUTANTS
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect

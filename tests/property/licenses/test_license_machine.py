@@ -2,7 +2,7 @@
 
 from license_codes import CODES, KEYS
 from license_machine import LicenseMachine
-from support.profiles import examples
+from support.runner.profiles import examples
 
 from licraft.licensing.license_file import file_numbers
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from license_machine import LicenseMachine
-from support.mutants import Mutant, assert_killed_by_machine
+from support.runner.mutants import Mutant, assert_killed_by_machine
 
 from licraft.core.licenses import license as core_license
 from licraft.core.licenses.license import LicenseFile

@@ -10,9 +10,9 @@ from random import Random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.mutants import Mutant, assert_killed_by_a_seed
-from support.named_users import install, request_for, sign
-from support.profiles import examples
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.profiles import examples
+from support.virtual.named_users import install, request_for, sign
 
 from licraft.core.licenses import named_places
 from licraft.core.log.named_user_commands import AssignUser, RemoveUser

@@ -19,10 +19,10 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
-from simulation.mutation import Mutation
-from support.mutants import assert_killed
-from support.pools import NAMES, TODAY
-from support.profiles import examples
+from simulation.mutants.mutation import Mutation
+from support.runner.mutants import assert_killed
+from support.runner.profiles import examples
+from support.state.pools import NAMES, TODAY
 
 from licraft.core.rules import checkout_moves
 from licraft.core.seats.allocation_table import FeatureSeats

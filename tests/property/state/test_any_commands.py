@@ -3,7 +3,7 @@
 import pytest
 from property.any_commands.commands import PLAUSIBLE
 from property.any_commands.walk import Walk
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.rules import RULES, licenses
 from licraft.core.seats.quota import QuotaClaim

@@ -5,8 +5,8 @@ import json
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.profiles import examples
-from support.strategies import any_command, entries_of, histories
+from support.runner.profiles import examples
+from support.state.strategies import any_command, entries_of, histories
 
 from licraft.core.apply import apply
 from licraft.core.codec import (

@@ -14,7 +14,7 @@ import pytest
 from durable_life import FOLDER, OPS, Life, Op
 from hypothesis import given
 from hypothesis import strategies as st
-from support.profiles import examples
+from support.runner.profiles import examples
 
 from licraft.errors import DataError
 from licraft.testing.memory_disk import DiskFault, DiskOperation, MemoryDisk, PowerCut

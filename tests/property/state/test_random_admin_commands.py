@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 from property.any_commands.commands import PLAUSIBLE, Scene, corrupted
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.codec import CodecError, decode_entry, encode_entry
 from licraft.core.log import commands as core

@@ -3,8 +3,8 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.profiles import examples
-from support.strategies import histories
+from support.runner.profiles import examples
+from support.state.strategies import histories
 
 from licraft.core.apply import apply
 from licraft.core.codec import decode_entry, decode_state, encode_entry, encode_state, state_digest

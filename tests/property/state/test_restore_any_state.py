@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from msgspec import json
 from property.any_commands.walk import Walk
-from support.pools import NAMES, form
-from support.profiles import examples
-from support.strategies import histories
+from support.runner.profiles import examples
+from support.state.pools import NAMES, form
+from support.state.strategies import histories
 
 from licraft.cli.pool.backup_contents import read_backup
 from licraft.core import backup_parts

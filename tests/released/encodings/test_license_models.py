@@ -5,7 +5,7 @@ import shutil
 from functools import partial
 
 import pytest
-from support.processes import READY_S, wait_for
+from support.real.processes import READY_S, wait_for
 
 from licraft.errors import NotLicensed
 from released import data, formats, holdings, license_models, replicated

@@ -3,8 +3,8 @@
 from functools import partial
 
 import pytest
-from support import slow_disk
-from support.processes import wait_for
+from support.patches import slow_disk
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from released.upgrade_fixtures import PATIENCE_S, SEATS, pool, python  # noqa: F401  # Fixtures.

@@ -1,7 +1,7 @@
 """A witness and the reuse of a server name, while a pool of real servers is upgraded."""
 
 import pytest
-from support.processes import free_ports, wait_for
+from support.real.processes import free_ports, wait_for
 
 from licraft.client import Client
 from released.upgrade_fixtures import PATIENCE_S, pool, python

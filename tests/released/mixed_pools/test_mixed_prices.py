@@ -1,7 +1,7 @@
 """No server of an earlier release is ever part of a pool that has price codes."""
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.vendor import load_private_key, make_code, read_code, write_license_file

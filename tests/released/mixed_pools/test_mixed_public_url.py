@@ -1,7 +1,7 @@
 """A server with a `public_url` can run among servers of the last release, which know none."""
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from released.upgrade_fixtures import PATIENCE_S, pool, python
 

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from released.upgrade_fixtures import PATIENCE_S, SEATS, pool, python, run

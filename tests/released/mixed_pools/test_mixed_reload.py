@@ -1,7 +1,7 @@
 """Servers of the last release and current servers can make each other reload and restart."""
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from released.upgrade_fixtures import PATIENCE_S, pool, python
 

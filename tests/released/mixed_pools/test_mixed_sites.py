@@ -1,7 +1,7 @@
 """A pool gets sites, or becomes one, only when none of its servers is of an earlier release."""
 
 import pytest
-from support.site_processes import add_site
+from support.real.site_processes import add_site
 
 from released.upgrade_fixtures import PATIENCE_S
 from released.upgrade_fixtures import pool as pool

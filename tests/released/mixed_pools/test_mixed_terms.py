@@ -4,7 +4,7 @@ import subprocess
 from contextlib import ExitStack
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.client import Client, NoSeatsAvailable
 from released.upgrade_fixtures import PATIENCE_S, pool, python, run

@@ -4,8 +4,8 @@ import time
 from contextlib import ExitStack
 
 import pytest
-from support.processes import wait_for
-from support.tls_sessions import resumes
+from support.network.tls_sessions import resumes
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from released.upgrade_fixtures import PATIENCE_S, pool, python, run

@@ -1,7 +1,7 @@
 """Released servers reject a vendor's limits, and released vendor tools read today's requests."""
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft.vendor import Register, load_private_key, make_code, read_code, write_license_file
 from released.upgrade_fixtures import PATIENCE_S, pool, python, run  # noqa: F401  # Fixtures.

@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from support.processes import POOL, ServerPool, wait_for
+from support.real.processes import POOL, ServerPool, wait_for
 
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file

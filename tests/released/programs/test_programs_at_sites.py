@@ -4,9 +4,9 @@ import time
 from contextlib import closing
 
 import pytest
-from support.processes import READY_S, wait_for
-from support.relays import Network
-from support.site_processes import (
+from support.network.relays import Network
+from support.real.processes import READY_S, wait_for
+from support.real.site_processes import (
     add_site,
     install_bound_license,
     join,
@@ -17,7 +17,7 @@ from support.site_processes import (
 from licraft.licensing.keys import public_text
 from released.site_programs import TODAY, Programs
 
-pytest_plugins = ["support.pool_fixtures"]
+pytest_plugins = ["support.real.pool_fixtures"]
 
 FIRST_WITH_SITE_PROOFS = "94bd2dce"
 WARNING = "save your work"

@@ -4,7 +4,7 @@ import signal
 import subprocess
 
 import pytest
-from support.processes import wait_for
+from support.real.processes import wait_for
 
 from licraft import __version__
 from licraft.client import Client

@@ -4,8 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
-from support import site_processes
-from support.processes import wait_for
+from support.real import site_processes
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from licraft.core.state_version import LATEST_STATE_VERSION

@@ -4,8 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
 
 import pytest
-from support.processes import wait_for
-from support.site_processes import add_site, join
+from support.real.processes import wait_for
+from support.real.site_processes import add_site, join
 
 from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.vendor import make_code, read_code, write_license_file

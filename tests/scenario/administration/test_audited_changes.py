@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 import pytest
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.log.commands import Audited
 from licraft.core.pool.audit import AuditRecord, find_chain_errors, parse_audit_line

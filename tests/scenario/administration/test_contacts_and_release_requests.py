@@ -1,7 +1,7 @@
 """Denials name a contact person, and users can ask a holder to release a seat."""
 
 import pytest
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     expect_denial,
     heartbeat_and_confirm,
     must_checkout,

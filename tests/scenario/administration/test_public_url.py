@@ -1,7 +1,7 @@
 """A pool's `public_url` replaces the servers' own URLs in the list that clients get."""
 
 import msgspec
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import HeartbeatRequest
 from licraft.schema.problems import Problem

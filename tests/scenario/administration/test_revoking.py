@@ -3,7 +3,12 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import allocated, expect_denial, must_checkout, send_one_heartbeat
+from support.virtual.scenario_helpers import (
+    allocated,
+    expect_denial,
+    must_checkout,
+    send_one_heartbeat,
+)
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.testing import InProcessPool

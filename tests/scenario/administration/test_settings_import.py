@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import msgspec
 import pytest
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.codec import decode_state, encode_state
 from licraft.schema.features import AllocationsRequest, BorrowingRequest, DistributionRequest

@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
-from support.proved_seats import CUSTOMER, DAY_S, Site
-from support.scenario_helpers import count_committed, heartbeat_and_confirm
+from support.virtual.proved_seats import CUSTOMER, DAY_S, Site
+from support.virtual.scenario_helpers import count_committed, heartbeat_and_confirm
 
 from licraft.core import state_version
 from licraft.core.log.commands import EndKept, TakeRight

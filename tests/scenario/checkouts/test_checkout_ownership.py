@@ -9,7 +9,7 @@ import json
 
 import msgspec
 import pytest
-from support.scenario_helpers import heartbeat_and_confirm, must_checkout
+from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkout
 
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import Authorization, CheckoutRequest, CheckoutsRequest, ClientInfo

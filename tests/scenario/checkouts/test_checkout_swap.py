@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import must_checkout, send_one_heartbeat
+from support.virtual.scenario_helpers import must_checkout, send_one_heartbeat
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.problems import Problem

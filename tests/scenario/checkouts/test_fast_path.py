@@ -5,9 +5,9 @@ from functools import partial
 from statistics import median
 
 import pytest
-from support.named_users import install, request_for, sign
-from support.sites import Company, ask
-from support.work_counts import calls_of
+from support.runner.work_counts import calls_of
+from support.virtual.named_users import install, request_for, sign
+from support.virtual.sites import Company, ask
 
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckinRequest, ClientInfo

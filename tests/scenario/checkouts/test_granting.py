@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import count_committed, expect_denial, must_checkout
+from support.virtual.scenario_helpers import count_committed, expect_denial, must_checkout
 
 from licraft.core.codec import decode_entry
 from licraft.core.log.commands import Release, RenewLease, Solicit

@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 from msgspec.structs import replace
-from support.failover_helpers import TTL_S, make_failover_pool
-from support.virtual_balancer import VirtualBalancer
+from support.virtual.failover_helpers import TTL_S, make_failover_pool
+from support.virtual.virtual_balancer import VirtualBalancer
 
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo

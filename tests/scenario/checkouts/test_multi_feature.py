@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from support.scenario_helpers import heartbeat_and_confirm
+from support.virtual.scenario_helpers import heartbeat_and_confirm
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest

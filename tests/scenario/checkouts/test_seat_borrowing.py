@@ -6,7 +6,7 @@ import asyncio
 import random
 
 import pytest
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     allocated,
     expect_denial,
     fate_of,

@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from support.scenario_helpers import allocated, expect_denial, fate_of, must_checkout
+from support.virtual.scenario_helpers import allocated, expect_denial, fate_of, must_checkout
 
 from licraft.core.log.commands import AddAllocations, Release, SetDistribution
 from licraft.schema.features import (

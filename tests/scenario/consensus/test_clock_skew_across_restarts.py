@@ -3,7 +3,7 @@
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
-from support.scenario_helpers import expect_denial
+from support.virtual.scenario_helpers import expect_denial
 
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.testing import InProcessPool

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.testing import InProcessPool

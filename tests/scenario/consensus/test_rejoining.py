@@ -1,7 +1,7 @@
 """A server that has lost its data rejoins under its name, as a new generation."""
 
 import pytest
-from support.scenario_helpers import allocated, heartbeat_and_confirm, must_checkout
+from support.virtual.scenario_helpers import allocated, heartbeat_and_confirm, must_checkout
 
 from licraft.core.pool.invariants import check_invariants
 from licraft.replication.member_id import MemberId

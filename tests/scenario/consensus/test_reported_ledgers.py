@@ -1,6 +1,6 @@
 """A server that loses leadership frees its copies of the other servers' ledgers."""
 
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.server.seats import ledger_messages
 from licraft.server.seats.ledger_messages import ListReportedRequest

@@ -3,7 +3,7 @@
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
-from support.scenario_helpers import expect_denial, must_checkout
+from support.virtual.scenario_helpers import expect_denial, must_checkout
 
 from licraft.licensing.codes import make_code
 from licraft.schema.checkouts import CheckoutRequest

@@ -1,7 +1,7 @@
 """A witness votes, holds no seats and hands leadership on."""
 
 import msgspec
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     allocated,
     expect_denial,
     heartbeat_and_confirm,

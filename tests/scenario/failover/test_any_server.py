@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 from msgspec import structs
-from support.failover_helpers import LEASE_S, TTL_S, in_use, make_failover_pool
-from support.proved_seats import Site
-from support.scenario_helpers import (
+from support.virtual.failover_helpers import LEASE_S, TTL_S, in_use, make_failover_pool
+from support.virtual.proved_seats import Site
+from support.virtual.scenario_helpers import (
     count_committed,
     heartbeat_and_confirm,
     must_checkout,

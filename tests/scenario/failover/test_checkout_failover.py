@@ -5,11 +5,11 @@ down.
 import asyncio
 
 import pytest
-from support.delayed_commands import (
+from support.virtual.delayed_commands import (
     abandoned_handover_leaves_the_checkout_in_place,
     late_handover_keeps_the_checkout_for_its_full_ttl,
 )
-from support.failover_helpers import (
+from support.virtual.failover_helpers import (
     LEASE_S,
     TTL_S,
     checkout_all_seats,
@@ -19,7 +19,7 @@ from support.failover_helpers import (
     wait_for_allocations,
     wait_until_marked_down,
 )
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     allocated,
     count_committed,
     expect_denial,

@@ -6,7 +6,7 @@ import random
 from contextlib import aclosing, asynccontextmanager
 
 import pytest
-from support.virtual_balancer import URL, VirtualBalancer
+from support.virtual.virtual_balancer import URL, VirtualBalancer
 
 from licraft.errors import NoSeatsAvailable, PoolUnavailable
 from licraft.testing import InProcessPool, PriceCode

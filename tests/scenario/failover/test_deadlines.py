@@ -6,7 +6,7 @@ The integration tests check the same outcomes with real processes, but do not ti
 from statistics import median
 
 import pytest
-from support.scenario_helpers import expect_denial, must_checkout, send_one_heartbeat
+from support.virtual.scenario_helpers import expect_denial, must_checkout, send_one_heartbeat
 from unit.client.whole_pool import WholePool
 
 from licraft.schema.events import EventKind

@@ -4,7 +4,7 @@ import asyncio
 
 import msgspec
 import pytest
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     allocated,
     count_committed,
     expect_denial,

@@ -1,7 +1,7 @@
 """What happens to seats and clients when servers fail and restart (rules 4, 5, 9 and 10)."""
 
 import pytest
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     allocated,
     expect_denial,
     fate_of,

@@ -1,7 +1,7 @@
 """A checkout keeps its original grant time when it moves between servers."""
 
 import pytest
-from support.scenario_helpers import heartbeat_and_confirm, must_checkout
+from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkout
 
 from licraft.testing import InProcessPool
 

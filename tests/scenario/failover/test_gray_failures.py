@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.pool.state import ServerStatus
 from licraft.schema.problems import Problem

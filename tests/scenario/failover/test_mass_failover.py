@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from support.failover_helpers import in_use, make_failover_pool, wait_until_marked_down
-from support.scenario_helpers import (
+from support.virtual.failover_helpers import in_use, make_failover_pool, wait_until_marked_down
+from support.virtual.scenario_helpers import (
     expect_denial,
     fate_of,
     heartbeat_and_confirm,

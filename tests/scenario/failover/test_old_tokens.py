@@ -3,13 +3,13 @@
 import shutil
 
 import pytest
-from support.failover_helpers import (
+from support.virtual.failover_helpers import (
     confirm_at_other_server,
     in_use,
     make_failover_pool,
     wait_until_marked_down,
 )
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     expect_denial,
     heartbeat_and_confirm,
     must_checkout,

@@ -1,7 +1,7 @@
 """How long the pool remembers to which server a checkout has moved."""
 
 import pytest
-from support.failover_helpers import (
+from support.virtual.failover_helpers import (
     DRIFT,
     TTL_S,
     checkout_all_seats,
@@ -11,7 +11,12 @@ from support.failover_helpers import (
     wait_for_allocations,
     wait_until_marked_down,
 )
-from support.scenario_helpers import count_committed, fate_of, must_checkout, send_one_heartbeat
+from support.virtual.scenario_helpers import (
+    count_committed,
+    fate_of,
+    must_checkout,
+    send_one_heartbeat,
+)
 
 from licraft.core.log.commands import ForgetMoves, Reclaim
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo

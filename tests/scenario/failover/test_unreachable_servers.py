@@ -6,8 +6,8 @@ import asyncio
 import random
 
 import pytest
-from simulation.network import Network
-from simulation.real_clients import SimulatedTransport, create_client
+from simulation.actors.real_clients import SimulatedTransport, create_client
+from simulation.injection.network import Network
 
 from licraft.schema.servers import ServerAnswer
 from licraft.testing import InProcessPool

@@ -7,7 +7,7 @@ import asyncio
 import random
 
 import pytest
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.seats.pool_held_seats import booked_seats_id, is_step_checkout
 from licraft.schema.bookings import BookingChange, BookingEnd, BookingRequest

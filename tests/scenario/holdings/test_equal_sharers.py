@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 from msgspec import structs
-from support.seat_users import TTL_S, open_office
+from support.virtual.seat_users import TTL_S, open_office
 
 from licraft.schema.checkouts import HeartbeatRequest
 from licraft.schema.release_own_seats import ReleaseRequest

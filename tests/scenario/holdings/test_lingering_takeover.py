@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import count_committed
-from support.seat_users import TTL_S, open_office
+from support.virtual.scenario_helpers import count_committed
+from support.virtual.seat_users import TTL_S, open_office
 
 from licraft.core.log.commands import Claim
 from licraft.schema.bookings import BookingRequest

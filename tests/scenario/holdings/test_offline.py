@@ -1,7 +1,7 @@
 """Seats that are checked out for offline use stay unavailable to others, even after failures."""
 
 import pytest
-from support.scenario_helpers import fate_of
+from support.virtual.scenario_helpers import fate_of
 
 from licraft.core.log.commands import EndKept
 from licraft.offline.ticket import parse_ticket

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import count_committed, heartbeat_and_confirm
+from support.virtual.scenario_helpers import count_committed, heartbeat_and_confirm
 
 from licraft.core.log.commands import Claim
 from licraft.schema.checkouts import (

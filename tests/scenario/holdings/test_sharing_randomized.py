@@ -4,7 +4,7 @@ import asyncio
 import random
 
 import pytest
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo, HeartbeatResult
 from licraft.schema.problems import Problem

@@ -5,8 +5,8 @@ one.
 from datetime import date, datetime, timedelta
 
 import pytest
-from support.old_codes import old_code
-from support.scenario_helpers import allocated, must_checkout
+from support.samples.old_codes import old_code
+from support.virtual.scenario_helpers import allocated, must_checkout
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate

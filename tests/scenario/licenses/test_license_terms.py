@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
-from support.proved_seats import CUSTOMER, DAY_S, Site
+from support.virtual.proved_seats import CUSTOMER, DAY_S, Site
 
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import ClientInfo

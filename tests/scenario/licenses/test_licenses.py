@@ -6,7 +6,7 @@ from datetime import date, timedelta
 
 import pytest
 from msgspec import UNSET
-from support.scenario_helpers import (
+from support.virtual.scenario_helpers import (
     allocated,
     expect_denial,
     fate_of,

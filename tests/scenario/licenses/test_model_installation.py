@@ -3,7 +3,7 @@
 from datetime import date
 
 import pytest
-from support.license_installation import a_pool, add, file_of, install
+from support.virtual.license_installation import a_pool, add, file_of, install
 
 from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.named_users import assign, install, remove, request_for, sign
+from support.virtual.named_users import assign, install, remove, request_for, sign
 
 from licraft.client.proof import LicenseProofVerifier
 from licraft.core.backup_parts import split_backup

@@ -1,7 +1,7 @@
 """Administrators see, assign and remove named users on any server."""
 
 import pytest
-from support.named_users import assign, install, request_for, sign
+from support.virtual.named_users import assign, install, request_for, sign
 
 from licraft.api.metrics.server_metrics import render_metrics
 from licraft.core import state_version

@@ -4,7 +4,7 @@ import asyncio
 from datetime import timedelta
 
 import pytest
-from support.proved_seats import CUSTOMER, Site
+from support.virtual.proved_seats import CUSTOMER, Site
 
 from licraft.schema.checkouts import CheckoutRequest, HeartbeatRequest
 from licraft.server.consensus.pool_key import PoolKey

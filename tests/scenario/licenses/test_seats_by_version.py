@@ -4,8 +4,8 @@ import asyncio
 from datetime import timedelta
 
 import pytest
-from support.pools import TODAY
-from support.scenario_helpers import heartbeat_and_confirm
+from support.state.pools import TODAY
+from support.virtual.scenario_helpers import heartbeat_and_confirm
 
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file

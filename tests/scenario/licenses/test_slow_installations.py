@@ -2,7 +2,7 @@
 
 import asyncio
 
-from support.scenario_helpers import slow_threads
+from support.virtual.scenario_helpers import slow_threads
 
 from licraft.testing import InProcessPool
 

@@ -1,7 +1,7 @@
 """An uncounted feature has no limit, and otherwise behaves like any other."""
 
 import pytest
-from support.named_users import install, request_for, sign
+from support.virtual.named_users import install, request_for, sign
 
 from licraft.schema.checkouts import Authorization
 from licraft.testing import InProcessPool

@@ -11,7 +11,7 @@ from itertools import takewhile
 
 import msgspec
 import pytest
-from support.processes import free_ports
+from support.real.processes import free_ports
 
 from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import alert_identity_key
@@ -22,7 +22,7 @@ from licraft.server.usage import log_files
 from licraft.system.notifications import CommandChannel, MailChannel, WebhookChannel
 from licraft.testing import InProcessPool
 
-pytest_plugins = ["support.recipients"]
+pytest_plugins = ["support.external.recipients"]
 
 DAY_S = 86_400
 FAULTY_SERVER = "epsilon"

@@ -4,7 +4,7 @@ from collections import Counter
 
 import msgspec
 import pytest
-from support.scenario_helpers import expect_denial, must_checkout
+from support.virtual.scenario_helpers import expect_denial, must_checkout
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind, PoolEvent, SeatChange

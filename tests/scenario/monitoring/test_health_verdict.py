@@ -3,7 +3,7 @@
 from itertools import permutations
 
 import pytest
-from support.named_users import install, remove, request_for, sign
+from support.virtual.named_users import install, remove, request_for, sign
 
 from licraft.alerts.alerts import make_alert
 from licraft.alerts.codes import CODES

@@ -7,10 +7,14 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 from click.testing import CliRunner
-from support.failover_helpers import wait_until_marked_down
-from support.named_users import install, request_for, sign
-from support.scenario_helpers import heartbeat_and_confirm, must_checkout, send_one_heartbeat
-from support.usage_reports import run_job
+from support.virtual.failover_helpers import wait_until_marked_down
+from support.virtual.named_users import install, request_for, sign
+from support.virtual.scenario_helpers import (
+    heartbeat_and_confirm,
+    must_checkout,
+    send_one_heartbeat,
+)
+from support.virtual.usage_reports import run_job
 
 from licraft.cli.report.command import report as report_command
 from licraft.licensing.statements import read_statements

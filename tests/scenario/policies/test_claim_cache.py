@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from msgspec import structs
-from support.scenario_helpers import count_committed, heartbeat_and_confirm, slow_threads
+from support.virtual.scenario_helpers import count_committed, heartbeat_and_confirm, slow_threads
 
 from licraft.core.log.commands import EndRights, TakeRight
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import count_committed
+from support.virtual.scenario_helpers import count_committed
 
 from licraft.core import state_version
 from licraft.core.log.commands import InstallPolicy, NoteRights, StageLdapChanges, SyncLdapGroups

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from support.scenario_helpers import count_committed
+from support.virtual.scenario_helpers import count_committed
 
 from licraft.core.log.commands import TakeRight
 from licraft.schema.checkouts import Authorization, CheckoutRequest, CheckoutsRequest, ClientInfo

@@ -5,7 +5,7 @@ from datetime import date, timedelta
 
 import msgspec
 import pytest
-from support.license_installation import a_pool, add, file_of, install
+from support.virtual.license_installation import a_pool, add, file_of, install
 
 from licraft.core import state_version
 from licraft.errors import LicenseError

@@ -4,7 +4,7 @@ import asyncio
 from datetime import UTC, datetime
 
 import pytest
-from support.scenario_helpers import heartbeat_and_confirm
+from support.virtual.scenario_helpers import heartbeat_and_confirm
 
 from licraft.reports.checkouts import CheckoutHistory
 from licraft.reports.log.log_events import UsageLogReader

@@ -8,7 +8,7 @@ from itertools import count
 
 import msgspec
 import pytest
-from support.scenario_helpers import heartbeat_and_confirm
+from support.virtual.scenario_helpers import heartbeat_and_confirm
 
 from licraft.api.guests import guest_route_variants
 from licraft.api.routes import ROUTES

@@ -6,7 +6,7 @@ from datetime import timedelta
 from itertools import count
 
 import pytest
-from support.scenario_helpers import fate_of, heartbeat_and_confirm
+from support.virtual.scenario_helpers import fate_of, heartbeat_and_confirm
 
 from licraft.client.proof import LicenseProofVerifier
 from licraft.core.log.commands import EndRights, NoteRights, TakeRight

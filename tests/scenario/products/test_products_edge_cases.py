@@ -4,7 +4,7 @@ import asyncio
 from itertools import count
 
 import pytest
-from support.scenario_helpers import heartbeat_and_confirm
+from support.virtual.scenario_helpers import heartbeat_and_confirm
 
 from licraft.core.pool.invariants import check_invariants
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo

@@ -7,9 +7,9 @@ import random
 from contextlib import aclosing, asynccontextmanager
 
 import pytest
-from support.token_cases import CASES, CaseRunner, generate_case
-from support.token_model import ReferencePool, sign_license, units_in_use
-from support.virtual_balancer import VirtualBalancer
+from support.tokens.token_cases import CASES, CaseRunner, generate_case
+from support.tokens.token_model import ReferencePool, sign_license, units_in_use
+from support.virtual.virtual_balancer import VirtualBalancer
 
 from licraft.schema.problems import Problem
 from licraft.testing import InProcessPool, run_virtual

@@ -4,8 +4,8 @@ import asyncio
 
 import msgspec
 import pytest
-from support.scenario_helpers import must_checkout
-from support.waiting_clients import WaitingClients
+from support.virtual.scenario_helpers import must_checkout
+from support.virtual.waiting_clients import WaitingClients
 
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo

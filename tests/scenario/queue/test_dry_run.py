@@ -5,7 +5,7 @@ import random
 from datetime import date, timedelta
 
 import pytest
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import CheckoutRequest

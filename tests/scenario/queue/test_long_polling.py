@@ -4,7 +4,7 @@ import asyncio
 import random
 
 import pytest
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.testing import InProcessPool

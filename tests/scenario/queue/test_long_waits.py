@@ -1,7 +1,7 @@
 """Clients wait with 40 s long polls. Only the end of the last poll can be a denial."""
 
 import pytest
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.testing import InProcessPool

@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import must_checkout
-from support.waiting_clients import WaitingClients
+from support.virtual.scenario_helpers import must_checkout
+from support.virtual.waiting_clients import WaitingClients
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind

@@ -5,8 +5,8 @@ time.
 import asyncio
 
 import pytest
-from support.scenario_helpers import must_checkout
-from support.waiting_clients import WaitingClients
+from support.virtual.scenario_helpers import must_checkout
+from support.virtual.waiting_clients import WaitingClients
 
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.policies import PolicyInstalled, PolicyRequest

@@ -5,9 +5,9 @@ from datetime import date
 from itertools import count
 
 import pytest
-from support.named_users import install, sign
-from support.scenario_helpers import count_committed
-from support.sites import Company
+from support.virtual.named_users import install, sign
+from support.virtual.scenario_helpers import count_committed
+from support.virtual.sites import Company
 
 from licraft.client.proof import LicenseProofVerifier
 from licraft.core.log.commands import Borrow, LendBooked, Release, TakeRight

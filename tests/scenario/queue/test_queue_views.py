@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.api.metrics.server_metrics import render_metrics
 from licraft.cli.common.views.pool_summary import count_waiting_requests, format_pool_summary

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.fields import SLICE_S

@@ -1,9 +1,9 @@
 """Leases fit what is sold in every class, after a license change and on each day of an outage."""
 
 import pytest
-from support.proved_seats import CUSTOMER
-from support.site_steps import DatedCompany
-from support.sites import TTL_S, ask
+from support.virtual.proved_seats import CUSTOMER
+from support.virtual.site_steps import DatedCompany
+from support.virtual.sites import TTL_S, ask
 
 pytestmark = pytest.mark.gate
 

@@ -4,7 +4,7 @@ import asyncio
 
 import msgspec
 import pytest
-from support.sites import Company, ask
+from support.virtual.sites import Company, ask
 
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.release_requests import AskRequest

@@ -4,7 +4,7 @@ import asyncio
 import dataclasses
 
 import pytest
-from support.site_steps import (
+from support.virtual.site_steps import (
     DatedCompany,
     assert_served_in_order,
     enqueue,
@@ -15,7 +15,7 @@ from support.site_steps import (
     sites_of,
     state_of,
 )
-from support.sites import LEASE_S, Company, ask, back_up, restore
+from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
 from licraft.core.log.site_commands import RenewSite
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo

@@ -1,8 +1,8 @@
 """Dry runs and seat counts include the seats that a checkout would get from another pool."""
 
 import pytest
-from support.named_users import install, sign
-from support.sites import LEASE_S, Company, ask
+from support.virtual.named_users import install, sign
+from support.virtual.sites import LEASE_S, Company, ask
 
 from licraft.cli.common.views.site_seats import count_seats_in_other_pools
 from licraft.schema.checkouts import Authorization

@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from support.named_users import install, sign
-from support.sites import LEASE_S, Company, ask, back_up, restore
+from support.virtual.named_users import install, sign
+from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
 from licraft.core.log.commands import Borrow, InstallLicense
 from licraft.core.seats.borrow_types import BorrowReason

@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from support.named_users import install, sign
-from support.sites import TTL_S, Company, ask
+from support.virtual.named_users import install, sign
+from support.virtual.sites import TTL_S, Company, ask
 
 from licraft.client.proof import LicenseProofVerifier, summarize_checkouts
 from licraft.licensing.keys import generate, public_text

@@ -2,7 +2,7 @@
 
 from copy import deepcopy
 
-from support.sites import Company
+from support.virtual.sites import Company
 
 from licraft.core.rules import licenses
 from licraft.server.license.terms import LicensedTerms

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.sites import LEASE_S, TTL_S, Company, ask
+from support.virtual.sites import LEASE_S, TTL_S, Company, ask
 
 from licraft.core.log.commands import AddAllocations
 from licraft.schema.bookings import BookingRequest

@@ -4,8 +4,8 @@ import asyncio
 from datetime import timedelta
 
 import pytest
-from support.named_users import install, request_for, sign
-from support.sites import LEASE_S, Company, ask
+from support.virtual.named_users import install, request_for, sign
+from support.virtual.sites import LEASE_S, Company, ask
 
 from licraft.client.proof import LicenseProofVerifier
 from licraft.licensing.codes import make_code, read_code

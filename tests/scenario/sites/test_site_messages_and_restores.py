@@ -2,8 +2,8 @@
 
 import msgspec
 import pytest
-from support.site_steps import LEASE_PATH, send
-from support.sites import LEASE_S, Company, ask, back_up, restore
+from support.virtual.site_steps import LEASE_PATH, send
+from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
 from licraft.core.log.site_commands import AcceptLease
 from licraft.core.site_records.uplink import FeatureLease

@@ -1,8 +1,8 @@
 """Duplicate sites, sites that leave, write-offs, and the gaps that statements declare for them."""
 
 import pytest
-from support.site_steps import join, license, sites_of, state_of
-from support.sites import LEASE_S, Company, ask, back_up, restore
+from support.virtual.site_steps import join, license, sites_of, state_of
+from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
 from licraft.core.log.commands import RestorePool
 from licraft.schema.sites import SiteSettings, SiteWriteOff

@@ -5,9 +5,9 @@ import random
 from datetime import UTC, datetime
 
 import pytest
-from support.named_users import install, sign
-from support.site_steps import DELAY_S, assert_served_in_order, enqueue, set_policy
-from support.sites import Company, ask
+from support.virtual.named_users import install, sign
+from support.virtual.site_steps import DELAY_S, assert_served_in_order, enqueue, set_policy
+from support.virtual.sites import Company, ask
 
 from licraft.schema.checkouts import Authorization, CheckoutsRequest, ClientInfo
 from licraft.schema.problems import Problem

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from support.sites import Company, ask
+from support.virtual.sites import Company, ask
 
 from licraft.schema.checkouts import Authorization
 

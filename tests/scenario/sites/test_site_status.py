@@ -7,8 +7,8 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
-from support.named_users import install, sign
-from support.sites import LEASE_S, TTL_S, Company, ask, back_up, restore
+from support.virtual.named_users import install, sign
+from support.virtual.sites import LEASE_S, TTL_S, Company, ask, back_up, restore
 
 from docs.reference import load_generator
 from licraft.api.metrics.server_metrics import render_metrics

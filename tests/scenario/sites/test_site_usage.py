@@ -9,8 +9,8 @@ from functools import partial
 import msgspec
 import pytest
 from click.testing import CliRunner
-from support.sites import LEASE_S, TTL_S, Company, Holder, ask
-from support.usage_reports import run_job
+from support.virtual.sites import LEASE_S, TTL_S, Company, Holder, ask
+from support.virtual.usage_reports import run_job
 
 from licraft.cli.report.command import report as report_command
 from licraft.schema.checkouts import CheckoutRequest

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 import msgspec
-from support.scenario_helpers import allocated, must_checkout, send_one_heartbeat
+from support.virtual.scenario_helpers import allocated, must_checkout, send_one_heartbeat
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.codec import decode_entry

@@ -1,7 +1,7 @@
 """A client that merges feature deltas ends up with the same list as a full listing."""
 
 from msgspec.structs import replace
-from support.scenario_helpers import must_checkout
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.testing import InProcessPool
 

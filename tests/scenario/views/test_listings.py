@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import heartbeat_and_confirm, must_checkout
+from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkout
 
 from licraft.schema.checkouts import Authorization, AuthorizationList, CheckoutRequest, ClientInfo
 from licraft.schema.features import FeatureView

@@ -5,7 +5,7 @@ import re
 import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
-from support.sites import Company
+from support.virtual.sites import Company
 
 from licraft.cli.features import FEATURE_COLUMNS
 from licraft.cli.flexnet.snapshot import LmstatSnapshot, OfflineAndReservedSeats

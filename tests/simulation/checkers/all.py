@@ -6,7 +6,7 @@ The first violation ends the run.
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from support.token_model import Code
+from support.tokens.token_model import Code
 
 from licraft.core.codec import decode_entry
 from licraft.core.log.commands import Command, RenewLease, unwrap_audited

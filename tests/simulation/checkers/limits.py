@@ -2,8 +2,8 @@
 
 from collections import Counter
 
+from simulation.actors.client_behavior import user_of
 from simulation.checkers.entry import Entry
-from simulation.client_behavior import user_of
 from simulation.holders import Holders
 
 

@@ -8,7 +8,14 @@ what it may charge at most.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from support.token_model import Code, Use, exceeded_caps, find_code, group_charges, units_in_use
+from support.tokens.token_model import (
+    Code,
+    Use,
+    exceeded_caps,
+    find_code,
+    group_charges,
+    units_in_use,
+)
 
 from licraft.core.pool.state import PoolState
 from simulation.checkers.entry import Entry

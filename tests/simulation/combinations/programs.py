@@ -14,10 +14,10 @@ from licraft.errors import LicraftError
 from licraft.licensing.keys import public_text
 from licraft.schema.checkouts import Authorization, CheckoutsAnswer
 from licraft.testing.clock import ManualClock
+from simulation.actors.real_clients import SimulatedTransport, create_client
 from simulation.combinations.checker import Holding
 from simulation.holders import SafetyBroken
-from simulation.network import NoAnswer
-from simulation.real_clients import SimulatedTransport, create_client
+from simulation.injection.network import NoAnswer
 
 WAIT_S = 15.0
 MIN_STAYS_S = (0.0, 0.0, 15.0, 45.0)

@@ -21,9 +21,9 @@ from licraft.testing.loop import run_virtual
 from licraft.testing.pool import InProcessPool
 from simulation.checkers import Checker
 from simulation.combinations.workload import Workload
-from simulation.faults import FaultInjector
 from simulation.holders import Holders, SafetyBroken
-from simulation.network import Network
+from simulation.injection.faults import FaultInjector
+from simulation.injection.network import Network
 from simulation.plan import FAULTS, HALF_ALIVE, RECORDS, plan
 from simulation.randomness import waiting_s
 from simulation.run import simulated_process, watched

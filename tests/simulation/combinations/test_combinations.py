@@ -5,7 +5,7 @@ from functools import cache
 
 import pytest
 from consistency.generator import generate
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.licenses import license_terms, named_places
 from licraft.core.rules import checkout_moves

@@ -18,8 +18,8 @@ from licraft.schema.problems import Problem
 from licraft.schema.release_own_seats import ReleaseRequest
 from simulation.combinations.checker import Holding, SoldChecker
 from simulation.combinations.programs import WAIT_S, Program
+from simulation.injection.network import NoAnswer
 from simulation.liveness import Liveness
-from simulation.network import NoAnswer
 
 _OUTAGES = {v.Restart: "restart", v.Failover: "absent", v.Drain: "drain"}
 

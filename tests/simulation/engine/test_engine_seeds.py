@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 from click.testing import CliRunner
-from support.mutants import Mutant, MutantSurvived, try_to_kill
+from support.runner.mutants import Mutant, MutantSurvived, try_to_kill
 
 from simulation.engine.faults import WEIGHTS
 from simulation.engine.operators import Change, Kind

@@ -15,10 +15,10 @@ from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteLimitsBody, SiteSettings
 from licraft.server.license_server import LicenseServer
 from licraft.testing.clock import ManualClock
-from simulation.client_behavior import ClientBehavior
+from simulation.actors.client_behavior import ClientBehavior
+from simulation.actors.seat_user import SeatUser
 from simulation.holders import SafetyBroken
 from simulation.plan import clock_rate
-from simulation.seat_user import SeatUser
 from simulation.sites.checker import ClientHolders, CompanyChecker
 from simulation.sites.licenses import FEATURES, PRICES, QUEUED, PolicyAuthor, Vendor, list_needs
 from simulation.sites.offices import Office

@@ -17,8 +17,8 @@ from licraft.server.license_server import LicenseServer
 from licraft.server.tick_scheduler import IDLE_TICK_S
 from licraft.testing.shared_log import COMMITTED, LOST, UNHEARD, Fate, late, twice
 from simulation.holders import SafetyBroken
-from simulation.machines import JUMPS_S
-from simulation.network import FaultRates
+from simulation.injection.machines import JUMPS_S
+from simulation.injection.network import FaultRates
 from simulation.randomness import waiting_s
 from simulation.sites.company import Company
 from simulation.sites.licenses import FEATURES

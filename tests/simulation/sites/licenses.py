@@ -8,7 +8,7 @@ from typing import Any
 
 from consistency import sold, wire
 from consistency.vocabulary import RESELLER, VENDOR, Client, Code, Rule, replace
-from support import token_model
+from support.tokens import token_model
 
 FEATURES = ("cad", "solver")
 QUEUED = "batch"

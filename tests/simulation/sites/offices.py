@@ -23,7 +23,7 @@ from licraft.server.consensus.pool_key import extract_key_seed
 from licraft.server.license_server import LicenseServer
 from licraft.testing.clock import WALL_S
 from licraft.testing.pool import NAMES, InProcessPool
-from simulation.network import Network
+from simulation.injection.network import Network
 from simulation.plan import clock_rate
 from simulation.sites.licenses import Need
 from simulation.sites.plan import Plan

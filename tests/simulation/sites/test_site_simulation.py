@@ -4,7 +4,7 @@ import math
 from collections import Counter
 
 import pytest
-from support.mutants import Mutant, assert_killed_by_a_seed
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.counting.lease_admission import LeaseRoom
 from licraft.core.rules import licenses

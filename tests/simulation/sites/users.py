@@ -6,13 +6,13 @@ from typing import Any
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest, HeartbeatResult
 from licraft.schema.problems import Problem
-from simulation.clients import Client
+from simulation.actors.clients import Client
+from simulation.actors.jobs import Job
+from simulation.actors.offline_clients import OfflineClient
+from simulation.actors.seat_user import SeatUser
 from simulation.holders import Hold
-from simulation.jobs import Job
-from simulation.network import NoAnswer
-from simulation.offline_clients import OfflineClient
+from simulation.injection.network import NoAnswer
 from simulation.randomness import waiting_s
-from simulation.seat_user import SeatUser
 from simulation.sites.licenses import QUEUED, URGENT_USER
 
 

@@ -12,7 +12,7 @@ from licraft.server.license_server import LicenseServer
 from licraft.server.sites.uplink.parent_client import ParentError
 from licraft.testing import SiteLink
 from simulation.holders import SafetyBroken
-from simulation.network import FaultRates
+from simulation.injection.network import FaultRates
 from simulation.sites.offices import Office
 
 _MOST_REQUESTS_PER_MINUTE = 240

@@ -6,7 +6,7 @@ from datetime import UTC, date, datetime, timedelta
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.scenario_helpers import expect_denial, must_checkout
+from support.virtual.scenario_helpers import expect_denial, must_checkout
 
 from licraft.api.metrics.server_metrics import FEATURES_PER_BATCH, render_metrics
 from licraft.licensing.codes import make_code

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from cryptography import x509
-from support.company_ca import CompanyCa
+from support.network.company_ca import CompanyCa
 
 from licraft.api.access import SharedTokens
 from licraft.api.credentials import MAX_ADDRESSES, CredentialsInUse

@@ -1,6 +1,6 @@
 """The replicated state tracks the alerts for which notifications have been sent."""
 
-from support.pools import ALPHA, Pool
+from support.state.pools import ALPHA, Pool
 
 from licraft.core.codec import decode_state, encode_state
 from licraft.core.log.commands import NoteTrouble

@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, CAM, GAMMA, TODAY, Pool, code, licensed, noon
+from support.state.pools import ALPHA, BETA, CAD, CAM, GAMMA, TODAY, Pool, code, licensed, noon
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DONE, CommandEffect, CommandOutcome, DenialCode

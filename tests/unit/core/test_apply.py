@@ -6,7 +6,7 @@ from dataclasses import is_dataclass
 from typing import get_type_hints
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
 
 from licraft.core.command_outcomes import NO_EFFECT, STALE, CommandEffect, CommandOutcome
 from licraft.core.log import (

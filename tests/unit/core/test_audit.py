@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.pools import ALPHA, BETA, CAD, GAMMA, Pool, code, license_file, licensed
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, code, license_file, licensed
 
 from licraft.core.codec import decode_state, encode_state
 from licraft.core.command_outcomes import STALE, CommandEffect, CommandOutcome

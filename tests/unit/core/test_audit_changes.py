@@ -1,7 +1,7 @@
 """Stored audit records decode into fields. A change to the record format fails here."""
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, GAMMA, licensed
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, licensed
 
 from licraft.core.log import commands as c
 from licraft.core.log import commands as s

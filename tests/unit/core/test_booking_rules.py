@@ -1,8 +1,8 @@
 """Bookings reserve seats of several features for a job, all or nothing."""
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, CAM, Pool, code
-from support.strategies import NOBODY
+from support.state.pools import ALPHA, BETA, CAD, CAM, Pool, code
+from support.state.strategies import NOBODY
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.log.commands import (

@@ -1,7 +1,7 @@
 """Servers borrow and lend seats, and free seats go to the oldest request."""
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, GAMMA, Pool, code, licensed
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, code, licensed
 
 from licraft.core.codec import decode_state, encode_state
 from licraft.core.command_outcomes import NO_EFFECT, CommandEffect, CommandOutcome, DenialCode

@@ -2,7 +2,7 @@
 the penalty.
 """
 
-from support.pools import BETA, Pool
+from support.state.pools import BETA, Pool
 
 from licraft.core.log.commands import RenewLease, ServerUp
 from licraft.core.pool import flap_damping

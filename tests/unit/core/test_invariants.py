@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.log.commands import Drain, HandOver, PreferLeader

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, GAMMA, Pool, code, licensed
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, code, licensed
 
 from licraft.core.apply import voters_after
 from licraft.core.command_outcomes import (

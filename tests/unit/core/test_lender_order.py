@@ -4,7 +4,7 @@ implementation.
 
 from hypothesis import given
 from hypothesis import strategies as st
-from support.pools import CAD, Pool, licensed
+from support.state.pools import CAD, Pool, licensed
 
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import BorrowReason, LendLevel

@@ -6,7 +6,7 @@ from datetime import date, timedelta
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.pools import ALPHA, BETA, CAD, CAM, GAMMA, TODAY, code, license_file
+from support.state.pools import ALPHA, BETA, CAD, CAM, GAMMA, TODAY, code, license_file
 
 from licraft.core.licenses.license import (
     CodeStatus,

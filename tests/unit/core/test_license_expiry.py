@@ -4,7 +4,7 @@ from dataclasses import replace
 from datetime import date, timedelta
 
 import pytest
-from support.pools import CAD, CAM, TODAY, code, license_file
+from support.state.pools import CAD, CAM, TODAY, code, license_file
 
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_expiry import (

@@ -4,7 +4,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from support.pools import (
+from support.state.pools import (
     ALPHA,
     BETA,
     CAD,

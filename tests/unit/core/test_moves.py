@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.codec import decode_state, encode_state

@@ -5,7 +5,7 @@ it has jumped.
 from datetime import timedelta
 
 import pytest
-from support.pools import ALPHA, BETA, CAD, GAMMA, TODAY, Pool, code, licensed, noon
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, TODAY, Pool, code, licensed, noon
 
 from licraft.core.codec import decode_state, encode_state, state_digest
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandEffect, CommandOutcome

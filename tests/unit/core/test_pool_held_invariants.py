@@ -1,7 +1,7 @@
 """The invariant check compares pool-held seats with each feature's total, in one pass."""
 
 import pytest
-from support.pools import CAD, licensed
+from support.state.pools import CAD, licensed
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.pool.invariants import check_invariants

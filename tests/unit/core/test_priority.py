@@ -1,7 +1,7 @@
 """The leader priority list, and that its version grows with every change."""
 
 import pytest
-from support.pools import ALPHA, BETA, GAMMA, Pool
+from support.state.pools import ALPHA, BETA, GAMMA, Pool
 
 from licraft.core.log.commands import Drain, RemoveServer
 from licraft.core.pool.server_priority_list import priority_list, priority_list_version

@@ -1,7 +1,7 @@
 """Product versions compare in the order that their vendors intend, or are incomparable."""
 
 import pytest
-from support.pools import CAD, Pool, code
+from support.state.pools import CAD, Pool, code
 
 from licraft.core.log.commands import ServerUp
 from licraft.core.product_version import (

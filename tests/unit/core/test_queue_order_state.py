@@ -2,7 +2,7 @@
 
 from itertools import pairwise
 
-from support.pools import ALPHA, licensed
+from support.state.pools import ALPHA, licensed
 
 from licraft.core.apply import apply
 from licraft.core.log.commands import LogEntry, ServeFirst

@@ -2,7 +2,7 @@
 them.
 """
 
-from support.pools import CAD, CAM, Pool, code
+from support.state.pools import CAD, CAM, Pool, code
 
 from licraft.core.apply import apply
 from licraft.core.client_identity import ClientIdentity

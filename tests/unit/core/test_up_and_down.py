@@ -1,6 +1,6 @@
 """A server comes up, renews its lease, goes down and is reclaimed."""
 
-from support.pools import ALPHA, BETA, CAD, GAMMA, TODAY, Pool, form, licensed, noon
+from support.state.pools import ALPHA, BETA, CAD, GAMMA, TODAY, Pool, form, licensed, noon
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, STALE
 from licraft.core.log.commands import Reclaim, RenewLease, ServerDown, ServerUp

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 import pytest
-from support.pools import ALPHA, BETA, GAMMA, Pool
+from support.state.pools import ALPHA, BETA, GAMMA, Pool
 
 from licraft.core import codec, state_version
 from licraft.core.codec import CodecError, decode_entry, decode_state, encode_entry, encode_state

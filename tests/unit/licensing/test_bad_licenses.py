@@ -10,8 +10,8 @@ from click.testing import CliRunner
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from hypothesis import given
 from hypothesis import strategies as st
-from support.bad_codes import POOL, InvalidLicenseCase, Vendor, bad_codes
-from support.bad_licenses import bad_files
+from support.samples.bad_codes import POOL, InvalidLicenseCase, Vendor, bad_codes
+from support.samples.bad_licenses import bad_files
 
 from licraft.cli.main import cli
 from licraft.errors import LicenseError

@@ -5,7 +5,7 @@ import re
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from support.work_counts import calls_of, lines_of
+from support.runner.work_counts import calls_of, lines_of
 
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.seat_distribution import MAX_SEATS

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.work_counts import calls_of
+from support.runner.work_counts import calls_of
 
 from licraft.errors import TextError
 from licraft.policies.affected_holders import (

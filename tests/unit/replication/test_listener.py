@@ -7,8 +7,8 @@ import socket
 import ssl
 
 import pytest
-from support.attackers import CertificateDirectory, caller_context
-from support.loopback import until
+from support.network.attackers import CertificateDirectory, caller_context
+from support.network.loopback import until
 
 from licraft.replication import peer_listener as listener_module
 from licraft.replication.peer_listener import PeerListener

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from support.membership_harness import FOUNDERS, Member, SteppedCluster
+from support.virtual.membership_harness import FOUNDERS, Member, SteppedCluster
 
 from licraft.errors import NotExecuted
 from licraft.replication.pysyncobj_adapter import Workaround

@@ -11,9 +11,9 @@ from dataclasses import replace
 import msgspec
 import pytest
 from pysyncobj.node import Node
-from support.attackers import CertificateDirectory
-from support.company_ca import CompanyCa
-from support.loopback import free_addresses, until
+from support.network.attackers import CertificateDirectory
+from support.network.company_ca import CompanyCa
+from support.network.loopback import free_addresses, until
 from transport_members import Member, connected, frame, running
 from transport_members import quick_retries as quick_retries
 

@@ -3,7 +3,7 @@
 from functools import partial
 
 import pytest
-from support.membership_harness import SteppedCluster
+from support.virtual.membership_harness import SteppedCluster
 
 from licraft.errors import DataError
 from licraft.replication.driver import RaftDriver

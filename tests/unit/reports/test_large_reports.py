@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from support.usage_year import BEGIN_S, FEATURES, write_usage_log
+from support.samples.usage_year import BEGIN_S, FEATURES, write_usage_log
 
 from licraft.reports.log.log_events import UsageLogReader
 from licraft.reports.model.periods import ReportPeriod

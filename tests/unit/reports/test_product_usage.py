@@ -9,7 +9,7 @@ from datetime import date
 
 import pytest
 from click.testing import CliRunner
-from support.synthetic_usage import FORMULA, product_days
+from support.real.synthetic_usage import FORMULA, product_days
 
 from licraft.cli.main import cli
 from licraft.cli.report import past_checkouts, usage_logs

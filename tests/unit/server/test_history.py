@@ -4,8 +4,8 @@ from collections import deque
 from types import SimpleNamespace
 
 import pytest
-from support.pools import CAD, CAM, code, licensed
-from support.scenario_helpers import must_checkout
+from support.state.pools import CAD, CAM, code, licensed
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.counting.seat_counting import count_seats
 from licraft.schema.events import EventKind, PoolEvent

@@ -3,7 +3,7 @@
 import ssl
 
 import pytest
-from support.company_ca import CompanyCa
+from support.network.company_ca import CompanyCa
 
 from licraft.cli.common.connection.connection_settings import PoolOptions
 from licraft.client.transport import tls_context

@@ -20,7 +20,7 @@ from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.problems import Problem
 from licraft.testing import FakeClient, InProcessPool, PriceCode
 
-CASES = yaml.safe_load((Path(__file__).parents[2] / "support/token_cases.yaml").read_text())
+CASES = yaml.safe_load((Path(__file__).parents[2] / "support/tokens/token_cases.yaml").read_text())
 SIM = PriceCode("sim", "units", 25)
 
 

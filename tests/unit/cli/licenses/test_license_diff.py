@@ -1,7 +1,7 @@
 """`licraft license diff` compares two license files without a server."""
 
 from click.testing import CliRunner
-from support.old_codes import old_code
+from support.samples.old_codes import old_code
 
 from licraft.cli.main import cli
 from licraft.licensing.codes import make_code, read_code

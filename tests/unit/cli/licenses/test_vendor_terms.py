@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from support.old_codes import old_code
+from support.samples.old_codes import old_code
 
 from licraft.cli.main import cli
 from licraft.core.licenses.license import LicenseFile, licensed_seat_counts

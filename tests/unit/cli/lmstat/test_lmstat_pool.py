@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
-from support.lmstat_readers import check
+from support.external.lmstat_readers import check
 
 import licraft.client
 from licraft.cli.common.parameters.options import PoolOptions

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.lmstat_readers import by_lines, by_paragraphs, by_sums, by_words, check
+from support.external.lmstat_readers import by_lines, by_paragraphs, by_sums, by_words, check
 
 from licraft.cli.flexnet import formatting
 from licraft.cli.flexnet.output import report_flexnet_error

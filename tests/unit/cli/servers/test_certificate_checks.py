@@ -2,7 +2,7 @@
 
 import pytest
 from click.testing import CliRunner
-from support.company_ca import CLIENT_AUTH, SERVER_AUTH, CompanyCa
+from support.network.company_ca import CLIENT_AUTH, SERVER_AUTH, CompanyCa
 
 from licraft.cli.main import cli
 

@@ -23,8 +23,8 @@ from interrupted_calls import (
     take,
     takes,
 )
-from simulation.mutation import Mutation
-from support.mutants import assert_killed
+from simulation.mutants.mutation import Mutation
+from support.runner.mutants import assert_killed
 from unit.client.whole_pool import WholePool
 
 from licraft.client import _callbacks, _loop_thread, sync_client

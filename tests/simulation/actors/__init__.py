@@ -1,0 +1,1 @@
+"""The simulated clients, batch jobs and administrator that use a pool."""

@@ -1,0 +1,1 @@
+"""The faults that a simulation injects into servers, machines and the network."""

@@ -1,0 +1,1 @@
+"""Mutants that each remove one rule of the protocol, which the simulation must detect."""

@@ -1,0 +1,1 @@
+"""Other software: proxies, mail and directory servers, containers and license monitors."""

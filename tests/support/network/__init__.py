@@ -1,0 +1,1 @@
+"""Sockets, TLS connections, and links that a test can delay or cut."""

@@ -1,0 +1,1 @@
+"""Pools of real servers, and the clients and commands that tests run against them."""

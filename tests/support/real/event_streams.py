@@ -1,0 +1,41 @@
+"""Reads the HTTP event stream of a real server."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import httpx
+
+from support.real.processes import ServerPool
+
+
+@contextmanager
+def stream_lines(
+    pool: ServerPool, server: str, place: str = "", **wanted: str
+) -> Iterator[Iterator[str]]:
+    """The lines that one server streams."""
+    headers = {"authorization": f"Bearer {pool.client}"}
+    headers |= {"last-event-id": place} if place else {}
+    url = f"{pool.urls[server]}/v1/events"
+    with httpx.stream("GET", url, params=wanted, headers=headers, timeout=20) as answer:
+        assert answer.status_code == 200, answer.read()
+        assert answer.headers["content-type"] == "text/event-stream"
+        lines = answer.iter_lines()
+        next(lines)  # The stream is open, so it will include every later event.
+        yield fail_when_idle(lines)
+
+
+def fail_when_idle(lines):
+    """Pass lines on, but fail after 30 s of keep-alives, which defeat the read timeout."""
+    keep_alives = 0
+    for line in lines:
+        keep_alives += line == ":"
+        assert keep_alives < 2, "the expected event has not arrived"
+        yield line
+
+
+@contextmanager
+def events(pool: ServerPool, server: str, place: str = "", **wanted: str) -> Iterator[Iterator]:
+    """The events that one server streams, as JSON objects."""
+    with stream_lines(pool, server, place, **wanted) as told:
+        yield (json.loads(line[6:]) for line in told if line.startswith("data: "))

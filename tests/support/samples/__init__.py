@@ -1,0 +1,1 @@
+"""Generated input: malformed and old license codes, license files and usage logs."""

@@ -1,0 +1,1 @@
+"""A harness and Hypothesis strategies for the replicated state machine, without servers."""

@@ -1,0 +1,1 @@
+"""The reference model, cases and mutants of token licensing."""

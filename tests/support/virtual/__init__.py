@@ -1,0 +1,1 @@
+"""Pools, sites and clients that run in one process, in virtual time."""
