@@ -177,6 +177,13 @@ class Holdings:
         self._book("job", {"cad": 2})
         self.check_out("ann", "cad", booking="job")
 
+    def hold_remaining_seats(self):
+        """Take all that was sold of the features of which `hold_excess` takes too much."""
+        for user in PEOPLE:
+            self.check_out(user, "paint", proved=True)
+            self.check_out(user, "heat")
+            self._take_offline(user, "field", 2)
+
     def hold_excess(self):
         """Take more than was sold of a version, an edition, a cap, named places and seats."""
         self._book("cheap", {"flow": 4})

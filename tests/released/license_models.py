@@ -89,7 +89,7 @@ def write(folder):
             pool.wait_ready()
         held = holdings.Holdings(parent)
         held.hold_every_kind()
-        held.hold_excess()
+        held.hold_remaining_seats()
         site_processes.join(site, site_processes.add_site(parent, "north"))
         at_site = holdings.Holdings(site, parent)
         at_site.check_out("fay", "cad", proved=True)
