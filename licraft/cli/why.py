@@ -346,9 +346,10 @@ def _suggest_while_all_in_use(
     many = f" -n {check.count}" if check.count > 1 else ""
     yield "Wait for it", f"licraft exec {feature}{many} --wait 1h -- COMMAND"
     if check.place:
+        position = QueuePosition(check.place, ahead=check.ahead)
         yield (
             "Queue position",
-            format_queue_position(QueuePosition(check.place, ahead=check.ahead), check.usual),
+            f"a new request would be {format_queue_position(position, check.usual)}",
         )
     if check.unused:
         yield (

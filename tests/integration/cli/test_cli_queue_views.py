@@ -43,4 +43,5 @@ def test_commands_agree_on_requests_that_wait_at_another_server(tmp_path):
         own = "Already waiting: ws is number 2 in the queue (not enough seats), and next for a seat"
         why = lines("why", "cad", "--user", "ann")
         assert own in why
-        assert "Queue position: number 3 in the queue, and number 2 for a seat" in why
+        new = "a new request would be number 3 in the queue, and number 2 for a seat"
+        assert f"Queue position: {new}" in why
