@@ -59,9 +59,9 @@ def served(folder):
 
 
 @contextlib.contextmanager
-def local_client(folder, day, boot):
+def local_client(folder, day, boot, uptime_s=60):
     """Yield a client on the machine in `folder`, whose clock shows that day of the trial."""
-    now = trial_clock.ClockReading(TRIAL_START_S + day * holdings.DAY_S, 60, boot)
+    now = trial_clock.ClockReading(TRIAL_START_S + day * holdings.DAY_S, uptime_s, boot)
     here = machine_id.describe_machine(IDENTIFIERS)
     environ = {"XDG_STATE_HOME": str(folder / "state"), "XDG_CONFIG_HOME": str(folder / "config")}
     with (
@@ -150,5 +150,6 @@ def _write_local_licenses(folder):
     (licenses / "cad.lic").write_text(make_code(key, feature="cad", machine=here, **terms) + "\n")
     (licenses / "sim.lic").write_text(make_code(key, feature="sim", trial_days=TRIAL_DAYS) + "\n")
     for day in (0, USED_DAYS):
-        with local_client(folder, day, f"boot-{day}") as client:
+        # Without the uptime, a clock that is later set back would count as corrected.
+        with local_client(folder, day, "first", 60 + day * holdings.DAY_S) as client:
             client.checkout("sim").checkin()

@@ -40,6 +40,8 @@ def restored_by_the_release(folder):
         del feature["reserved"]
     for instance in said["GET /v1/pool"].get("instances", [])[-1:]:
         del instance["id"]  # Each restore generates a new one.
+    for booking in said["booking list"]:
+        booking.pop("last_active", None)  # It is the time of the restore.
     return said
 
 

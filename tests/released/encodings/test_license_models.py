@@ -60,8 +60,10 @@ def test_a_node_locked_license_fits_its_machine(machine):
 
 @pytest.mark.parametrize("deleted", ["trial-*", "state/**/trials/*"])
 def test_a_trial_continues_from_either_record(machine, deleted):
-    (record,) = machine.glob(deleted)
-    record.unlink()
+    records = list(machine.glob(deleted))
+    assert records
+    for record in records:
+        record.unlink()
     with local_client(machine, USED_DAYS + 1, "later") as client, client.checkout("sim") as seat:
         assert (seat.license_model, seat.expires_in_days) == ("trial", TRIAL_DAYS - USED_DAYS - 1)
 
