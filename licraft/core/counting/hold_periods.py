@@ -249,7 +249,7 @@ class _Holding:
     def _build_claim(self, codes: list[LicenseCode], is_today: bool) -> TakeRight | Quota:
         """Return the holding's claim under `codes`, or the price that it has not paid."""
         holding, own, demand = self._holding, self._claim, None
-        limits = dict(self._limits.policy if is_today else ())
+        limits = self._limits.policy if is_today else ()
         if (product := holding.product) is not None:
             prices = merge_price_codes(codes)
             price = find_current_price(prices, holding.feature, product)
@@ -370,8 +370,11 @@ class _Holding:
                 yield id, holding
 
 
-def _select_limits(limits: dict[str, int], keys: tuple[str, ...]) -> tuple[tuple[str, int], ...]:
-    return tuple((key, limits[key]) for key in keys if key in limits)
+def _select_limits(
+    limits: Sequence[tuple[str, int]], keys: tuple[str, ...]
+) -> tuple[tuple[str, int], ...]:
+    """Return the limits on the counters `keys`. Several rules can limit the same counter."""
+    return tuple((key, limit) for key, limit in limits if key in keys)
 
 
 def _count_by_terms(codes: Sequence[LicenseCode]) -> SeatsByTerms:
