@@ -31,7 +31,12 @@ from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductDemand
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.seats.allocation_table import FeatureSeats
-from licraft.core.seats.pool_held_seats import HoldPurpose, PoolHeldSeats, count_idle_held_seats
+from licraft.core.seats.pool_held_seats import (
+    HoldPurpose,
+    PoolHeldSeats,
+    count_idle_held_seats,
+    is_step_checkout,
+)
 from licraft.core.seats.quota import QuotaClaim, QuotaState
 
 SINCE = 5
@@ -181,7 +186,27 @@ def count_others(state: PoolState, claim: TakeRight) -> QuotaState:
     for id in {claim.instead_of, *claim.also_instead_of}:
         if (old := find_replaced_claim(state, id)) is not None:
             other_claims.adjust_counters(old, -1)
+    for terms in _iter_overbooked_terms(state, claim):
+        other_claims.adjust_counters(QuotaClaim((), claim.feature, 0, terms=terms), -1)
     return other_claims
+
+
+def _iter_overbooked_terms(state: PoolState, step: TakeRight) -> Iterator[SeatsByTerms]:
+    """Yield the idle seats of other bookings, if the license has shrunk below what is held.
+
+    A job step may use them, as for the feature's total. Otherwise, bookings would block each other.
+    """
+    seats = state.table.features.get(step.feature)
+    if not (seats and seats.excess_seats and state.version >= SINCE and is_step_checkout(step.id)):
+        return
+    bookings = {
+        id
+        for id, holding in state.pool_held.items()
+        if holding.purpose is HoldPurpose.BOOKING and holding.feature == step.feature
+    }
+    for id in bookings - {step.instead_of} if step.instead_of in bookings else ():
+        if (idle := find_replaced_claim(state, id)) is not None:
+            yield idle.terms
 
 
 def find_replaced_claim(state: PoolState, id: str) -> QuotaClaim | None:
