@@ -20,7 +20,7 @@ from typing import Any
 from msgspec import structs
 
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
-from licraft.core.counting import admission
+from licraft.core.counting import admission, lease_admission
 from licraft.core.counting.admission import Quota
 from licraft.core.counting.hold_periods import (
     check_offline_limit,
@@ -33,6 +33,7 @@ from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import Command, EndKept, EndRights, ExtendKept, KeepSeats
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
+from licraft.core.rules.quota import is_recounting
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
 from licraft.licensing.codes import vendor_of
 from licraft.offline.fingerprint import is_same_machine
@@ -62,7 +63,7 @@ from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
-from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
+from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S, QuotaClaimer
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
 from licraft.server.consensus.pool_key import extract_key_seed
 from licraft.server.consensus.proposer import wait_for_outcome
@@ -396,6 +397,9 @@ class OfflineCheckoutHandler:
         """Extend an offline checkout. The current rules may allow less time than requested."""
         if not self._is_holder_key(id, request.key):
             return _WRONG_KEY_ERROR
+        await self._policy_evaluator.wait_until_loaded()
+        if not await self._context.wait_until(lambda: self._is_counted(id), RECOUNT_TIMEOUT_S):
+            return self._responses.recount_error()
         holding = await self._find_pool_held_seats(id)
         if holding is None or holding.written_off or holding.purpose is not HoldPurpose.OFFLINE:
             return _ENDED_ERROR
@@ -416,6 +420,17 @@ class OfflineCheckoutHandler:
         if not self._is_same_machine(holding, request.machine):  # Another machine renewed first.
             return _wrong_machine_error(holding)
         return self._issue_offline_ticket(id, holding, request.machine)
+
+    def _is_counted(self, id: str) -> bool:
+        """Return False while the counters that judge an extension of `id` are being rebuilt."""
+        state = self._state
+        holding = state.pool_held.get(id)
+        if holding is None or not is_recounting(state):
+            return True
+        seats = state.table.features.get(holding.feature)
+        if seats is not None and lease_admission.is_recounting(seats):
+            return False
+        return not self._find_policy_limits(holding, ClientInfo(*holding.client), None).policy
 
     async def _plan_extension(
         self, id: str, holding: PoolHeldSeats, request: OfflineRenewal

@@ -49,7 +49,7 @@ from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.modes.seat_modes import SeatModes
 from licraft.server.checkout.quotas.job_steps import JobStepManager
 from licraft.server.checkout.quotas.quota_check import deny_for_earlier_requests
-from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
+from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S, QuotaClaimer
 from licraft.server.checkout.quotas.undelivered_steps import UndeliveredSteps
 from licraft.server.consensus.table_publisher import TablePublisher
 from licraft.server.context import ServerContext
@@ -63,8 +63,6 @@ _JOIN_TIMEOUT_S = 0.25
 _RELEASE_TIMEOUT_S = 0.5
 _MAX_LATE_PASSES = 20
 """How often a request may start over after all its deadlines have passed."""
-_RECOUNT_TIMEOUT_S = 4.0
-"""How long to wait for all servers to count their existing checkouts toward the quotas."""
 _NO_SEATS_WAIT_REASONS = (WaitReason.SEATS, WaitReason.BOOKING, WaitReason.VERSION)
 """The wait reasons for which a timeout is reported as `no_seats`."""
 
@@ -649,9 +647,8 @@ class SeatAcquirer:
         now = self._context.now()
         if attempt.recount_since_s is None:
             attempt.recount_since_s = now
-        if now > attempt.recount_since_s + _RECOUNT_TIMEOUT_S:
-            detail = "the pool is still counting existing checkouts toward its limits: try again"
-            return Denied(request, self._responses.failover_error(DenialCode.NO_QUORUM, detail))
+        if now > attempt.recount_since_s + RECOUNT_TIMEOUT_S:
+            return Denied(request, self._responses.recount_error())
         await asyncio.sleep(_RETRY_DELAY_S)
         return RETRY
 

@@ -187,6 +187,11 @@ class ResponseBuilder:
             DenialCode.DRAINING, f"{self._server} is {what}: try another server"
         )
 
+    def recount_error(self) -> Problem:
+        """Build the retryable error for a request that has waited too long for a recount."""
+        detail = "the pool is still counting existing checkouts toward its limits: try again"
+        return self.failover_error(DenialCode.NO_QUORUM, detail)
+
     def commit_error(self) -> Problem:
         """Build the retryable error for a command whose outcome this server has not learned."""
         detail = f"{self._server} cannot commit to the Raft log right now"

@@ -76,6 +76,8 @@ from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.seats.transfer import propose_seat_transfer
 
+RECOUNT_TIMEOUT_S = 4.0
+"""How long to wait for all servers to count their existing checkouts toward the quotas."""
 _SCAN_BATCH_SIZE = 500
 """The number of checkouts that one tick scans."""
 _MAX_COUNTERS_PER_COMMAND = 5_000
