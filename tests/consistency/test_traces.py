@@ -11,6 +11,7 @@ from consistency.run import Run
 from consistency.vocabulary import RESELLER, VENDOR, Code
 
 ANN, BOB = v.Client("ann", "ws1"), v.Client("bob", "ws2")
+PRO_SHARED = Code("pro", "cad", 4, edition="pro", share=("user",))
 
 
 def install(*codes):
@@ -18,6 +19,27 @@ def install(*codes):
 
 
 TRACES = {
+    "a license shrinks below two bookings, whose idle seats must not block a step": (
+        1,
+        install(Code("a", "cad", 1), Code("b", "cad", 3, share=("host",))),
+        v.Book(0, "job", ANN, {"cad": 1}, hours=10),
+        v.Checkout(0, "r1", BOB, {"cad": 1}),
+        v.Book(0, "other", BOB, {"cad": 2}, hours=10),
+        install(Code("a", "cad", 1), Code("c", "cad", 2, share=("host",))),
+        v.Checkout(0, "r2", ANN, {"cad": 1}, job="job"),
+        v.Checkout(0, "r3", BOB, {"cad": 1}, job="other"),
+        v.Checkout(0, "r4", BOB, {"cad": 1}, job="other"),
+    ),
+    "a program with a proof must not be moved to a shared seat of a withdrawn edition": (
+        3,
+        install(Code("a", "cad", 5, share=("user",)), PRO_SHARED),
+        v.Checkout(0, "r1", ANN, {"cad": 1}),
+        v.Failover(0),
+        v.Checkin(2, "r1"),
+        install(PRO_SHARED),
+        v.Checkout(1, "r2", ANN, {"cad": 1}, proof=VENDOR),
+        v.Sleep(0, 20),
+    ),
     "a job has booked own seats, and only a price serves its steps": (
         1,
         install(
@@ -88,3 +110,21 @@ async def test_a_step_that_is_counted_per_code_does_not_overtake_a_waiting_step(
             await driver.perform(operation)
             await pool.advance(2.0)
         assert [each.id for each in driver.events] == ["job", "running", "early"]
+
+
+@pytest.mark.parametrize("limits", [(1,), (1, 2), (2, 1)], ids=str)
+async def test_a_renewal_right_after_a_new_policy_obeys_its_lowest_limit(limits):
+    async with make_pool(3, seed=0) as pool:
+        driver = Driver(pool)
+        for operation in (
+            install(Code("a", "cad", 4)),
+            v.TakeOffline(0, "away", ANN, {"cad": 1}, hours=10),
+            v.Checkout(1, "running", ANN, {"cad": 1}),
+        ):
+            await driver.perform(operation)
+            await pool.advance(2.0)
+        rules = tuple(v.Rule("limit", "cad", each=seats) for seats in limits)
+        await driver.perform(v.InstallPolicy(0, rules))
+        denial = await driver.perform(v.Renew(0, "away", 98))
+        assert isinstance(denial, v.Denied)
+        assert denial.code == "limit_reached"

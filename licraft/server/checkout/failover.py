@@ -199,7 +199,7 @@ class FailoverHandler:
         return None if at == self._server else self._grants.state.servers.get(at)
 
     async def merge_duplicate_seat(
-        self, checkout: LedgerCheckout, token: str, ttl_s: float
+        self, checkout: LedgerCheckout, token: str, nonce: str | None, ttl_s: float
     ) -> HeartbeatResult:
         """Move a client off a duplicate shared seat, and return the heartbeat result.
 
@@ -207,7 +207,7 @@ class FailoverHandler:
         while a server is unreachable. This method moves the client to the seat that is being kept.
         If the move is not possible, the client's current checkout is renewed for `ttl_s`.
         """
-        merged = await self._remote_seats.merge_duplicate_seat(checkout, token)
+        merged = await self._remote_seats.merge_duplicate_seat(checkout, token, nonce)
         return merged or HeartbeatResult(checkout.id, "renewed", ttl_s)
 
     def _request_handover(

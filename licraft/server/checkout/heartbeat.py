@@ -127,7 +127,9 @@ class HeartbeatCheckinHandler:
                 if not (checkout.id in rosters and sharing.preferred_offers(checkout)):
                     results.append(HeartbeatResult(checkout.id, "renewed", ttl_s))
                     continue
-                result = self._failover.merge_duplicate_seat(checkout, token, ttl_s)
+                result = self._failover.merge_duplicate_seat(
+                    checkout, token, request.nonce or None, ttl_s
+                )
             if not isinstance(result, HeartbeatResult):
                 result = asyncio.ensure_future(result)
                 waiting.append(result)

@@ -280,7 +280,7 @@ class RemoteSeatBroker:
     # -- heartbeats -------------------------------------------------------------------------
 
     async def merge_duplicate_seat(
-        self, checkout: LedgerCheckout, token: str
+        self, checkout: LedgerCheckout, token: str, nonce: str | None
     ) -> HeartbeatResult | None:
         """Move a client off a shared seat that duplicates another, so that only one is needed.
 
@@ -289,7 +289,17 @@ class RemoteSeatBroker:
         """
         sharing, fields = self._seat_modes.sharing, decode_trusted_token(token)
         who = sharing.original_client_info(fields)
-        request = request_own_seats(CheckoutRequest(checkout.feature, checkout.count, client=who))
+        # The other seat may be from an earlier license, and must still give the client what it has.
+        request = request_own_seats(
+            CheckoutRequest(
+                checkout.feature,
+                checkout.count,
+                client=who,
+                version=fields.needs or None,
+                options=sharing.list_options(checkout),
+                nonce=nonce,
+            )
+        )
         client = fields.client._replace(id=who.id or fields.client.id)
         join = self.build_join_request(
             request, AcquireRequest([request], client, 0.0, term=fields.term)

@@ -521,6 +521,11 @@ class SharedSeatManager:
             return False
         return self._share_limit(checkout.feature) == inf and not self.is_released(checkout)
 
+    def list_options(self, checkout: LedgerCheckout) -> list[str]:
+        """Return the options that a checkout's clients may rely on, as a request names them."""
+        _, options = self._license_manager.terms_for_checkout(checkout.id, checkout.feature)
+        return [f"{name}={value}" for name, value in options.items()]
+
     def retire_duplicate_seat(self, id: str) -> None:
         """Stop new clients from sharing a seat that duplicates one on another server."""
         if id in self._memberships:
