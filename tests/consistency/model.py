@@ -272,7 +272,9 @@ def _add_user(state, feature, name, is_done):
     if is_done:
         require(old or len(users) < places, "named too many users", name)
         if old and old.removal:
-            return state.swap_user(old, None).swap_user(None, replace(old, removal=None))
+            # The user moves to the end of the list, so a suspended user keeps the freed place.
+            uses = frozenset() if len(users) > places else old.uses
+            return state.swap_user(old, None).swap_user(None, replace(old, removal=None, uses=uses))
         return state.swap_user(old, old or NamedUser(feature, name))
     taken = sum(len(each.kinds) or 1 for each in users)
     require(not places or (not old and taken >= places), "refused to name a user", name)
