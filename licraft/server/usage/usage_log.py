@@ -91,7 +91,7 @@ class UsageLog:
         self.is_disk_full = False
         """Whether writing has stopped because the disk is nearly full."""
         self._readers = asyncio.Semaphore(MAX_READERS)
-        events.listeners.append(self._schedule_write_for_waiting_event)
+        events.listeners.append(self._schedule_early_write)
 
     @property
     def problem_notes(self) -> list[str]:
@@ -121,17 +121,23 @@ class UsageLog:
             self._due_s = loop.time() + PAUSE_S
             self._writing = log_task_failure(loop.create_task(self._write_new_events()))
 
-    def _schedule_write_for_waiting_event(self, stored_event: StoredEvent) -> None:
-        """Schedule an early write to disk when a request starts to wait.
+    def _schedule_early_write(self, stored_event: StoredEvent) -> None:
+        """Schedule an early write to disk for an event that a crash should not lose.
 
         If this server restarts, it needs the `waiting` event to verify how long the client has
-        waited.
+        waited. Without the end of an offline checkout, reports could count its seats for days.
         """
-        if stored_event.event.kind is EventKind.WAITING and not self._alert:
+        event = stored_event.event
+        if event.kind is EventKind.WAITING and not self._alert:
             self._due_s = min(self._due_s, asyncio.get_running_loop().time() + SOON_S)
+        elif event.kind is EventKind.OFFLINE and event.reason and not self._alert:
+            self._due_s = 0.0
+            self.tick()
 
     async def close(self) -> None:
         """Write the remaining events."""
+        if self._schedule_early_write in self._events.listeners:
+            self._events.listeners.remove(self._schedule_early_write)
         if self._writing is not None:
             await asyncio.wait([self._writing])
         if self._unwritten:
