@@ -103,6 +103,8 @@ class _EarlierAttempt(msgspec.Struct, array_like=True):
     has_ended: bool = False
     is_retry_running: bool = False
     was_overtaken: bool = False
+    parts: dict[int, Authorization] = {}
+    """Its grants by position, if it has only some. A shared seat can be on another server."""
 
 
 RETRY_RPC: Rpc[list[_Retry], list[_EarlierAttempt | None]] = Rpc(
@@ -219,7 +221,7 @@ class RetryResolver:
         if retry.is_unmarked or not found[0].granted:
             found += filter(None, await self._ask_peers(retry))
         return _EarlierAttempt(
-            next((each.granted for each in found if each.granted), []),
+            _combine_grants(found, len(retry.parts)),
             max(each.waited_s for each in found),
             any(each.has_ended for each in found),
             any(each.is_retry_running for each in found),
@@ -257,30 +259,38 @@ class RetryResolver:
         else:
             await self._direct_claims.wait_for(retry.parts[0].id or "")
             waited_s = await self._acquirer.withdraw(retry.parts, client)
-        acquired = [
-            AcquiredCheckout(request_own_seats(part), checkout, GrantKind.ALREADY_GRANTED)
-            for part in retry.parts
-            if (checkout := self._find_checkout(part, client)) is not None
-        ]
+        parts = await self._renew_granted_parts(retry)
+        if len(parts) == len(retry.parts):
+            return _EarlierAttempt(list(parts.values()))
+        has_ended = self._grants.tombstones.has_request_ended
+        return _EarlierAttempt(
+            [],
+            waited_s,
+            any(has_ended(part.id or "", client) for part in retry.parts),
+            record.running > 0,
+            record.has_overtaken,
+            parts,
+        )
+
+    async def _renew_granted_parts(self, retry: _Retry) -> dict[int, Authorization]:
+        """Return this server's grants for a request, by their position in it."""
+        acquired = {
+            index: AcquiredCheckout(request_own_seats(part), checkout, GrantKind.ALREADY_GRANTED)
+            for index, part in enumerate(retry.parts)
+            if (checkout := self._find_checkout(part, retry.client)) is not None
+        }
         # Returning a grant renews it, which needs a lease. A draining server still has one.
-        if len(acquired) < len(retry.parts) or self._responses.check_can_serve() is not None:
-            has_ended = self._grants.tombstones.has_request_ended
-            return _EarlierAttempt(
-                [],
-                waited_s,
-                any(has_ended(part.id or "", client) for part in retry.parts),
-                record.running > 0,
-                record.has_overtaken,
-            )
-        for each in acquired:
+        if not acquired or self._responses.check_can_serve() is not None:
+            return {}
+        for each in acquired.values():
             self._grants.renew(each.checkout)
-        response = CheckoutsAnswer([self._acquirer.build_response(each) for each in acquired])
+        response = CheckoutsAnswer(list(map(self._acquirer.build_response, acquired.values())))
         if retry.parts[0].nonce:
             # Only the granting server knows the first nonce, and refuses a proof for another one.
             await self._proof_issuer.add_proofs(
                 structs.replace(retry.parts[0], id=retry.id), response
             )
-        return _EarlierAttempt(response.authorizations)
+        return dict(zip(acquired, response.authorizations, strict=True))
 
     def _find_checkout(
         self, part: CheckoutRequest, client: ClientIdentity
@@ -295,6 +305,17 @@ class RetryResolver:
             for feature in (part.feature, *(part.alternatives or ()))
         )
         return next(filter(None, found), None)
+
+
+def _combine_grants(attempts: list[_EarlierAttempt], part_count: int) -> list[Authorization]:
+    """Return the grants for all parts of a request, from one server or several, or else none."""
+    if whole := next((each.granted for each in attempts if each.granted), None):
+        return whole
+    parts = {index: grant for each in attempts for index, grant in each.parts.items()}
+    # A withdrawn attempt gives up the parts that it had.
+    if len(parts) < part_count or any(each.waited_s or each.has_ended for each in attempts):
+        return []
+    return [parts[index] for index in range(part_count)]
 
 
 async def _await_result(response: _Response | Awaitable[_Response]) -> _Result:
