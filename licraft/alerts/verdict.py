@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import get_args
 
 from licraft.alerts.alerts import needs_attention
-from licraft.alerts.pool_alerts import collect_alerts, list_voting_servers
+from licraft.alerts.pool_alerts import collect_alerts
 from licraft.schema.pool import Concern, HealthVerdict, PoolView, Severity
 from licraft.util.plurals import format_count
 
@@ -68,12 +68,7 @@ def judge_health(current_alerts: Iterable[Concern], *, name_sites: bool = True) 
 
 def judge_pool(pool: PoolView, *, name_sites: bool = True) -> HealthVerdict:
     """Return the verdict on the alerts and server states in a pool's status."""
-    verdict = judge_health(collect_alerts(pool), name_sites=name_sites)
-    unhealthy = [server.name for server in list_voting_servers(pool) if not server.healthy]
-    if verdict.severity != "ok" or not unhealthy:
-        return verdict
-    verb = "are" if len(unhealthy) > 1 else "is"  # Their own alerts have not arrived yet.
-    return HealthVerdict("warning", f"{_format_names(unhealthy)} {verb} not healthy")
+    return judge_health(collect_alerts(pool), name_sites=name_sites)
 
 
 def read_verdict(pool: PoolView, alerts: Iterable[Concern] = ()) -> HealthVerdict:
