@@ -169,7 +169,8 @@ class _Comparison:
 
 def _type(schema: Schema) -> str:
     """The type of a value; bodies are of one type, whatever their names."""
-    kind = schema.get("type", "anything")
+    lists_strings = {type(value) for value in schema.get("enum", ())} == {str}
+    kind = schema.get("type", "string" if lists_strings else "anything")
     return BODY if kind[0].isupper() else kind
 
 

@@ -108,6 +108,8 @@ def make_schema_portable(schema: Any, largest: int = 0) -> Any:
     if isinstance(pattern := found.get("pattern"), str):
         # Python's `$` also matches before a trailing newline, but JSON Schema's does not.
         found["pattern"] = pattern.removesuffix(r"(?!\n)").removesuffix("(?!\n)")
+    if isinstance(values := found.get("enum"), list) and all(isinstance(v, str) for v in values):
+        found.setdefault("type", "string")  # Otherwise NSwag's C# client expects numbers.
     if found.get("type") == "integer" and found.get("maximum", largest) >= _INT32:
         found["format"] = "int64"
     if found.get("type") == "number":
