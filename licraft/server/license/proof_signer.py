@@ -237,7 +237,7 @@ class ProofSigner:
         valid = _valid_license_codes(_evaluate_codes_in_isolation(state, codes))
         beside = max(0, _total_seats(valid) - seats)
         other_seats = beside if state.version >= _COUNTING_MIN_VERSION else 0
-        groups = group_codes(proving)
+        groups = group_codes(proving, set(valid).difference(proving))
         terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
         signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
         is_partial = bool(seats and other_seats)

@@ -61,13 +61,18 @@ class CodeGroup:
         return parse_duration_option(self.code.program_options, OFFLINE, DEFAULT_MAX_OFFLINE_S)
 
 
-def group_codes(codes: Iterable[LicenseCode]) -> dict[str, CodeGroup]:
+def group_codes(
+    codes: Iterable[LicenseCode], others: Iterable[LicenseCode] = ()
+) -> dict[str, CodeGroup]:
     """Group codes by the key of their terms, in the order in which their seats are handed out.
 
     Scarce seats are left for the applications that need them. So the most common edition goes
     first, and within it the seats that cannot get a license proof, and then those for older
     versions. After that, longer and larger licenses come before trials and add-ons.
+
+    The feature's `others` form no group, but count toward how common an edition is.
     """
+    codes = list(codes)
     editions: dict[frozenset[tuple[str, str]], tuple[int, int, int]] = {}
     groups: dict[str, CodeGroup] = {}
     for code in codes:
@@ -75,6 +80,7 @@ def group_codes(codes: Iterable[LicenseCode]) -> dict[str, CodeGroup]:
         before = groups[terms.key].seats if terms.key in groups else 0
         seats, signature = add_code_seats(before, code), code.code.rpartition(".")[2]
         groups[terms.key] = CodeGroup(terms.key, terms, seats, code, signature)
+    for code in (*codes, *others):
         total, users, position = editions.get(_edition_of(code), (0, 0, len(editions)))
         editions[_edition_of(code)] = (
             add_code_seats(total, code),
