@@ -70,7 +70,7 @@ def group_codes(
     first, and within it the seats that cannot get a license proof, and then those for older
     versions. After that, longer and larger licenses come before trials and add-ons.
 
-    The feature's `others` form no group, but count toward how common an edition is.
+    `others` are the feature's remaining codes. They only count toward how common an edition is.
     """
     codes = list(codes)
     editions: dict[frozenset[tuple[str, str]], tuple[int, int, int]] = {}
