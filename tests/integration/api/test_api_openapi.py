@@ -141,6 +141,7 @@ def port():
     thread.join(timeout=20)
 
 
+@pytest.mark.timeout(300)
 def test_schemathesis_finds_no_contract_violation(port, tmp_path):
     tool = shutil.which("schemathesis", path=str(Path(sys.executable).parent))
     if tool is None:
@@ -150,8 +151,9 @@ def test_schemathesis_finds_no_contract_violation(port, tmp_path):
     command += [f"http://127.0.0.1:{port}/v1/openapi.json", "--seed", "1"]
     command += ["--header", f"Authorization: Bearer {ADMIN}"]
     command += ["--phases", "examples,coverage,fuzzing", "--max-examples", "15"]
-    command += ["--max-time", "20", "--request-timeout", "10"]
+    # No time budget: with one, the requests would depend on the speed of the machine.
+    command += ["--generation-database", "none", "--request-timeout", "30"]
     finished = subprocess.run(
-        command, capture_output=True, text=True, timeout=110, check=False, cwd=tmp_path
+        command, capture_output=True, text=True, timeout=280, check=False, cwd=tmp_path
     )
     assert finished.returncode == 0, finished.stdout[-6000:] + finished.stderr[-2000:]

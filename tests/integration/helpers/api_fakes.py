@@ -221,7 +221,10 @@ class FakeLicenseServer:
                 list_users=NamedUsersView, assign=NamedUserChange, remove=NamedUserChange
             ),
             site_views=stub_component(
-                list_sites=SiteList, get_site=SiteView, get_parent=ParentView
+                list_sites=SiteList,
+                get_site=SiteView,
+                get_site_with_exceptions=SiteView,
+                get_parent=ParentView,
             ),
             sites=stub_component(
                 add=SiteFile,
