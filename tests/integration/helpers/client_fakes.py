@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import json
 import socket
 import ssl
-import struct
 import sys
 import threading
 import time
@@ -242,18 +240,18 @@ class FakePool:
         self.loop.close()
 
 
-SO_ATTACH_FILTER = 26  # asm-generic/socket.h
-DROP = struct.pack("=HBBI", 0x06, 0, 0, 0)  # linux/bpf_common.h: return 0 bytes of each packet
+IP_MINTTL = 21  # linux/in.h
 
 
 def drop_all(descriptor: int):
-    """Make the kernel drop all packets for a socket without acknowledging them (see socket(7))."""
+    """Make the kernel drop all packets for a socket without acknowledging them.
+
+    Packets are sent with a TTL of 64, and the socket demands more (RFC 5082).
+    """
     if sys.platform != "linux":
         pytest.skip("needs Linux")
-    code = ctypes.create_string_buffer(DROP)
-    program = struct.pack("@HP", 1, ctypes.addressof(code))
     with socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as own:
-        own.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+        own.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 255)
 
 
 class ManualClock:
