@@ -18,6 +18,7 @@ from typing import Any, Protocol
 
 from pysyncobj import SyncObj, SyncObjConf
 from stock_bench import StockMachine
+from support.network.loopback import free_ports
 from sync_bench import Recorder
 
 from licraft.provisioning.certificate_authority import create_ca, issue_certificate
@@ -47,14 +48,6 @@ class Exposed(Protocol):
     def member_count(self) -> int:
         """The number of voting members."""
         ...
-
-
-def free_ports(count: int) -> list[int]:
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [listener.getsockname()[1] for listener in held]
-    for listener in held:
-        listener.close()
-    return ports
 
 
 def wait_for(condition: Callable[[], object], timeout_s: float = 20.0):

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from support.real.processes import is_free
+from support.network.loopback import is_free
 
 _HOST = re.compile(r"\b10\.0\.0\.1([1-9])\b")
 _ADDRESS = re.compile(r"\b\d{1,3}(?:\.\d{1,3}){3}\b")

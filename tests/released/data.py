@@ -26,7 +26,8 @@ from unittest import mock
 
 import httpx
 from licraft.vendor.codes import make_code
-from support.real.processes import POOL, ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import POOL, ServerPool, wait_for
 
 from licraft import __version__
 from licraft.cli.main import main

@@ -14,7 +14,7 @@ from pathlib import Path
 from unittest import mock
 
 import httpx
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 from licraft.vendor import Register, make_code, read_code, write_keys
 from released import data, text

@@ -7,6 +7,7 @@ import socket
 import pytest
 import uvloop
 from integration.helpers.api_fakes import FakeLicenseServer, serving
+from support.network.loopback import free_ports
 
 pytestmark = pytest.mark.real_time
 
@@ -43,9 +44,7 @@ def test_one_loop_iteration_accepts_several_connections():
 
 async def test_servers_share_a_port_until_one_leaves():
     async with serving(FakeLicenseServer()) as first, serving(FakeLicenseServer()) as second:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
+        (port,) = free_ports(1)
         for server in (first, second):
             await server.listen_on_shared_port("127.0.0.1", port)
         with contextlib.ExitStack() as opened:

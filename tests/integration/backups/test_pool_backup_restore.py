@@ -7,7 +7,8 @@ import subprocess
 
 import httpx
 import pytest
-from support.real.processes import forker, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import forker, wait_for
 
 from licraft.client import Client, NoSeatsAvailable
 from licraft.config.loading import load_settings

@@ -15,7 +15,7 @@ from integration.helpers.c_programs import Authority
 from integration.helpers.client_fakes import FakePool, eventually
 from integration.helpers.client_responses import BEAT, GRANT
 from support.external.tinyproxy import PASSWORD, run_tinyproxy
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 pytestmark = pytest.mark.gate
 

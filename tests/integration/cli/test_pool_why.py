@@ -2,7 +2,7 @@
 
 import json
 
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 from licraft.client import Client
 

@@ -3,7 +3,7 @@
 from itertools import islice
 
 import pytest
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 from licraft.client import Client, ClientError, NotAuthorized, PoolUnavailable
 

@@ -11,7 +11,8 @@ import pytest
 from integration.helpers.client_fakes import FakePool, Hang, Reply
 from integration.helpers.client_responses import authority as authority
 from integration.helpers.client_responses import tls_pool as tls_pool
-from support.real.processes import READY_S, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import READY_S, wait_for
 
 from licraft.client import AsyncClient, Client, InvalidRequest, PoolUnavailable, server_urls
 

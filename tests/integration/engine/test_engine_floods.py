@@ -21,7 +21,8 @@ from integration.helpers.connection_floods import (
     repeat_handshakes,
 )
 from support.network.attackers import CertificateDirectory, caller_context, frame
-from support.real.processes import ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import ServerPool, wait_for
 
 from licraft.core import state_version
 from licraft.core.codec import encode_entry

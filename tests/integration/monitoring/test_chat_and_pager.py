@@ -9,7 +9,7 @@ from threading import Thread
 
 import pytest
 from support.external.notifications import alert, message, self_signed
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 from licraft.config.settings import NotifySettings
 from licraft.errors import SettingsError

@@ -15,7 +15,7 @@ import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 from support.external.notifications import RecordingMailHandler, alert, message, self_signed
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 from licraft.config.settings import NotifySettings
 from licraft.server.health.channels import build_usable_channels

@@ -14,7 +14,8 @@ from dataclasses import dataclass
 import httpx
 import pytest
 from support.external.proxies import PREFIX, LoadBalancer
-from support.real.processes import READY_S, ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import READY_S, ServerPool, wait_for
 
 pytestmark = pytest.mark.gate
 

@@ -8,7 +8,8 @@ from contextlib import contextmanager
 
 import pytest
 from support.network.company_ca import CompanyCa
-from support.real.processes import ServerPool, free_ports, is_free, wait_for
+from support.network.loopback import free_ports, is_free
+from support.real.processes import ServerPool, wait_for
 
 from licraft.daemon.child_processes import build_run_command
 from licraft.licensing.keys import generate, public_text

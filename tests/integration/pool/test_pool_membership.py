@@ -6,13 +6,8 @@ import threading
 from typing import Any
 
 import pytest
-from support.real.processes import (
-    POOL,
-    ServerPool,
-    ServerResponse,
-    free_ports,
-    wait_for,
-)
+from support.network.loopback import free_ports
+from support.real.processes import POOL, ServerPool, ServerResponse, wait_for
 
 from licraft.licensing.codes import make_code
 from licraft.provisioning.pool_files import PlannedServer

@@ -5,7 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from support.real.processes import MakePool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import MakePool, wait_for
 
 from licraft.daemon.child_processes import build_run_command
 

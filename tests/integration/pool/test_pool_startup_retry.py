@@ -6,7 +6,8 @@ import socket
 import subprocess
 
 import pytest
-from support.real.processes import ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import ServerPool, wait_for
 
 from licraft.replication.data_directory import DirectoryLock
 

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import httpx
 import pytest
+from support.network.loopback import is_free
 from support.real import processes
-from support.real.processes import ServerPool, is_free, wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.daemon.child_processes import build_run_command

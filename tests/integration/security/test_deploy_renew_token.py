@@ -10,7 +10,8 @@ from datetime import UTC, datetime, timedelta
 
 import httpx
 import pytest
-from support.real.processes import ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.errors import NotAuthorized, PoolUnavailable

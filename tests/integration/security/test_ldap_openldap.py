@@ -20,7 +20,8 @@ from support.external.slapd import (
     ldif,
     user_dn,
 )
-from support.real.processes import ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import ServerPool, wait_for
 
 from licraft.provisioning.certificate_authority import create_ca
 from licraft.system.ldap.directory import LdapDirectory

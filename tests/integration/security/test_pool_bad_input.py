@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
 import pytest
-from support.real.processes import ServerPool, free_ports, untrusted_vendor_key, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import ServerPool, untrusted_vendor_key, wait_for
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.license_file import MAX_CODES

@@ -7,7 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from support.network.company_ca import CompanyCa
-from support.real.processes import ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import ServerPool, wait_for
 
 from licraft.provisioning.certificate_authority import (
     VALIDITY,

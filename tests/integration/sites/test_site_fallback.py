@@ -11,7 +11,8 @@ from integration.helpers.c_event_driver import (  # noqa: F401  # pytest finds t
     NOT_PROVED,
     claims_fixture,
 )
-from support.real.processes import READY_S, ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import READY_S, ServerPool, wait_for
 from support.real.site_processes import add_site, join, wait_until_usable
 
 from licraft.client import Client, NoSeatsAvailable, NotLicensed, NotProved, PoolUnavailable

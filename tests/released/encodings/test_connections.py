@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 from licraft.errors import PeerUnreachable
 from licraft.replication.peer_transport import PeerTransport

@@ -1,7 +1,8 @@
 """A witness and the reuse of a server name, while a pool of real servers is upgraded."""
 
 import pytest
-from support.real.processes import free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import wait_for
 
 from licraft.client import Client
 from released.upgrade_fixtures import PATIENCE_S, pool, python

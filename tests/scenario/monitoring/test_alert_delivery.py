@@ -11,7 +11,7 @@ from itertools import takewhile
 
 import msgspec
 import pytest
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import alert_identity_key

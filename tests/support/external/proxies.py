@@ -11,7 +11,8 @@ from typing import Self
 
 from licraft.daemon.child_processes import ChildServer, start_child_server, stop_child_servers
 from support.external.notifications import self_signed
-from support.real.processes import READY_S, ServerPool, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import READY_S, ServerPool, wait_for
 
 PROXIES = ("nginx", "haproxy")
 PREFIX = "/licenses"

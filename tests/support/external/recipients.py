@@ -9,7 +9,7 @@ import pytest
 from aiosmtpd.controller import Controller
 
 from support.external.notifications import RecordingMailHandler
-from support.real.processes import free_ports
+from support.network.loopback import free_ports
 
 
 @pytest.fixture

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from licraft.provisioning.certificate_authority import create_ca, issue_certificate
-from support.real.processes import free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import wait_for
 
 BASE = "dc=example,dc=com"
 PASSWORD = "correct h\u00f6rse"

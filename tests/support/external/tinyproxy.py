@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from licraft.daemon.child_processes import start_child_server, stop_child_servers
-from support.real.processes import READY_S, free_ports, wait_for
+from support.network.loopback import free_ports
+from support.real.processes import READY_S, wait_for
 
 USER, PASSWORD = "ann", "se-cr.et"
 

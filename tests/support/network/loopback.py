@@ -1,18 +1,40 @@
 """Helpers for tests that run servers on loopback: free addresses, connections and polling."""
 
 import asyncio
+import itertools
+import os
+import random
 import socket
 import time
 from collections.abc import Callable, Iterable
 
+_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+# A server's port must stay unused while the server is briefly down. So each test worker has its own
+# port range, and reuses a port as late as possible. The ports of `licraft demo --port 0` start at
+# 20,000, and the kernel's ephemeral ports are higher still.
+PORTS = range(10_000 + _WORKER % 10 * 1_000, 11_000 + _WORKER % 10 * 1_000)
+_next_ports = itertools.cycle(random.sample(PORTS, len(PORTS)))
+
+
+def is_free(port: int) -> bool:
+    """Return whether the loopback port `port` is unused."""
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
+def free_ports(count: int) -> list[int]:
+    """Return `count` distinct unused loopback ports."""
+    return list(itertools.islice(filter(is_free, _next_ports), count))
+
 
 def free_addresses(names: Iterable[str]) -> dict[str, str]:
     """Return an unused `host:port` address for each name."""
-    held = {name: socket.create_server(("127.0.0.1", 0)) for name in names}
-    addresses = {name: f"127.0.0.1:{sock.getsockname()[1]}" for name, sock in held.items()}
-    for sock in held.values():
-        sock.close()
-    return addresses
+    return {name: f"127.0.0.1:{free_ports(1)[0]}" for name in names}
 
 
 async def until(condition: Callable[[], object], timeout_s: float = 30.0):

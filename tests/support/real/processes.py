@@ -6,14 +6,12 @@ dies.
 """
 
 import functools
-import itertools
 import json
 import os
 import random
 import re
 import shutil
 import signal
-import socket
 import ssl
 import subprocess
 import tempfile
@@ -39,6 +37,7 @@ from licraft.provisioning.pool_files import (
     write_new_pool_files,
 )
 from licraft.testing import PriceCode
+from support.network.loopback import PORTS, free_ports, is_free
 from support.real.forked import Forker
 
 T = TypeVar("T")
@@ -48,12 +47,6 @@ _MEMORY_BYTES = 1 << 30
 
 POOL = "acme"
 READY_S = 60.0
-_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-# A server's port must stay unused while the server is briefly down. So each test worker has its own
-# port range, and reuses a port as late as possible. The ports of `licraft demo --port 0` start at
-# 20,000, and the kernel's ephemeral ports are higher still.
-_PORTS = range(10_000 + _WORKER % 10 * 1_000, 11_000 + _WORKER % 10 * 1_000)
-_next_ports = itertools.cycle(random.sample(_PORTS, len(_PORTS)))
 _POLL_S = 0.02
 _LOG_LINES = 60
 
@@ -75,25 +68,9 @@ def wait_for(condition: Callable[[], T | Literal[False]], within_s: float, what:
         time.sleep(_POLL_S)
 
 
-def is_free(port: int) -> bool:
-    """Return whether the loopback port `port` is unused."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
-
-
-def free_ports(count: int) -> list[int]:
-    """Return `count` distinct unused loopback ports."""
-    return list(itertools.islice(filter(is_free, _next_ports), count))
-
-
 def free_demo_port(servers: int = 3) -> int:
     """Return a base port for `licraft demo --port` such that all of the demo's ports are free."""
-    for port in random.sample(_PORTS[: -PEER_PORT_OFFSET - servers], 100):
+    for port in random.sample(PORTS[: -PEER_PORT_OFFSET - servers], 100):
         planned = plan_local_servers(servers, port)
         if all(is_free(s.api_port) and is_free(s.peer_port) for s in planned):
             return port

@@ -8,7 +8,7 @@ import ssl
 
 import pytest
 from support.network.attackers import CertificateDirectory, caller_context
-from support.network.loopback import until
+from support.network.loopback import free_ports, until
 
 from licraft.replication import peer_listener as listener_module
 from licraft.replication.peer_listener import PeerListener
@@ -22,11 +22,6 @@ class Greeter(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport):
         transport.write(b"welcome")
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as held:
-        return held.getsockname()[1]
 
 
 async def welcome(port: int, tls: ssl.SSLContext | None) -> bytes:
@@ -48,7 +43,7 @@ async def test_the_oldest_handshake_is_closed_when_too_many_are_open(papers, mon
 
     # Long enough that no handshake times out.
     listener = PeerListener(Greeter, 60.0, papers.of("alpha").create_ssl_context(accepts=True))
-    port = free_port()
+    (port,) = free_ports(1)
     await listener.open("127.0.0.1", port)
     silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(8)]
     readers = [reader for reader, _ in silent]
@@ -75,7 +70,7 @@ def test_a_failed_accept_does_not_stop_the_listener(monkeypatch, caplog):
         monkeypatch.setattr(socket.socket, "accept", out_of_descriptors)
         monkeypatch.setattr(listener_module, "ACCEPT_RETRY_S", 0.01)
         listener = PeerListener(Greeter, 1.0)
-        port = free_port()
+        (port,) = free_ports(1)
         await listener.open("127.0.0.1", port)
         try:
             assert await welcome(port, None) == b"welcome"
@@ -89,7 +84,7 @@ def test_a_failed_accept_does_not_stop_the_listener(monkeypatch, caplog):
 
 
 async def test_a_closed_listener_frees_its_port(papers):
-    port = free_port()
+    (port,) = free_ports(1)
     for _ in range(3):
         listener = PeerListener(Greeter, 60.0, papers.of("alpha").create_ssl_context(accepts=True))
         await listener.open("localhost", port)
