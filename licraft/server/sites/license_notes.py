@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -70,12 +71,14 @@ def announce_site(
     """Return a line for each way in which the site `name` differs from its parent."""
     lines = announce_codes(codes, {name: limits})
     lines += announce_policy(policy, [name]) if policy else []
-    counted = [code.feature for code in codes if not code.price]
+    counted = Counter(code.feature for code in codes if not code.price)
+    mixed = [resolve_limits(limits, feature) for feature, count in counted.items() if count > 1]
     general = {
         SiteException.NO_PROOF: any(code.pool_key for code in codes),
         SiteException.WITHIN_LEASE: True,
         SiteException.FLOOR: any(each.floor for each in limits.values()),
-        SiteException.CODE_CHANGE: len(set(counted)) < len(counted),
+        SiteException.FLOOR_AT_CAP: any(0 < each.cap <= each.floor for each in mixed),
+        SiteException.CODE_CHANGE: bool(mixed),
         SiteException.QUEUE_DELAY: True,
         SiteException.RENEWAL: any(code.expires for code in codes),
         SiteException.LOCAL_CHOICE: len(codes) > 1,

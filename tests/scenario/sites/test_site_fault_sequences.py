@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from support.virtual.named_users import install, sign
+from support.virtual.site_steps import DELAY_S, enqueue
 from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
 from licraft.core.log.commands import Borrow, InstallLicense
@@ -81,6 +82,81 @@ async def test_a_site_whose_floor_is_its_cap_exchanges_seats_for_those_that_a_re
         await lyon.advance(5.0)
         for user in ("ann", "bob"):
             await company.hold(lyon, user=user, options=["gpu=yes"], wait=10.0)
+
+
+@pytest.mark.parametrize("servers", [1, 3])
+@pytest.mark.parametrize("floor", [0, 10])
+@pytest.mark.parametrize("is_contested", [False, True])
+async def test_a_site_at_its_cap_exchanges_seats_for_all_waiting_requests_at_once(
+    servers, floor, is_contested
+):
+    async with Company({}) as company:
+        counts = {"no": 300, "yes": 30, "large": 1}
+        codes = (sign(company.parent, count=n, options={"gpu": gpu}) for gpu, n in counts.items())
+        await install(company.parent, *codes)
+        await company.hold(company.parent, options=["gpu=large"])
+        lyon = await company.add_site(servers=servers, floor=floor, cap=30)
+        holder = await company.hold(lyon, count=30, options=["gpu=no"], wait=10.0)
+        await holder.check_in()
+        if is_contested:
+            await enqueue(company, company.parent, options=["gpu=large"])
+        await lyon.advance(2.0)
+        await asyncio.gather(
+            *(
+                company.hold(lyon, server=server, options=["gpu=yes"], wait=5.0)
+                for server in lyon.names * (30 // servers)
+            )
+        )
+
+
+@pytest.mark.parametrize("floor", [0, 2, 6])
+@pytest.mark.parametrize(("servers", "cap", "count"), [(1, 6, 1), (3, 6, 1), (1, 6, 2), (1, 20, 5)])
+@pytest.mark.parametrize("is_contested", [False, True])
+async def test_requests_for_a_sold_out_edition_do_not_hold_up_others(
+    floor, servers, cap, count, is_contested
+):
+    async with Company({}) as company:
+        codes = (sign(company.parent, count=10, options={"gpu": gpu}) for gpu in ("no", "yes"))
+        await install(company.parent, *codes)
+        await company.hold(company.parent, count=10, options=["gpu=yes"])
+        lyon = await company.add_site(servers=servers, floor=floor, cap=cap)
+        holder = await company.hold(lyon, count=6, options=["gpu=no"], wait=10.0)
+        await holder.check_in()
+        if is_contested:
+            await enqueue(company, company.parent, options=["gpu=yes"])
+        for server in lyon.names * (6 // servers):
+            await enqueue(company, lyon, server=server, count=count, options=["gpu=yes"])
+        await company.hold(lyon, count=4, options=["gpu=no"])
+
+
+@pytest.mark.parametrize("where", ["parent", "site", "site without a link"])
+async def test_of_two_sold_out_editions_the_one_that_is_checked_in_is_served(where):
+    async with Company({}) as company:
+        codes = (sign(company.parent, count=2, options={"gpu": gpu}) for gpu in ("no", "yes"))
+        await install(company.parent, *codes)
+        lyon = await company.add_site()
+        await company.hold(company.parent, count=2, options=["gpu=yes"])
+        await company.hold(company.parent, options=["gpu=no"])
+        holder = await company.hold(
+            company.parent if where == "parent" else lyon, options=["gpu=no"]
+        )
+        await enqueue(company, lyon, count=2, options=["gpu=yes"])
+        later = await enqueue(company, lyon, options=["gpu=no"])
+        await lyon.advance(10.0)
+        lyon.parent_link.is_cut = where == "site without a link"
+        await holder.check_in()
+        await lyon.advance(7.0 if lyon.parent_link.is_cut else DELAY_S)
+        assert later.result().seat.count == 1
+
+
+@pytest.mark.parametrize(("cap", "is_announced"), [(2, True), (3, False)])
+async def test_a_floor_that_fills_the_cap_is_announced(cap, is_announced):
+    async with Company({}) as company:
+        codes = (sign(company.parent, count=2, options={"gpu": gpu}) for gpu in ("no", "yes"))
+        await install(company.parent, *codes)
+        await company.add_site(floor=2, cap=cap)
+        view = await company.admin.site_views.get_site_with_exceptions("lyon")
+        assert ("a floor that fills the cap" in str(view.exceptions)) == is_announced
 
 
 @pytest.mark.parametrize("has_rebooted", [False, True])

@@ -134,6 +134,9 @@ class ParentLink:
         if is_watching and is_planned and not is_due:
             return
         plan = self._planner.plan(self._short_features, self._turns.contested)
+        self._turns.stalled_features = plan.stalled_features
+        if not self._turns.publish():
+            return
         pause_s = _REPLAN_S + _REPLAN_PER_FEATURE_S * len(plan.reports)
         self._planned = context.state.index, now + pause_s
         if is_due or self._has_changes(plan):

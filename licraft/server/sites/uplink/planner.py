@@ -37,6 +37,7 @@ from licraft.server.sites.messages import (
     limit_wishes,
 )
 from licraft.server.sites.uplink.class_mix import ClassMix
+from licraft.server.sites.uplink.stalled_requests import StallDetector, trim_stalled
 from licraft.server.sites.uplink.turns import list_unserved_requests
 
 SPARE_FOR_S = 60.0
@@ -68,6 +69,7 @@ class _Trend:
     """The seats of each class that the floor should have, if there are several classes."""
     completed_s: float = -math.inf
     """When the site last began to ask for the classes that its floor is missing."""
+    stalls: StallDetector = field(default_factory=StallDetector)
 
 
 @dataclass(slots=True)
@@ -76,6 +78,7 @@ class LeasePlan:
 
     reports: dict[str, FeatureReport] = field(default_factory=dict)
     shrink_to: dict[str, dict[str, int]] = field(default_factory=dict)
+    stalled_features: list[str] = field(default_factory=list)
 
 
 class LeasePlanner:
@@ -96,7 +99,7 @@ class LeasePlanner:
 
     def plan(self, short_features: Container[str], contested: Contested | None) -> LeasePlan:
         """Plan the next request. Requests have lately waited for `short_features`."""
-        state, plan = self._context.state, LeasePlan()
+        state, now, plan = self._context.state, self._context.now(), LeasePlan()
         demand: dict[str, dict[str, list[SeatDemand]]] = {}
         for server in state.servers.values():
             for row in server.demand:
@@ -114,9 +117,13 @@ class LeasePlanner:
                 report = plan.reports[name] = self._report_holdings(seats, feature, left_s[name])
                 if not seats.is_unlimited or len(feature.classes) > 1:
                     class_mix = ClassMix(state, seats, feature, report.keeps)
-                    self._plan_feature(
-                        plan, class_mix, demand.get(name, {}), name in short_features, contested
-                    )
+                    stalls = self._trends.setdefault(name, _Trend()).stalls
+                    rows: Mapping[str, list[SeatDemand]] = demand.get(name, {})
+                    if stalled := stalls.find_stalled(rows, now):
+                        plan.stalled_features.append(name)
+                        rows = trim_stalled(rows, stalled, feature.limits.cap - class_mix.total)
+                    self._plan_feature(plan, class_mix, rows, name in short_features, contested)
+                    stalls.record_report(rows, report, now)
                 report.in_use = min(report.in_use, sum(report.holds.values()))
                 self._queue_for_excess(report, name)
         age_s = self._leased_seats.clock.age_s()
@@ -180,11 +187,10 @@ class LeasePlanner:
         contested: Contested | None,
     ) -> None:
         name = class_mix.seats.feature
-        report, trend = plan.reports[name], self._trends.setdefault(name, _Trend())
+        report, trend = plan.reports[name], self._trends[name]
         report.in_use = self._count_in_use(class_mix.seats, demand)
-        if (
-            class_mix.seats.is_unlimited
-        ):  # The holders of uncounted seats need none of the leased ones.
+        if class_mix.seats.is_unlimited:
+            # The holders of uncounted seats need none of the leased ones.
             report.in_use = min(
                 report.in_use, class_mix.total - class_mix.find_spare(class_mix.leased).total()
             )
@@ -284,8 +290,7 @@ class LeasePlanner:
         else:
             retained = _count_seats_to_keep(trend, wanted, in_use, now)
         if retained >= leased and needs_other_class:
-            # The site exchanges even the seats of its floor for some that will do.
-            retained = max(in_use, (floor if leased <= floor else feature.max_seats) - missing)
+            retained = max(in_use, _count_seats_after_exchange(class_mix, rows, missing))
             order = tuple(id for id in order if id not in rows[0].classes)
         _shrink_to(plan, class_mix, retained, order, preferred)
 
@@ -454,6 +459,22 @@ def _count_seats_to_keep(trend: _Trend, wanted: int, in_use: int, now: float) ->
         return trend.leased
     trend.least_in_use = in_use
     return trend.most_wanted
+
+
+def _count_seats_after_exchange(
+    class_mix: ClassMix, rows: Sequence[SeatDemand], missing: int
+) -> int:
+    """Return the lease size that leaves room for the classes that the first request needs.
+
+    The site gives up even seats of its floor for what that request is `missing`. It also makes room
+    for the later requests of the same kind, but only above the floor: the parent may have no such
+    seats, and the floor must be there if the link fails.
+    """
+    floor, cap = class_mix.feature.limits.floor, class_mix.feature.max_seats
+    for_first = (floor if class_mix.total <= floor else cap) - missing
+    later = sum(row.seats for row in rows if row.classes == rows[0].classes) - rows[0].first
+    for_all = cap - min(missing + later, class_mix.count_unleased(rows[0].classes))
+    return min(for_first, max(for_all, floor))
 
 
 def _list_waiting_rows(demand: Mapping[str, list[SeatDemand]]) -> list[SeatDemand]:

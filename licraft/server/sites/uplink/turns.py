@@ -41,6 +41,8 @@ class TurnTracker:
         self._context = context
         self.contested: Contested | None = None
         """The contested features, or None if either pool is too old to take turns."""
+        self.stalled_features: Sequence[str] = ()
+        """Their requests take turns even if no other pool waits (see `stalled_requests`)."""
         self._turns: dict[str, dict[str, float]] = {}
         """When each turn ends, by feature and ticket."""
         self._queued: set[tuple[str, QueuedRequest]] = set()
@@ -91,17 +93,19 @@ class TurnTracker:
         Seats that are returned over a link that hangs are of no use to anyone until it recovers.
         """
         recent_s = _RECENT_AFTER_PROBE_S if self._has_probed else _RECENT_S
-        self._has_probed = bool(self.contested) and self._context.now() > self._heard_s + recent_s
+        takes_turns = bool(self.contested or self.stalled_features)
+        self._has_probed = takes_turns and self._context.now() > self._heard_s + recent_s
         return self._has_probed
 
     def publish(self) -> bool:
         """Tell the site's servers whose turn it is. Return whether that is committed."""
         now, uplink = self._context.now(), self._context.state.uplink
-        if self.contested and now > self._silent_since_s + _SILENCE_S:
-            self.contested = {}
+        if self.contested is not None and now > self._silent_since_s + _SILENCE_S:
+            self.contested, self.stalled_features = {}, ()
+        names = () if self.contested is None else (*self.contested, *self.stalled_features)
         self._turns = {
             name: {ticket: s for ticket, s in self._turns.get(name, {}).items() if now < s}
-            for name in self.contested or ()
+            for name in names
         }
         turns = {name: tuple(tickets) for name, tickets in self._turns.items()}
         if self._commit is not None and not self._commit.done():

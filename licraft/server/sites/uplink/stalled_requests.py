@@ -1,0 +1,66 @@
+"""Keeps a site's requests for sold-out seats from holding up those for other classes.
+
+Normally only a site's first request waits in the parent's queue, and the site asks for no more
+seats than its cap allows. If the parent does not serve one kind of request, the kinds therefore
+take turns (see `turns`), and the stalled kind leaves room under the cap for the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from licraft.core.site_records.sites import SeatDemand
+from licraft.server.sites.messages import FeatureReport
+
+_STALLED_AFTER_S = 1.0
+"""A parent that has the seats for a request leases them in less time."""
+
+DemandByServer = Mapping[str, list[SeatDemand]]
+RowsByKind = dict[tuple[str, ...], SeatDemand]
+"""The row with the first request of each kind, by the classes that the kind accepts."""
+
+
+class StallDetector:
+    """Finds the kinds of requests for one feature that the parent is not serving."""
+
+    def __init__(self) -> None:
+        self._asked_s: dict[str, float] = {}
+        """When the site began to ask for the first request of each kind, by its ticket."""
+
+    def record_report(self, demand: DemandByServer, report: FeatureReport, now: float) -> None:
+        """Note the kinds of requests for which a report asks for seats."""
+        wishes = [{*each.classes} for each in report.more] + [{*r.classes} for r in report.queue]
+        before, self._asked_s = self._asked_s, {}
+        for kind, row in _find_first_rows(demand).items():
+            ticket = row.requests[0].ticket
+            if ticket in before or any(classes.issuperset(kind) for classes in wishes):
+                self._asked_s[ticket] = before.get(ticket, now)
+
+    def find_stalled(self, demand: DemandByServer, now: float) -> RowsByKind:
+        """Return the stalled kinds, if several kinds are waiting."""
+        rows = _find_first_rows(demand)
+        return {
+            kind: row
+            for kind, row in (rows.items() if len(rows) > 1 else ())
+            if now >= self._asked_s.get(row.requests[0].ticket, now) + _STALLED_AFTER_S
+        }
+
+
+def trim_stalled(demand: DemandByServer, stalled: RowsByKind, headroom: int) -> DemandByServer:
+    """Keep only the first request of each stalled kind, unless all fit into the `headroom`."""
+    if sum(row.seats for rows in demand.values() for row in rows) <= headroom:
+        return demand
+
+    def trim(row: SeatDemand) -> SeatDemand:
+        if row is stalled.get(row.classes):
+            return replace(row, seats=row.first, requests=row.requests[:1])
+        return replace(row, seats=0, requests=()) if row.classes in stalled else row
+
+    return {server: [trim(row) for row in rows] for server, rows in demand.items()}
+
+
+def _find_first_rows(demand: DemandByServer) -> RowsByKind:
+    waiting = [row for rows in demand.values() for row in rows if row.requests]
+    waiting.sort(key=lambda row: (row.requests[0].priority, row.since_s), reverse=True)
+    return {row.classes: row for row in waiting}
