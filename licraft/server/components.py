@@ -321,6 +321,7 @@ class ClientComponents:
             remote_seats,
             quota_claimer,
             denials,
+            acquirer.wait_evaluator,
         )
         self.bookings = BookingManager(
             context, grants, responses, self.multi_feature, events, pricing

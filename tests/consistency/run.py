@@ -12,6 +12,7 @@ from consistency import vocabulary as v
 from consistency.driver import Driver, make_pool
 from consistency.model import Model
 from consistency.responses import keep_possible, require
+from consistency.sold import charge
 from consistency.usage import UsageHistory
 from consistency.vocabulary import Disagreement
 from licraft.testing import run_virtual
@@ -30,6 +31,12 @@ class Step:
     operation: v.Operation
     observed: list
     is_cleanup: bool
+
+
+def _is_paid_by_its_group(state, holding):
+    """Return whether another seat like this leveled one would need no free unit."""
+    claims = [each.claim for each in state.holdings if each.claim.counted == holding.claim.counted]
+    return holding.claim.level_group and charge([*claims, holding.claim]) == charge(claims)
 
 
 class Run(logging.Handler):
@@ -166,6 +173,7 @@ class Run(logging.Handler):
         """Until a lingering seat or room on a shared one is announced, peers grant free seats."""
         return isinstance(self.steps[-1].operation, v.Checkin | v.Checkout) and any(
             state.count_taken(each.claim.counted) < state.capacity(each.claim.counted)
+            or _is_paid_by_its_group(state, each)
             for state in self.model.states
             for each in state.holdings
             if (each.lingers and each.claim.client.user == request.client.user)

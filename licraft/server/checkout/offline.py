@@ -34,6 +34,7 @@ from licraft.core.log.commands import Command, EndKept, EndRights, ExtendKept, K
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
 from licraft.core.rules.quota import is_recounting
+from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
 from licraft.licensing.codes import vendor_of
 from licraft.offline.fingerprint import is_same_machine
@@ -51,6 +52,7 @@ from licraft.schema.offline import (
 from licraft.schema.problems import NAMED_USERS, PRODUCT_CAP, Problem
 from licraft.schema.public_client_ids import public_client_info, with_public_id
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
+from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator
 from licraft.server.checkout.checkout_handler import CheckoutResult
 from licraft.server.checkout.eligibility.named_users import (
     check_named_user,
@@ -61,6 +63,7 @@ from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
+from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S, QuotaClaimer
@@ -118,7 +121,9 @@ class OfflineCheckoutHandler:
         remote_seats: RemoteSeatBroker,
         quota_claimer: QuotaClaimer,
         denials: DenialTracker,
+        wait_evaluator: WaitEvaluator,
     ) -> None:
+        self._wait_evaluator = wait_evaluator
         self._remote_seats = remote_seats
         self._quota_claimer = quota_claimer
         self._denials = denials
@@ -338,9 +343,21 @@ class OfflineCheckoutHandler:
         demand = self._quota_claimer.required_claim(request, proved)
         if demand is None:
             return proved
+        if not own and self._is_behind_code_waiters(request, code_filter):
+            return code_filter  # Asking for fewer codes would let it overtake them.
         # The policy's quotas and the product's are the same with a proof as without.
         demand = replace(demand, limits=(), reserved=(), product=None)
         return code_filter if self._quota_claimer.predict_denial(request, demand, own) else proved
+
+    def _is_behind_code_waiters(self, request: SeatRequest, code_filter: CodeFilter) -> bool:
+        """Return whether earlier requests need the free seats of the codes that it accepts."""
+        demand = self._quota_claimer.required_claim(request, code_filter)
+        if demand is None or demand.reserved:
+            return False
+        plan = GrantPlan(GrantKind.CLAIM_QUOTA, demand=replace(demand, limits=(), product=None))
+        client = client_fields(request.client)
+        waiter = self._grants.wait_queue.create_waiter("", client, BorrowReason.REQUEST)
+        return self._wait_evaluator.check_quotas(waiter, request, plan).blocker is not None
 
     def _filter_for_ticket(self, id: str, holding: PoolHeldSeats) -> CodeFilter:
         """Return what a license code must allow to prove offline seats for their remaining time."""
