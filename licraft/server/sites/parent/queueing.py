@@ -128,6 +128,11 @@ class SiteQueue:
         for waiting in old.values():
             waiting.task.cancel()
 
+    def is_first_waiting(self, name: str, feature: str) -> bool:
+        """Return whether a site's `first` request for a feature is in the queue."""
+        known = self._sites.get(name)
+        return known is not None and feature in known.earliest and not known.earliest[feature].added
+
     def collect_served(
         self, name: str, request: LeaseRequest, catalog: ParentCatalog
     ) -> tuple[LeaseRequest, dict[str, list[str]]]:
