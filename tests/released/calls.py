@@ -21,9 +21,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
 
+import httpx
 from support.real.processes import wait_for
 
 from licraft.client import Client
+from licraft.errors import LicraftError
 from released import data
 
 HOST = b"127.0.0.1:7700"
@@ -208,3 +210,9 @@ def _use(url: str, calls: list[Call]) -> None:
         "license set-clock",
     ):
         data.run(command, url)
+    statement = Path(__file__).parent / "format-4/statements/usage-acme-2026-12.json"
+    with httpx.Client(base_url=url, trust_env=False) as browser:  # Only the web UI sends these.
+        browser.post("/v1/named-users/parse", json={"text": "ann; bob"})
+        browser.post("/v1/usage/statement/verify", json={"text": statement.read_text("utf-8")})
+    with Client([url]) as client, contextlib.suppress(LicraftError):  # This pool is no site.
+        client.leave_parent()

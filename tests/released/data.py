@@ -111,7 +111,7 @@ CHANGES = {
     *("applied_index", "incarnation", "index", "lease_remaining", "term", "trouble", "warning"),
     *("advice", "concerns", "days", "detail", "help", "week"),
     *("status.version", "heartbeat.servers.version", "late.servers.version"),
-    "client.id",
+    *("client.id", "health.summary"),
 }
 """Fields that vary between runs or time zones, or that are only meant for people.
 
@@ -120,6 +120,7 @@ derived from it.
 """
 GOES_ON = {
     *("as_of", "begin", "clock", "end", "granted_at", "last_heartbeat", "since", "until"),
+    "last_active",
 }
 """Timestamps that keep advancing, because a server starts at the time of the recording."""
 GONE_ON_S = 3600

@@ -15,6 +15,7 @@ from unittest import mock
 
 import httpx
 from support.network.loopback import free_ports
+from support.real.processes import wait_for
 
 from licraft.vendor import Register, make_code, read_code, write_keys
 from released import data, text
@@ -63,6 +64,12 @@ def empty_server(folder):
 
 def describe_pool(url):
     """Return what the commands and the API report about a restored pool."""
+
+    def is_recounted():
+        """The restored seats fill the policy's reservation, once the pool has counted them."""
+        return not data.run("features", url)["features"][0]["counts"]["reserved"]
+
+    wait_for(is_recounted, 30, "the seats are counted under the policy")
     found = {command: data.run(command, url) for command in RESTORED}
     pool = httpx.get(f"{url}/v1/pool", trust_env=False).json()
     del pool["servers"]  # Their ports differ in each run.

@@ -10,6 +10,7 @@ import json
 from typing import Any
 
 import msgspec
+from support.virtual.sites import Company
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
@@ -273,3 +274,31 @@ def test_the_fourth_release_is_told_to_use_its_own_tls_ticket_key():
             assert unpack(await pool.engine("beta").ask("alpha", b"ticket-salt?", 2.0)) is None
 
     run_virtual(program())
+
+
+async def test_rpcs_of_the_fifth_release_are_answered():
+    async with InProcessPool(2) as pool:
+        seat = await checked_out(pool, "alpha", "a-1")
+
+        async def ask(body):
+            return bytes(await pool.engine("beta").ask("alpha", body, 2.0))
+
+        assert unpack(await ask(b"several users:a-1")) is False
+        assert await ask(b"sharers ended:" + pack(["b-1"])) == b""
+        assert await ask(b"undo join:" + pack([seat.token])) == b""
+
+
+async def test_the_fifth_release_can_call_a_site_through_a_peer():
+    async with Company({"cad": 10}, 2) as company:
+        await company.add_site()
+        pool = company.parent
+        at_alpha, at_beta = (recorded_requests(pool, name) for name in pool.names)
+        operation = json.dumps({"type": "ListAsks", "feature": "cad", "user": ""})
+        call = {"id": "c" * 32, "operation": operation, "max_bytes": 1000}
+        body = b"site call:" + pack({"call": call, "sites": ["lyon"]})
+        for sender, server in (("alpha", "beta"), ("beta", "alpha")):  # The site polls either.
+            assert unpack(await pool.engine(sender).ask(server, body, 2.0)) == []
+        await pool.advance(2)
+        (result,) = map(unpack, payloads(at_alpha + at_beta, b"site result:"))
+        assert json.loads(result.pop("body"))["asks"] == []
+        assert result == {"id": call["id"], "site": "lyon", "is_error": False}
