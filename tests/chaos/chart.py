@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from html import escape
+from itertools import pairwise
 
 from chaos.history import Count, Denied, Fault, History, Order, Seen, Stalled
 from chaos.history_checker import Span, Violation, healthy_majority_spans, held_over_time, limits
@@ -230,9 +231,7 @@ class Scale:
     def peaks(self, steps: Sequence[tuple[float, int]]) -> list[int]:
         """The highest value of a step function within each pixel."""
         found = [0] * PLOT
-        for (at_s, value), (until_s, _) in zip(
-            steps, [*steps[1:], (self.span.until_s, 0)], strict=True
-        ):
+        for (at_s, value), (until_s, _) in pairwise([*steps, (self.span.until_s, 0)]):
             if until_s >= self.span.from_s and at_s < self.span.until_s and value:
                 first = max(0, int(self.x(at_s) - LEFT))
                 last = min(PLOT - 1, int(self.x(until_s) - LEFT))

@@ -47,7 +47,7 @@ class Visitor:
         self._keeper = keeper
         self._urls = list(orders.urls.values())
         self._token = orders.token
-        self._verify = orders.ca or True
+        self._verify = orders.ca or None
         self._seat: AsyncSeat | None = None
         self._from_s = self._until_s = self._sent_s = 0.0
         self._server = ""
