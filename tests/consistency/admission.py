@@ -318,7 +318,9 @@ def _check_site_limits(state, after, route):
         yield Obstacle("site_cap", claim.feature, takes_more)
     elif (route.replaces or route.booking) and sites.may_need_exchange_at_cap(state, claim):
         yield Obstacle("site_cap", claim.feature, is_certain=False)
-    elif site and any(old.codes - sold.usable_codes(state.codes, claim) for old in route.replaces):
+    elif (route.booking and sites.may_need_exchange(state, claim)) or (
+        site and any(old.codes - sold.usable_codes(state.codes, claim) for old in route.replaces)
+    ):
         # The site must lease the seats of the other code before it can return the old ones.
         kept = state.count_taken(counted) + sum(n for _, n in list_reservations(state, counted))
         is_full = kept + claim.units > state.capacity(counted)

@@ -33,8 +33,10 @@ class Step:
     is_cleanup: bool
 
 
-def _is_paid_by_its_group(state, holding):
-    """Return whether another seat like this leveled one would need no free unit."""
+def _may_cost_nothing(state, holding):
+    """Return whether another seat of a holding's product may need no free unit."""
+    if any(not code.price for code in state.prices(holding.claim.feature)):
+        return True
     claims = [each.claim for each in state.holdings if each.claim.counted == holding.claim.counted]
     return holding.claim.level_group and charge([*claims, holding.claim]) == charge(claims)
 
@@ -173,7 +175,7 @@ class Run(logging.Handler):
         """Until a lingering seat or room on a shared one is announced, peers grant free seats."""
         return isinstance(self.steps[-1].operation, v.Checkin | v.Checkout) and any(
             state.count_taken(each.claim.counted) < state.capacity(each.claim.counted)
-            or _is_paid_by_its_group(state, each)
+            or _may_cost_nothing(state, each)
             for state in self.model.states
             for each in state.holdings
             if (each.lingers and each.claim.client.user == request.client.user)

@@ -45,14 +45,19 @@ def is_within_floor(state, claim):
     return site and count_taken_at(state, site.name, claim.counted) <= site.floor
 
 
-def may_need_exchange_at_cap(state, claim):
+def may_need_exchange(state, claim):
     """The seats that a claim takes over may be leased under a code that will not do for it."""
     site, codes = state.find_site(claim.client.site), state.seat_codes(claim.counted)
     needs_one_code = (claim.prover or claim.offline_hours) and claim.units > 1
-    return (
-        site
-        and count_taken_at(state, site.name, claim.counted) + claim.units > site.cap
-        and (1 if needs_one_code else len(sold.usable_codes(state.codes, claim))) < len(codes)
+    return site and (1 if needs_one_code else len(sold.usable_codes(state.codes, claim))) < len(
+        codes
+    )
+
+
+def may_need_exchange_at_cap(state, claim):
+    site = state.find_site(claim.client.site)
+    return may_need_exchange(state, claim) and (
+        count_taken_at(state, site.name, claim.counted) + claim.units > site.cap
     )
 
 

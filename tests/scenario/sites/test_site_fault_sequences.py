@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from support.virtual.named_users import install, sign
-from support.virtual.site_steps import DELAY_S, enqueue
+from support.virtual.site_steps import DELAY_S, enqueue, set_policy
 from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
 from licraft.core.log.commands import Borrow, InstallLicense
@@ -147,6 +147,22 @@ async def test_of_two_sold_out_editions_the_one_that_is_checked_in_is_served(whe
         await holder.check_in()
         await lyon.advance(7.0 if lyon.parent_link.is_cut else DELAY_S)
         assert later.result().seat.count == 1
+
+
+@pytest.mark.parametrize("obstacle", ["cap", "reservation"])
+async def test_a_floor_of_two_editions_is_exchanged_for_a_proof_of_two_seats(obstacle):
+    async with Company({}) as company:
+        parent = company.parent
+        await install(
+            parent,
+            *(sign(parent, count=3, options={"gpu": gpu}) for gpu in ("no", "yes")),
+        )
+        if obstacle == "reservation":
+            await set_policy(company, "reserve: cad, for: boss, seats: 4")
+        lyon = await company.add_site(floor=2, cap=2 if obstacle == "cap" else 6)
+        await lyon.advance(5.0)
+        holder = await company.hold(lyon, count=2, nonce="3.1")
+        assert holder.seat.proof
 
 
 @pytest.mark.parametrize(("cap", "is_announced"), [(2, True), (3, False)])

@@ -45,7 +45,7 @@ from licraft.util.memoization import memoize_by
 _SEARCH_S = 2.5
 """How long a request without `wait` is held for seats that another site may have to return."""
 _SCARCE_SEARCH_S = 1.5
-"""The same when the sites have returned their unused seats already."""
+"""The same when the sites have returned their unused seats, and no exchange of codes can help."""
 _ALTERNATIVE_S, _TOTAL_S = 0.75, 4.0
 """The time for each further alternative, and for all together. Clients give up after 5 s."""
 _LOCAL_SEARCH_S = 0.25
@@ -173,7 +173,9 @@ class DemandPublisher:
             above_floor = self._returnable().get(feature)
             if above_floor is None or request.count > seats.deployed:
                 return 0.0
-            if not (above_floor or self._name_required_codes(attempt, feature)):
+            if self._name_required_codes(attempt, feature):
+                return _SEARCH_S
+            if not above_floor:
                 return 0.0
             return _SCARCE_SEARCH_S if self.is_scarce(feature) else _SEARCH_S
         if feature in self._gates:
@@ -183,7 +185,8 @@ class DemandPublisher:
             return 0.0
         if len(found.classes) == 1 and seats.entitled >= found.max_seats:
             return 0.0
-        return _SCARCE_SEARCH_S if feature in state.uplink.scarce else _SEARCH_S
+        takes_any = len(self._list_fitting_classes(attempt, feature)) == len(found.classes)
+        return _SCARCE_SEARCH_S if takes_any and feature in state.uplink.scarce else _SEARCH_S
 
     def _have_seats_arrived(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
         """Return whether another pool's seats reached the free pool just after a failed search."""

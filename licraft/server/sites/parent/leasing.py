@@ -10,7 +10,7 @@ import msgspec
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting import admission
-from licraft.core.counting.lease_admission import HeldSeats, is_recounting, list_held_seats
+from licraft.core.counting.lease_admission import is_recounting, list_held_seats
 from licraft.core.counting.site_write_offs import is_report_believed
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.log.site_commands import RenewedSeats, RenewSite
@@ -182,7 +182,7 @@ class SiteLeasing:
             for feature, offer in offers.items()
             if offer.missing
             and self._seat_gatherer.estimate_unused_seats(feature)
-            and not self._awaits_own_seats(name, feature, changed[feature], held.get(feature, {}))
+            and not self._queue.is_waiting_for(name, feature, offer.missing)
         )
         gathering = [
             tasks.start(
@@ -192,19 +192,6 @@ class SiteLeasing:
         ]
         if gathering:
             await asyncio.wait(gathering, timeout=_GATHER_S)
-
-    def _awaits_own_seats(
-        self, name: str, feature: str, report: FeatureReport, held: HeldSeats
-    ) -> bool:
-        """Return whether a site is returning seats while its only kind of request is queued.
-
-        A search would wait behind that request, and delay the renewal that frees the seats.
-        """
-        return (
-            sum(report.keeps.values()) < sum(held.values())
-            and len({wish.classes for wish in report.more}) == 1
-            and self._queue.is_first_waiting(name, feature)
-        )
 
     def _build_answer(
         self,

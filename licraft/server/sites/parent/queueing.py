@@ -128,10 +128,16 @@ class SiteQueue:
         for waiting in old.values():
             waiting.task.cancel()
 
-    def is_first_waiting(self, name: str, feature: str) -> bool:
-        """Return whether a site's `first` request for a feature is in the queue."""
+    def is_waiting_for(self, name: str, feature: str, wishes: list[Wish]) -> bool:
+        """Return whether a site's `first` request is queued for the classes of all these wishes.
+
+        A search for their seats would wait behind it, and only delay the answer to the site.
+        """
         known = self._sites.get(name)
-        return known is not None and feature in known.earliest and not known.earliest[feature].added
+        waiting = known.earliest.get(feature) if known else None
+        if waiting is None or waiting.added:
+            return False
+        return all({*wish.classes} == {*waiting.request.classes} for wish in wishes)
 
     def collect_served(
         self, name: str, request: LeaseRequest, catalog: ParentCatalog

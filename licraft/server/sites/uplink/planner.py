@@ -48,6 +48,8 @@ _COMPLETION_S = 2.0
 """How long a site insists on the classes that its floor is missing."""
 _COMPLETE_AT_CAP_S = 900.0
 """The pause between two such attempts at the cap, where the site must return seats first."""
+_REGROUP_AGAIN_S = 20.0
+"""The pause between two exchanges of seats for some of one class, which the parent may not have."""
 _NO_LEASE = FeatureLease({}, {}, 0)
 _NOT_OFFERED = LeasableFeature((), EffectiveLimits(0, 0, 0), 0)
 
@@ -69,6 +71,8 @@ class _Trend:
     """The seats of each class that the floor should have, if there are several classes."""
     completed_s: float = -math.inf
     """When the site last began to ask for the classes that its floor is missing."""
+    regrouped_s: float = -math.inf
+    """When the site last began to exchange seats that one license proof cannot combine."""
     stalls: StallDetector = field(default_factory=StallDetector)
 
 
@@ -212,6 +216,8 @@ class LeasePlanner:
         self._plan_uncontested(plan, class_mix, demand, is_short, takes_turns=contested is not None)
         if contested is not None and class_mix.is_mixed and self._is_returning_parts(name, report):
             report.more, report.first = [], None
+        if contested is not None and class_mix.is_mixed and name not in plan.shrink_to:
+            self._regroup_for_proof(plan, class_mix, _list_waiting_rows(demand), is_short)
         if class_mix.is_mixed and not (report.more or demand or name in plan.shrink_to):
             if not is_short:
                 self._complete_floor(plan, class_mix)
@@ -231,6 +237,28 @@ class LeasePlanner:
         return (
             first is not None and first.count > 1 and not returned.keys().isdisjoint(first.classes)
         )
+
+    def _regroup_for_proof(
+        self, plan: LeasePlan, class_mix: ClassMix, rows: list[SeatDemand], is_short: bool
+    ) -> None:
+        """Return idle seats that one proof cannot combine, if the site can get no further ones.
+
+        It then asks for all that the request needs, and the parent chooses one class if it can.
+        """
+        if (row := min(rows, key=lambda each: each.since_s, default=None)) is None:
+            return
+        name, now = class_mix.seats.feature, self._context.now()
+        report, trend = plan.reports[name], self._trends[name]
+        missing = _find_missing_seats(class_mix, row, max(0, class_mix.total - report.in_use))
+        is_stuck = is_short or class_mix.total + missing.count > class_mix.feature.max_seats
+        is_split = is_stuck and missing.classes != row.classes and now > trend.grown_s + _ARRIVAL_S
+        if is_split and now > trend.regrouped_s + _REGROUP_AGAIN_S:
+            trend.regrouped_s = now
+        if trend.grown_s < trend.regrouped_s and now < trend.regrouped_s + _COMPLETION_S:
+            if is_split:
+                _shrink_to(plan, class_mix, class_mix.total - row.first, row.classes, {})
+            elif self._leased_seats.count_kept(name) > class_mix.total:
+                report.more, report.first = [], None  # The parent would offer the same seats.
 
     def _plan_uncontested(
         self,
