@@ -58,6 +58,8 @@ class WaitCondition:
     """The part of `count` that the request would take over, and that a site may already have."""
     taken_ids: tuple[str, ...] = ()
     """The IDs of the claims on those seats."""
+    later_seats: int = 0
+    """The seats of the feature that the parts after a blocked one need, which a site must lease."""
 
     def seats_of(self, quota: str) -> int:
         """Return how much the request needs of a quota, which may be one of its product's."""

@@ -318,7 +318,7 @@ class DemandPublisher:
             elif waiter.wait_reason not in NON_COMPETING_REASONS:
                 feature = waiter.condition.feature
                 if held or feature in self._gates or waiter.entry.age_s(now) >= _LOCAL_SEARCH_S:
-                    yield attempt, feature, waiter.count
+                    yield attempt, feature, waiter.count + waiter.condition.later_seats
 
     def _sum_up_parent(self, now: float) -> tuple[SeatDemand, ...]:
         sites: dict[tuple[str, tuple[str, ...]], str] = {}

@@ -216,6 +216,8 @@ class WaitEvaluator:
             if quota_check.blocker is not None:
                 whole = _add_up_parts(request, plan)
                 waiting = self._build_wait_condition(attempt, plans, whole, quota_check)
+                if later := _count_later_seats(request, plans):
+                    waiting = replace(waiting, later_seats=later)
                 if 0 < (seats := plan.takeover.seats) < whole.count:
                     return replace(waiting, taken_over=seats, taken_ids=plan.takeover.claim_ids)
                 return waiting
@@ -394,6 +396,12 @@ def list_needed_seats(plans: GrantPlans) -> list[SeatRequest]:
             rest = structs.replace(request, count=request.count - seats) if seats else request
             needed[request.feature] = _add_requests(other, rest) if other else rest
     return [request for request in needed.values() if request.count > 0]
+
+
+def _count_later_seats(part: SeatRequest, plans: GrantPlans) -> int:
+    """Return the unused seats of a part's feature that the parts after it need."""
+    later = plans[[each is part for each, _ in plans].index(True) + 1 :]
+    return sum(each.count for each in list_needed_seats(later) if each.feature == part.feature)
 
 
 def _find_takeover_scope(
