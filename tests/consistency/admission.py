@@ -435,9 +435,16 @@ def _check_reuse(state, request, route):
             and seat.codes <= codes_with_a_place(state, claim)
             and not _may_need_newer_place(state, claim, seat)
             and not (claim.prover and len({code.prover for code in codes}) > 1)
+            and not _may_span_two_proofs(claim, seat)
         )
         differs = len({claim.edition, seat.claim.edition} - {""}) > 1 and not seat.is_outdated
         yield from obstacle_if("reuse", claim.feature, differs, not is_sure)
+
+
+def _may_span_two_proofs(claim, seat):
+    """One proof cannot cover the seats of codes with different terms."""
+    is_first_proof = claim.prover and not seat.claim.prover
+    return is_first_proof and claim.count > 1 and len({code.terms for code in seat.codes}) > 1
 
 
 def _may_need_newer_place(state, claim, seat):
@@ -694,9 +701,11 @@ def check_offline_rules(state, claim, hours):
     """Check an offline seat, which `state` includes, against the limits on offline use."""
     codes = [*sold.usable_codes(state.codes, replace(claim, offline_hours=0))]
     codes += [claim.price] * bool(claim.price)
-    yield from obstacle_if(
-        "offline", claim.feature, possible=any(c.offline_hours < hours for c in codes)
-    )
+    is_restricted = any(code.offline_hours < hours for code in codes)
+    yield from obstacle_if("offline", claim.feature, possible=is_restricted)
+    # Even a free product needs a named place under a code that allows the offline time.
+    needs_place = state.count_places(claim.counted) and not claim.units
+    yield from obstacle_if("named_users", claim.feature, possible=is_restricted and needs_place)
     offline = [each for each in state.holdings if isinstance(each.request, TakeOffline)]
     for feature in {claim.feature, claim.counted}:
         for rule in state.rules("offline", feature, client=claim.client)[:1]:

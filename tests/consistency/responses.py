@@ -431,5 +431,12 @@ def accept_renewal(state, renewal, response, is_granted):
             causes = LICENSE_CAUSES | (set() if old.is_booking else {"limit", "offline"})
             obstacles = [each for each in obstacles if each.cause in causes]
             require(not is_blocked(obstacles), f"renewed despite {name_causes(obstacles)}", new)
+            if (price := seats.proof) and price.paid_with:
+                shown = sum(
+                    h.claim.count for h in lasting if h.claim.proof == price and not h.is_checkout
+                )
+                require(
+                    shown <= sold.find_cap(state.codes, price, prover), "renewed despite cap", new
+                )
         check_end(state, new, renewal.hours, old.until_hour)
     return state

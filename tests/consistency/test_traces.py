@@ -19,6 +19,30 @@ def install(*codes):
 
 
 TRACES = {
+    "a free product goes offline and is renewed without a proof, if no proved place is left": (
+        1,
+        install(
+            Code("a", "cad", 5, is_bound=False, named_users=3),
+            Code("b", "cad", 3, named_users=1),
+            Code("c", "flow", inf, paid_with="cad"),
+        ),
+        v.Checkout(0, "r1", ANN, {"flow": 1}, proof=VENDOR),
+        v.TakeOffline(0, "r2", BOB, {"flow": 1}, hours=10),
+        v.Renew(0, "r2", 26),
+    ),
+    "a reseller's copy of an old price does not let offline seats renew beyond the new cap": (
+        1,
+        install(Code("a", "cad", 9), Code("b", "flow", 2, paid_with="cad", price=2)),
+        v.TakeOffline(0, "r1", ANN, {"flow": 1}, hours=10),
+        v.TakeOffline(0, "r2", BOB, {"flow": 1}, hours=10),
+        install(
+            Code("a", "cad", 9),
+            Code("c", "flow", 1, paid_with="cad", price=1),
+            Code("d", "flow", 2, signer=RESELLER, paid_with="cad", price=2),
+        ),
+        v.Renew(0, "r1", 26),
+        v.Renew(0, "r2", 26),
+    ),
     "a license shrinks below two bookings, whose idle seats must not block a step": (
         1,
         install(Code("a", "cad", 1), Code("b", "cad", 3, share=("host",))),

@@ -192,7 +192,7 @@ class _Holding:
         for sold in (
             (supply.licensed, supply.provable) if self._holding.product else (supply.licensed,)
         ):
-            claim = None if sold is None else self._build_claim(sold, is_today)
+            claim = None if sold is None else self._build_claim(sold, supply, is_today)
             if isinstance(claim, Quota):
                 return claim
             # The running totals have only today's classes of leased seats.
@@ -246,7 +246,9 @@ class _Holding:
         terms = terms_of_code(code)
         return terms in self._terms_today or any(map(terms.can_succeed, self._terms_today))
 
-    def _build_claim(self, codes: list[LicenseCode], is_today: bool) -> TakeRight | Quota:
+    def _build_claim(
+        self, codes: list[LicenseCode], supply: _Supply, is_today: bool
+    ) -> TakeRight | Quota:
         """Return the holding's claim under `codes`, or the price that it has not paid."""
         holding, own, demand = self._holding, self._claim, None
         limits = self._limits.policy if is_today else ()
@@ -257,11 +259,15 @@ class _Holding:
             is_offline = holding.purpose is HoldPurpose.OFFLINE
             if price is None or (is_offline and (cost is None or cost > holding.count)):
                 return make_quota(QuotaKind.PRICE, "", holding.count, 0, cost or 0)
+            if is_today and price.key == product.terms:
+                # As at checkout, other signers' prices have their own caps. Seats at an outdated
+                # price must not hide behind a copy of it that somebody else has signed.
+                prices = (*prices, *merge_price_codes(supply.licensed))
             demand = ProductDemand(
                 ProductClaim(product.feature, product.seats, price.key),
                 _select_limits(limits, own.product.keys if own.product else ()),
                 cap=price.price.cap,
-                other_terms=tuple(each.key for each in prices if each is not price),
+                other_terms=tuple(each.key for each in prices if each.key != price.key),
             )
         return TakeRight(
             *("", self._id, holding.feature, holding.count, 0, own.keys),

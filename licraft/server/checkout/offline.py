@@ -275,10 +275,10 @@ class OfflineCheckoutHandler:
         )
         if product is not None and (group or not count):
             group = self._pricing.find_proving_price(feature, count, product, (), is_held=True)
-        vendor = (
-            vendor_of(group.code, self._license_manager.vendor_keys) if group is not None else ""
-        )
         checked = self._add_license_limits(limits, id, new, code_filter, group)
+        if isinstance(checked, Problem) and not count:  # A named place without a proof will do.
+            group, checked = None, self._add_license_limits(limits, id, new, code_filter, None)
+        vendor = vendor_of(group.code, self._license_manager.vendor_keys) if group else ""
         if isinstance(checked, Problem):
             self._grants.checkin(id)
             return checked.status, checked
@@ -490,6 +490,11 @@ class OfflineCheckoutHandler:
             return Problem(403, DenialCode.NOT_LICENSED, detail)
         proving = self._find_proving_code(id, holding)
         checked = self._add_license_limits(limits, id, holding, code_filter, proving)
+        if isinstance(checked, Problem) and not (holding.count or holding.vendor):
+            proving, checked = (
+                None,
+                self._add_license_limits(limits, id, holding, code_filter, None),
+            )
         if isinstance(checked, Problem):
             return checked
         until_s = self._latest_end_s(id, holding, request.seconds, longest_s)
