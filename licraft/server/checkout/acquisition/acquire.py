@@ -674,6 +674,9 @@ class SeatAcquirer:
         response = self._responses.build_grant(checkout, state.ttl_s)
         if is_step_checkout(checkout.id):
             self._undelivered.mark_delivered(checkout.id)
+            if request.version and checkout.product is None:
+                entry = state.find_lending_entry(checkout.id)
+                self._responses.add_booked_version(response, request.version, entry)
             return response
         if state.policy.number:
             after_s = self._seat_modes.idle_timeouts.timeout_s(checkout, request.client)

@@ -20,7 +20,6 @@ from licraft.core.prices import Product
 from licraft.core.product_version import covers_version
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.ledger import LedgerCheckout
-from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.replication.engine import EngineStatus
 from licraft.schema.checkouts import Authorization, FeatureCount, HeartbeatAnswer, HeartbeatResult
 from licraft.schema.problems import Problem
@@ -30,8 +29,6 @@ from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.license.code_selection import has_options
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.terms import VersionAndOptions
-from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import format_timestamp
 
 UNCOUNTED_HAS_ENDED = (
@@ -99,7 +96,10 @@ class ResponseBuilder:
         )
         product = checkout.product
         if product is None and checkout.feature in self._license_manager.terms.by_version:
-            response.version, response.options = self._find_terms(checkout)
+            response.version, response.options = self._license_manager.terms_for_checkout(
+                checkout.id,
+                checkout.feature,
+            )
         expiry = self._license_manager.expiry.upcoming_expiry(checkout.feature)
         if expiry is not None and self._expires_with(checkout, expiry):
             response.expires, response.expires_in_days = str(expiry.day), expiry.days
@@ -107,14 +107,10 @@ class ResponseBuilder:
             self._describe_product(response, checkout, product)
         return response
 
-    def _find_terms(self, checkout: LedgerCheckout) -> VersionAndOptions:
-        """Return a checkout's terms. A job step has no claim on a version that its booking has."""
-        found = self._license_manager.terms_for_checkout(checkout.id, checkout.feature)
-        needs = decode_trusted_token(checkout.token).needs if is_step_checkout(checkout.id) else ""
-        if not needs or covers_version(found[0], needs):
-            return found
-        versions = self._license_manager.terms.by_version[checkout.feature]
-        return next((each for each in versions if covers_version(each[0], needs)), found)
+    def add_booked_version(self, response: Authorization, needed: str, entry: str) -> None:
+        """Show a job step the version that it needs, if only its booking has the claim on that."""
+        if not covers_version(response.version or None, needed):
+            response.version, _ = self._license_manager.terms_for_checkout(entry, response.feature)
 
     def _describe_product(
         self, response: Authorization, checkout: LedgerCheckout, product: Product
