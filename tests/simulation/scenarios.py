@@ -336,6 +336,8 @@ def chosen(seed: int, scenario: str = "", **changes: Any) -> tuple[str, Plan]:
         "tick_s": rng.choice((0.1, 0.25, 0.25)),
     }
     given.update(SCENARIOS[name](rng))
-    given["look_s"] = rng.choice((0.0, LOOK_S))
+    # All machines share one time, and the checkers read every holder's clock after each grant.
+    # With hundreds of clients, those reads would stall the servers until their leases lapse.
+    given["look_s"] = rng.choice((0.0, LOOK_S)) / max(1.0, given.get("clients", 0) / 200) ** 3
     given.setdefault("programs", given["clients"] // 2 if "clients" in given else 5)
     return name, plan(seed, **{**given, **changes})
