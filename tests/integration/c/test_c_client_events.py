@@ -182,7 +182,7 @@ def test_unrenewed_seat_expires_on_time(pool, claims):
     program = claims(pool.urls)
     assert program.take().held
     pool.members[0].always[BEAT] = Hang()
-    over_s = time.monotonic() + pool.ttl
+    over_s = time.monotonic() + pool.ttl + 0.016  # The clock of Windows advances in such steps.
     assert program.until(WARNING) == [GRANTED, WARNING]
     assert program.held().left_ms / 1000 <= pool.ttl / 2
     time.sleep(max(0, over_s - time.monotonic()))  # The last successful renewal has now expired.

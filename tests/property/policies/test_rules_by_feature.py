@@ -55,7 +55,7 @@ def brute_force_warnings(policy, seats):
             if rule.verb == "reserve" and applies_to(rule, feature):
                 reserved += rule.seats
                 if reserved > licensed:
-                    total = f"{reserved} seats of {feature}"
+                    total = f"{reserved} {'seat' if reserved == 1 else 'seats'} of {feature}"
                     yield rule.line, f"the reservations up to this line total {total}"
                     break
     for rule in access:
