@@ -413,6 +413,10 @@ class TableMachine(RuleBasedStateMachine):
     @rule(count=st.integers(-8, 8).filter(bool), to=st.sampled_from(["", *FOUR]))
     def add(self, count, to):
         before = self.numbers()
+        # The seats of a down server go straight on to those that are waiting to borrow.
+        takers = (
+            {to, *self.feature.pending} if to in self.pool.state.reclaimable_servers() else {to}
+        )
         outcome = self.commit(AddAllocations(CAD, count, to))
         after = self.numbers()
         if outcome.effect is not CommandEffect.DONE:
@@ -424,7 +428,7 @@ class TableMachine(RuleBasedStateMachine):
         if count > 0 and to:
             # Seats that have not retired yet stay where they are; the others go to the server.
             lacked = max(0, after.goal - before.deployed)
-            assert after.parts[to] >= before.parts[to] + min(count, lacked)
+            assert sum(after.parts[n] - before.parts[n] for n in takers) >= min(count, lacked)
 
     @rule(
         server=st.sampled_from(["", *FOUR]),
