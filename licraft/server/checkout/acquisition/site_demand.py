@@ -390,7 +390,7 @@ class DemandPublisher:
             key = waiter.entry, feature, classes
             if waiter.wait_list is not None and waiter.condition.taken_over:
                 count -= self._count_reusable_seats(waiter.condition, classes)
-            needs_proof = bool(attempt.acquire_request.parts[0].nonce)
+            needs_proof = _needs_proof(attempt, count)
             need = needs.setdefault(key, _Need(waiter, waiter.order, count, count, needs_proof))
             need.min_seats, need.max_seats = min(need.min_seats, count), max(need.max_seats, count)
         listed = {key[:2] for key in needs}
@@ -430,6 +430,14 @@ class DemandPublisher:
             for each in _match_classes(classes, group, needs_proof=selection.provable is not None)
         )
         return tuple(dict.fromkeys(fitting))
+
+
+def _needs_proof(attempt: AcquireAttempt, count: int) -> bool:
+    """Return whether one license proof must cover the seats. An offline request has no nonce."""
+    code_filter = attempt.acquire_request.options.code_filter
+    if code_filter is not None and code_filter.offline_s and count > 1:
+        return code_filter.vendors is not None
+    return bool(attempt.acquire_request.parts[0].nonce)
 
 
 def _match_classes(
