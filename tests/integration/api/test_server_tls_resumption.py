@@ -19,6 +19,7 @@ pytestmark = pytest.mark.real_time
 async def test_a_server_resumes_its_own_sessions_until_it_reloads_its_certificate(tmp_path):
     files = CompanyCa(tmp_path).issue("alpha", "127.0.0.1")
     trust = ssl.create_default_context(cafile=files.ca)
+    trust.verify_flags &= ~ssl.VERIFY_X509_STRICT  # This CA omits the key identifiers.
     async with serving(FakeLicenseServer(), tls=(files.cert, files.key)) as server:
 
         def offer(session):
