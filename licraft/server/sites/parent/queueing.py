@@ -129,7 +129,7 @@ class SiteQueue:
             waiting.task.cancel()
 
     def is_waiting_for(self, name: str, feature: str, wishes: list[Wish]) -> bool:
-        """Return whether a site's `first` request is queued for the classes of all these wishes.
+        """Return whether a site's `first` request is queued for the same classes as `wishes`.
 
         A search for their seats would wait behind it, and only delay the answer to the site.
         """
