@@ -13,6 +13,7 @@ from licraft.core.licenses.license import (
     license_code_statuses,
 )
 from licraft.core.pool.state import PoolState
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.site_records.sites import SiteLimits, resolve_limits
 from licraft.policies.policy import Policy
 from licraft.policies.site_exceptions import SiteException, announce_policy
@@ -78,6 +79,7 @@ def announce_site(
         SiteException.WITHIN_LEASE: True,
         SiteException.FLOOR: any(each.floor for each in limits.values()),
         SiteException.FLOOR_AT_CAP: any(0 < each.cap <= each.floor for each in mixed),
+        SiteException.QUEUE_AT_CAP: any(0 < each.cap < MAX_SEATS for each in mixed),
         SiteException.CODE_CHANGE: bool(mixed),
         SiteException.QUEUE_DELAY: True,
         SiteException.RENEWAL: any(code.expires for code in codes),
