@@ -89,7 +89,9 @@ class TakeoverPlanner:
             return replace(self._build(need, own), is_settled=True)
         alike = [seat for seat in own if _is_alike(seat, request)]
         singles = [[seat] for seat in alike]
-        for chosen in singles if old is None else [[], *singles]:
+        if old is not None:
+            singles.insert(0 if old.feature == request.feature else len(singles), [])
+        for chosen in singles:
             if self._is_enough(need, chosen, 0):
                 is_here = all(self._grants.ledger.get(seat.id) for seat in (old, *chosen) if seat)
                 return replace(self._build(need, chosen), is_settled=is_here)
