@@ -332,6 +332,8 @@ def _name_quota(feature: str, demand: QuotaDemand, quota: Quota) -> str:
             return limit_quota_name(quota.key, quota.limit)
         case QuotaKind.RESERVED:
             return _RESERVED
+        case QuotaKind.RESERVED_CAP if demand.product and demand.product.other_terms:
+            return f"{quota.key} {demand.product.claim.terms}"
         case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
             own = "".join(f" {key}" for key, _ in demand.newer if key in demand.keys)
             return f"{feature}/version {demand.version}{own}"
