@@ -282,7 +282,7 @@ class SeatAcquirer:
         try:
             done = await self._run_pass(attempt)
         finally:
-            attempt.release_set_aside_seats()
+            attempt.release_set_aside_seats(starts_over=done is RETRY)
             self._quota_claimer.unpin_claims(attempt.pinned_claim_ids)
             for group in attempt.offered_groups:
                 self._seat_modes.offers.stop_expecting_seat(group)

@@ -241,8 +241,11 @@ class AcquireAttempt:
             queue, id, request.count, client, details, waited_s, at_cap
         )
 
-    def release_set_aside_seats(self) -> None:
-        """Make the seats that this attempt still holds available to other requests."""
+    def release_set_aside_seats(self, *, starts_over: bool) -> None:
+        """Make the seats that this attempt still holds available to other requests.
+
+        If it `starts_over`, its next pass gets the first chance, so that it keeps its turn.
+        """
         aside, self._seats_set_aside = self._seats_set_aside, {}
         if self._incarnation != self._grants.incarnation:
             return
@@ -250,4 +253,7 @@ class AcquireAttempt:
             if count:
                 queue = self._grants.queue(feature)
                 queue.set_aside -= count
-                self._grants.serve_queue(queue)
+                if starts_over:
+                    asyncio.get_running_loop().call_soon(self._grants.serve_queue, queue)
+                else:
+                    self._grants.serve_queue(queue)
