@@ -179,10 +179,12 @@ def _has_proved_room(names: NamedUserList, request: PlaceRequest, place: Place) 
             if any(old.covers(place) for old in user.used):
                 break  # If the codes have shrunk, only those earlier on the list come first.
         elif not user.is_suspended:
-            for old in user.used:
-                if old.is_proved and old.options == place.options:
-                    _reenter(own, (), Place(old.options, old.version), must_fit=True)
-    wanted = _find_class(own.classes, place)
+            rivals = [
+                old.unproved for old in user.used if old.is_proved and old.competes_with(place)
+            ]
+            if rivals:
+                _reenter(own, (), max(rivals, key=lambda old: reach(old.version)), must_fit=True)
+    wanted = _find_class(own.classes, place.unproved)
     return wanted is not None and _can_enter(own, wanted, ())
 
 

@@ -38,8 +38,24 @@ class Place:
     """What a user needs a place for. A use with a proof needs a second `Place` that says so."""
 
     options: str
+    """A digest. For a proof, the fingerprints of the codes' signers may follow, after spaces."""
     version: str
     is_proved: bool = False
+
+    @property
+    def unproved(self) -> Place:
+        """The same place without a proof."""
+        return Place(self.options.partition(" ")[0], self.version)
+
+    def proved_by(self, signers: tuple[str, ...]) -> Place:
+        """Return this place with a proof under the codes of `signers`."""
+        return Place(" ".join((self.options, *signers)), self.version, is_proved=True)
+
+    def competes_with(self, other: Place) -> bool:
+        """Return whether two places with a proof may be under the same codes."""
+        (own_options, *mine), (options, *theirs) = (p.options.split(" ") for p in (self, other))
+        is_foreign = mine and theirs and set(mine).isdisjoint(theirs)
+        return own_options == options and not is_foreign
 
     def covers(self, other: Place) -> bool:
         """Return whether a user who has this place needs nothing more for `other`."""

@@ -141,11 +141,9 @@ def _build_request(
     feature: str, user: str, selection: CodeSelection, keys: Sequence[str]
 ) -> PlaceRequest:
     provable = selection.provable.places if selection.provable else ()
-    places = (
-        Place(terms.options, terms.version, is_proved)
-        for terms in map(parse_terms, keys)
-        for is_proved in ((False, True) if provable else (False,))
-    )
+    places = [Place(terms.options, terms.version) for terms in map(parse_terms, keys)]
+    if selection.provable and provable:
+        places += [place.proved_by(selection.provable.signers) for place in places]
     return PlaceRequest(feature, user_key(user), tuple(dict.fromkeys(places)), provable)
 
 
