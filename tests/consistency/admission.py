@@ -97,13 +97,14 @@ def _list_claims(state, request, feature, count):
         may_level=isinstance(request, Checkout),
         offline_hours=request.hours if isinstance(request, TakeOffline) else 0,
     )
-    claims = [_at_price(state, own, price) for price in state.prices(feature)]
+    claims = [_at_price(state, own, price) for price in state.prices(feature, request.proof)]
     if state.seat_codes(feature) or not claims:
         claims.insert(0, own)
     if any(_is_licensed(state, claim) for claim in claims):
         return claims
     # The pool may answer without a proof, which the application will then reject.
-    return [replace(claim, prover="") for claim in claims]
+    order = [None, *state.prices(feature)]
+    return sorted((replace(c, prover="") for c in claims), key=lambda c: order.index(c.price))
 
 
 def _is_step_of(state, booking, claim):

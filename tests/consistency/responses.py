@@ -197,12 +197,22 @@ def _list_overtaken(state, after, request, route, were_blocked):
             is_harmed = (
                 len(routes) == 1
                 and _wait_in_one_line(state, its.claim, claim)
+                and not (
+                    _may_prove_units(state, request, claim)
+                    or _may_prove_units(state, other, its.claim)
+                )
                 and {each.cause for each in excuses} <= {"seats", "queue"}
                 and is_blocked(excuses)
                 and not _may_never_fit(state, other)
             )
         if is_harmed:
             yield other.id
+
+
+def _may_prove_units(state, request, claim):
+    """A request for a proof accepts only its signer's units, even if the price has another one."""
+    provers = {code.prover for code in state.seat_codes(claim.counted)}
+    return claim.price and request.proof and not claim.prover and {request.proof} < provers
 
 
 def _wait_in_one_line(state, one, other):

@@ -154,12 +154,13 @@ class State:
     def seat_codes(self, feature):
         return sold.seat_codes(self.codes, feature)
 
-    def prices(self, feature):
+    def prices(self, feature, prover=""):
         """Return the price codes of a product, in the order in which they are tried."""
         codes = [code for code in self.codes if code.feature == feature and code.paid_with]
 
         def rank(code):
             alike = [each for each in codes if each.tariff == code.tariff]  # They are one price.
+            alike = [each for each in alike if prover in ("", each.prover)] or alike
             return min((each.order, each.version, codes.index(each)) for each in alike)
 
         return sorted(codes, key=rank) if len(codes) > 1 else codes
