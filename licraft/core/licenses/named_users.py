@@ -60,7 +60,9 @@ class Place:
     def covers(self, other: Place) -> bool:
         """Return whether a user who has this place needs nothing more for `other`."""
         mine, theirs = (version_coverage_sort_key(each.version) for each in (self, other))
-        return (self.options, self.is_proved) == (other.options, other.is_proved) and mine >= theirs
+        # A place under one signer's codes also serves a client that trusts further signers.
+        has_codes = set(self.options.split(" ")).issubset(other.options.split(" "))
+        return has_codes and self.is_proved == other.is_proved and mine >= theirs
 
 
 @dataclass(frozen=True, slots=True)
