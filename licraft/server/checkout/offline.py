@@ -471,14 +471,9 @@ class OfflineCheckoutHandler:
         verdict = judge_period(self._state, id, holding, holding.until_s, limits)
         if isinstance(verdict, Quota):
             return explain_refused_period(name, verdict)
-        place = find_place(
-            self._state,
-            holding.feature,
-            client.user,
-            self._code_selector.select(holding.feature, code_filter),
-            id,
-        )
-        if not isinstance(place, Problem):
+        selection = self._code_selector.select(holding.feature, code_filter)
+        place = find_place(self._state, holding.feature, client.user, selection, id)
+        if (selection.provable or holding.vendor) and not isinstance(place, Problem):
             await self._proof_issuer.commit_claim(id, holding.feature, holding.count, code_filter)
         longest_s, whose = self._max_duration(id, holding.feature, product, code_filter, rule)
         if not longest_s:
