@@ -19,6 +19,17 @@ def install(*codes):
 
 
 TRACES = {
+    "a named place with a reseller's proof is not one of the vendor's": (
+        1,
+        install(
+            Code("a", "cad", 3, signer=RESELLER, named_users=2),
+            Code("b", "cad", 3, named_users=1),
+        ),
+        v.Checkout(0, "r1", ANN, {"cad": 1}),
+        v.Checkout(0, "r2", BOB, {"cad": 1}, proof=VENDOR),
+        v.Checkout(0, "r3", ANN, {"cad": 1}, proof=RESELLER),
+        v.Checkout(0, "r4", ANN, {"cad": 1}, proof=VENDOR),
+    ),
     "a free product goes offline and is renewed without a proof, if no proved place is left": (
         1,
         install(
