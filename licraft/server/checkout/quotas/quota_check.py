@@ -19,6 +19,7 @@ from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.admission import (
+    SINCE,
     Quota,
     QuotaKind,
     count_others,
@@ -252,7 +253,8 @@ class QuotaChecker:
         """
         found: dict[str, Quota] = {}
         for quota in self._list_quotas(request, plan, demand, old_ids):
-            known = found.get(name := _name_quota(request.feature, demand, quota))
+            name = _name_quota(request.feature, demand, quota, self._replicated.state.version)
+            known = found.get(name)
             is_units = quota.kind is QuotaKind.BOOKED_UNITS  # Steps wait with their units.
             if known is None or (
                 not known.is_short
@@ -325,14 +327,14 @@ def _list_eligible_seats(terms: TermsDemand) -> list[tuple[str, int]]:
     return [each for each in terms.provable or terms.licensed if each[0] in terms.eligible]
 
 
-def _name_quota(feature: str, demand: QuotaDemand, quota: Quota) -> str:
+def _name_quota(feature: str, demand: QuotaDemand, quota: Quota, state_version: int) -> str:
     """Return the name of a quota in the wait queue. Servers of all releases must agree on it."""
     match quota.kind:
         case QuotaKind.LIMIT | QuotaKind.PRODUCT_LIMIT:
             return limit_quota_name(quota.key, quota.limit)
         case QuotaKind.RESERVED:
             return _RESERVED
-        case QuotaKind.RESERVED_CAP if demand.product and demand.product.other_terms:
+        case QuotaKind.RESERVED_CAP if demand.product and state_version >= SINCE:
             return f"{quota.key} {demand.product.claim.terms}"
         case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
             own = "".join(f" {key}" for key, _ in demand.newer if key in demand.keys)
