@@ -127,11 +127,26 @@ async def _take_all_seats(company: Company, office: Office, need: Need):
     count -= sum(each.floor for site, each in limits.items() if site is not office)
     count = min(count, limits[office].cap) if office in limits else count
     company.trace.tell(office.name, f"asks for {count} of {need}")
-    requests = (_check_out(company, office, need, f"judge{n}") for n in range(count))
-    for answer in await asyncio.gather(*requests):
-        if not isinstance(answer, Authorization):
-            raise SafetyBroken(f"{office.name} cannot get all {count} seats of {need}: {answer}")
-        await office.pool.checkin(answer.server, answer.token)
+    # Such a site changes its codes for one request at a time (sites.rst), which can exceed a TTL.
+    is_slow = office in limits and limits[office].floor >= limits[office].cap
+    held, numbers = [], range(count)
+    while numbers:
+        answers = await asyncio.gather(
+            *(_check_out(company, office, need, f"judge{n}") for n in numbers)
+        )
+        denials = {
+            n: each for n, each in zip(numbers, answers, strict=True) if isinstance(each, Problem)
+        }
+        held += [each for each in answers if isinstance(each, Authorization)]
+        if denials and not (is_slow and len(denials) < len(numbers)):
+            raise SafetyBroken(
+                f"{office.name} cannot get all {count} seats of {need}: {denials.popitem()[1]}"
+            )
+        for seat in held if denials else ():
+            await office.pool.heartbeat(seat.server, seat.token)
+        numbers = list(denials)
+    for seat in held:
+        await office.pool.checkin(seat.server, seat.token)
         company.tally["seats granted after recovery"] += 1
 
 
