@@ -326,6 +326,8 @@ def _check_site_limits(state, after, route):
         kept = state.count_taken(counted) + sum(n for _, n in list_reservations(state, counted))
         is_full = kept + claim.units > state.capacity(counted)
         yield from obstacle_if("terms", claim.feature, possible=is_full)
+    is_tight = 0 <= free < sites.count_oversold_at(state, claim.client.site, counted)
+    yield from obstacle_if("terms", claim.feature, possible=is_tight)
     if away := sites.count_out_of_reach(state, claim):
         leased = sold.charge(sites.list_lease_claims(state, counted))
         yield from obstacle_if(

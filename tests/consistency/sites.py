@@ -77,6 +77,17 @@ def count_out_of_reach(state, claim):
     )
 
 
+def count_oversold_at(state, site, counted):
+    """A site needs an extra seat for each that it holds beyond what is now sold of its kind."""
+    held, extra = [each for each in state.holdings_of(counted) if each.is_outdated], 0
+    for options in {code.options for each in held for code in each.codes} if site else ():
+        alike = [each for each in held if any(code.options == options for code in each.codes)]
+        seats = sold.count_seats(c for c in state.seat_codes(counted) if c.options == options)
+        own = sold.charge(each.claim for each in alike if each.site == site)
+        extra += min(own, max(0, sold.charge(each.claim for each in alike) - seats)) if seats else 0
+    return extra
+
+
 def list_lease_claims(state, counted):
     """Return what the sites without a link may be using, as the connected pools must assume."""
     return [
