@@ -552,7 +552,8 @@ def _has_room(state, route, codes):
             claim.prover and (holding.claim.prover or holding.request.proof)
         ):
             return True
-        if holding.is_booking or _is_counted_per_code(state, holding.request, holding.claim):
+        has_code = holding.is_booking or sites.is_pinned(state, holding)
+        if has_code or _is_counted_per_code(state, holding.request, holding.claim):
             return bool(holding.codes & some)
         return sold.usable_codes(state.codes, holding.claim) <= some
 

@@ -61,6 +61,12 @@ def may_need_exchange_at_cap(state, claim):
     )
 
 
+def is_pinned(state, holding):
+    """A held seat cannot move to another code while its site is at its cap."""
+    site = state.find_site(holding.site)
+    return site and count_taken_at(state, site.name, holding.claim.counted) >= site.cap
+
+
 def is_edition_leased(state, feature, edition):
     """The parent recalls no seats of an edition for a request that another one can serve."""
     return any((feature, edition) in site.editions for site in state.sites if not site.is_cut_off)
