@@ -200,7 +200,7 @@ class CheckoutManager:
         """Resume renewals on a new event loop. The tasks of the old loop ended with that loop."""
         self._heartbeat_sender._client_id = client_id
         self._next_tick = None
-        for bound in ("_reacquire_slots", "_closing"):
+        for bound in ("_reacquire_semaphore", "_closing_event"):
             self.__dict__.pop(bound, None)
         self._heartbeat_tasks, self._background_tasks = set(), set()
         held, self._renewals, self._reacquire_tasks = self.list_checkouts(), {}, {}

@@ -29,6 +29,7 @@ from licraft.client import (
     AsyncClient,
     Client,
     ClientError,
+    Denied,
     InvalidRequest,
     NoSeatsAvailable,
     _loop_thread,
@@ -311,6 +312,21 @@ def test_async_client_can_move_to_a_new_event_loop(pool, clock):
     gc.collect()
     assert not in_use(pool)
     assert told == []
+
+
+@pytest.mark.filterwarnings("ignore:(unclosed|loop is closed):ResourceWarning")
+def test_async_client_requests_events_on_a_new_event_loop(pool):
+    client = AsyncClient(pool.urls)
+
+    async def subscribe():
+        async with asyncio.timeout(10):
+            await anext(client.events())
+
+    for _ in range(2):
+        with pytest.raises(Denied, match="no /v1/events"):  # The fake pool's response.
+            asyncio.run(subscribe())
+    asyncio.run(client.aclose())
+    gc.collect()
 
 
 def test_a_child_process_uses_an_async_client_for_seats_of_its_own(pool):
