@@ -110,6 +110,7 @@ def run(config: Path, processes: int, check: bool) -> None:
     sys.setswitchinterval(_THREAD_SWITCH_INTERVAL_S)
     sibling = None
     if processes > 1 or list_extra_servers(settings):
+        signal.signal(signal.SIGUSR2, signal.SIG_IGN)  # By default, it would stop all servers.
         sibling = supervise_server_processes(settings, processes, notify_systemd)
         settings = sibling.settings
         start_logging(settings, settings.server)

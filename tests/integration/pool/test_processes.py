@@ -212,6 +212,7 @@ def test_signals_reach_all_servers(machines):
     urls = wait_until_up(pool, 2)
     pids = server_pids(pool, "alpha")
     (pool.directory / "client.token").write_text(f"{pool.client}\n8d1f0c6b52e94a77\n")
+    pool.processes["alpha"].process.send_signal(signal.SIGUSR2)  # It is ignored.
     pool.processes["alpha"].process.send_signal(signal.SIGHUP)
 
     def accepted(url: str) -> bool:
