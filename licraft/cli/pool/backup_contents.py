@@ -140,6 +140,13 @@ def reason_not_to_overwrite(old: Backup, new: Backup) -> str:
         for key, name in named.items():
             if not name and (had := old.directory.named.get(server, {}).get(key)):
                 return f"it has {had}, which is missing now"
+    is_same_ca = old.directory.get_content("ca.crt") == new.directory.get_content("ca.crt")
+    if (
+        is_same_ca
+        and old.directory.get_content("ca.key")
+        and not new.directory.get_content("ca.key")
+    ):
+        return "it has ca.key, which is missing now"
     return ""
 
 

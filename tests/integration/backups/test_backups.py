@@ -92,6 +92,8 @@ def test_a_backup_is_replaced_only_by_a_later_one_of_its_pool(pool, file):
     for _ in range(2):
         run(pool, "pool", "save", file)
 
+    (pool.directory / "ca.key").unlink()
+    assert "it has ca.key, which is missing now" in refused_save(pool, file)
     (pool.directory / "ca.crt").rename(file.with_name("ca.crt"))
     assert "it has ca.crt, which is missing now" in refused_save(pool, file)
     file.write_text("somebody's notes")
