@@ -277,7 +277,8 @@ def _change_seats_in_service(
     licensed = format_count(view.entitled, f"licensed {unit} is", f"licensed {unit}s are")
     text = f"{view.feature}: {view.deployed} of {licensed} in service"
     pool_options.print_result(
-        view, text + (f"; {retiring} of them will be retired at checkin" if retiring else "")
+        view,
+        text + (f"; {retiring} of them will be retired once they are idle" if retiring else ""),
     )
 
 
