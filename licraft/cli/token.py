@@ -145,7 +145,8 @@ def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
     deployment.inspect_machines()
     found, now = _collect_old_token_uses(pool, (role,)), datetime.now(UTC)
     recent = [user for user in found.users if now - datetime.fromisoformat(user.time) < _RECENT]
-    ttl = timedelta(seconds=pool.servers[0].settings.ttl_s)
+    pool_ttl_s = max(pool.view.ttl, pool.view.former_ttl) if pool.view else 0.0
+    ttl = timedelta(seconds=pool_ttl_s or pool.servers[0].settings.ttl_s)
     if found.since and now - datetime.fromisoformat(found.since) < ttl:
         found.doubts.append(
             f"token use has been recorded for only {format_age(found.since)}, so some clients may "

@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import ssl
+import time
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
@@ -307,21 +308,23 @@ def test_token_is_rotated_and_users_of_the_old_token_are_listed(make_pool):
 
 
 def test_old_token_is_revoked_without_a_prompt_if_no_server_saw_it_used(make_pool):
-    pool = make_pool({"cad": 3})
+    pool = make_pool({"cad": 3}, ttl_s=30.0)
     run(pool, "token", "new", "admin")
-    assert "so some clients may be missing" in run(pool, "token", "forget", "admin", status=1)
     for name in pool.names:
         config = pool.directory / f"{name}.yaml"
-        short = config.read_text().replace("lease: 3s\nttl: 60s", "lease: 50ms\nttl: 200ms")
+        short = config.read_text().replace("lease: 3s\nttl: 30s", "lease: 50ms\nttl: 200ms")
         before = config.stat()
         config.write_text(short)
         os.utime(config, ns=(before.st_atime_ns, before.st_mtime_ns))
+    # The pool's ttl applies, not that in the files.
+    assert "so some clients may be missing" in run(pool, "token", "forget", "admin", status=1)
     pool.kill("gamma")
     assert "gamma did not respond" in run(pool, "token", "forget", "admin", status=1)
     assert "gamma did not respond" in run(pool, "token", "users", status=3)
     pool.start("gamma")
     pool.wait_ready()
-    wait_for(lambda: not pool.licraft("token", "forget", "admin", token="").returncode, 20, "done")
+    time.sleep(25)  # Polling with the command would keep a core busy.
+    wait_for(lambda: not pool.licraft("token", "forget", "admin", token="").returncode, 90, "done")
     assert [pool.get(name, "/v1/pool").status for name in pool.names] == [401] * 3
 
 
