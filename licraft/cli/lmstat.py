@@ -156,11 +156,12 @@ def _build_usage_section(
     snapshot: LmstatSnapshot, vendors: Iterable[str], selection: LmstatSelection
 ) -> Iterator[str]:
     """Yield the usage lines of the selected features, grouped by vendor if -S was given."""
-    features = [f for f in snapshot.feature_sections() if f.in_use or not selection.only_in_use]
+    sections = list(snapshot.feature_sections())
+    features = [f for f in sections if f.in_use or not selection.only_in_use]
     if selection.vendor is None:
         unknown = (
             [report.UnknownFeatureSection(selection.feature)]
-            if selection.feature and not features
+            if selection.feature and not sections
             else []
         )
         yield from report.format_feature_usage([*features, *unknown])

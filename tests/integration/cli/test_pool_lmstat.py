@@ -129,6 +129,7 @@ def test_other_lmstat_options(calm):
     assert title.startswith("lmutil - ")
     assert now.startswith("lmstat v")
     assert "Users of" not in lmstat(calm)
+    assert "Users of" not in lmstat(calm, "-A", "-f", "cam")
     assert "Vendor daemon" not in lmstat(calm, "-s")
     assert [line.split()[0] for line in lmstat(calm, "-i").splitlines()[9:]] == [
         "cad",
