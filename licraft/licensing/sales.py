@@ -466,7 +466,21 @@ class SalesHistory:
                 warn(f"{sale.code.id} for {sale.customer} is skipped: the old key did not sign it")
         if current and not found:
             raise LicenseError("the old key signed none of the current codes: is it the right key?")
+        for sale in self.list_sales(customer):
+            if (last := self._find_temporary_replacement(sale)) and vendor_of(sale.code, old_keys):
+                warn(
+                    f"{sale.code.id} for {sale.customer} is valid again after {last.code.expires}, "
+                    f"but only with the old key: renew {last.code.id} with the new key, and with "
+                    f"the terms of {sale.code.id}, until {_expiry_date(sale)}"
+                )
         return found
+
+    def _find_temporary_replacement(self, sale: Sale) -> Sale | None:
+        """Return the last replacement of a sale's code, if that code outlasts it."""
+        later = _walk_replacement_chain([sale], self.find_replacement_sales)[1:]
+        last = max(reversed(later), key=_expiry_date, default=sale)
+        is_outlasted = _expiry_date(last) < _expiry_date(sale) >= self.today
+        return last if is_outlasted else None
 
     def record_request(self, sale: Sale, request: PoolRequest) -> None:
         """Note the license request that came with a sale, to be compared with earlier requests."""

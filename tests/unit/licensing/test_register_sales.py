@@ -200,3 +200,14 @@ def test_no_choice_of_a_customers_codes_has_more_seats_than_were_sold(seed):
     for _ in range(200):
         installed = chance.sample(sales.list_sales(), chance.randint(1, len(sales.list_sales())))
         assert seats(sales.today + timedelta(chance.randrange(800)), *installed) <= 10
+
+
+def test_reissuing_warns_until_a_code_that_outlasts_its_replacement_is_renewed():
+    temporary = {"id": "more", "feature": "cad", "count": 20, "expires": "30d", "replaces": ["o-1"]}
+    sales, key, warnings = sold(ORDER, temporary), generate(), []
+    (new,) = sales.reissue(key, [KEY.public], warnings.append)
+    assert f"renew {new.code.id} with the new key, and with the terms of o-1" in warnings.pop()
+    sales = later(sales)
+    sales.sell(key, {"renews": new.code.id, "count": 10, "expires": "9999-12-31"})
+    current, day = sales.reissue(key, [KEY.public], warnings.append), TODAY + timedelta(90)
+    assert (seats(day, *current), seats(day, *sales.list_sales()), warnings) == (10, 10, [])
