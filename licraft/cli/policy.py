@@ -119,8 +119,8 @@ def install(pool_options: PoolOptions, file: str, anyway: bool) -> None:
     """Install a policy on the whole pool (administrator).
 
     The policy's `number` must be higher than that of the installed policy. Current holders keep
-    their seats: all rules except `idle` and `max_time` apply only to new checkouts. To remove a
-    policy, install one with `rules: []`.
+    their seats, unless an `idle` or `max_time` rule reclaims them. To remove a policy,
+    install one with `rules: []`.
 
     The effect on the current checkouts is printed, as by `licraft policy check`.
 

@@ -3,7 +3,7 @@
 An ID lists short hashes of the machine's identifiers (see `fingerprint`). Each starts with a letter
 for its kind, and a checksum at the end reveals typing errors:
 
-    M1-S3F9A02C1-K77D0B1E4-N0C55A9D2-8E41
+    M1-S3F9A02C1-K77D0B1E4-N0C55A9D2-AFD8
 
 Earlier releases reject an unknown letter, and count a disk that they cannot read against the
 machine, but they ignore a network card that is missing. What they do not know is therefore written

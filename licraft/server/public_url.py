@@ -2,8 +2,8 @@
 
 Each server sends clients its own setting. A client ignores a server list unless its version is
 higher than the one that it has, and that version comes from the replicated state. Committing each
-change therefore makes running clients switch to the new URL. It also lets every server see whether
-the others disagree.
+change therefore gives running clients the new URL for failover. It also lets every server see
+whether the others disagree.
 """
 
 from __future__ import annotations
