@@ -14,7 +14,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_identity import ClientIdentity, ClientOrigin
 from licraft.core.licenses.license import LicenseFile
 from licraft.core.licenses.license_terms import SeatsByTerms, TermsLimits
 from licraft.core.pool.alerts import AlertDetails, DeliveryReceipt
@@ -827,6 +827,7 @@ class KeepSeats(Command):
     limits_product: bool = field(default=False, metadata=added_in_version(4))
     """Whether `most` counts seats of the product instead of units."""
     limits: HoldLimits | None = field(default=None, metadata=added_in_version(5))
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(5))
 
 
 @dataclass(frozen=True, slots=True)
@@ -869,6 +870,7 @@ class PlanBooking(Command):
     client: ClientIdentity
     from_s: int
     lasts_s: int
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(5))
 
 
 @dataclass(frozen=True, slots=True)
@@ -890,6 +892,7 @@ class KeepBooking(Command):
     lasts_s: int
     planned: bool
     products: dict[str, Product] = field(default_factory=dict, metadata=added_in_version(4))
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(5))
 
 
 @dataclass(frozen=True, slots=True)

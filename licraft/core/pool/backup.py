@@ -92,7 +92,15 @@ def extract_backup(state: PoolState) -> PoolState:
         quotas=quotas,
         pool_held=holding,
         bookings={
-            job: Booking(dict(b.features), b.client, b.from_s, b.duration_s, b.until_s, b.index)
+            job: Booking(
+                dict(b.features),
+                b.client,
+                b.from_s,
+                b.duration_s,
+                b.until_s,
+                b.index,
+                origin=b.origin,
+            )
             for job, b in state.bookings.items()
         },
     )
@@ -115,6 +123,7 @@ def _copy_without_job_step_seats(holding: PoolHeldSeats, state_version: int) -> 
         holding.vendor if state_version >= 5 else "",
         holding.product,
         holding.no_write_off,
+        holding.origin,
     )
 
 

@@ -67,7 +67,12 @@ def plan_booking(state: PoolState, command: PlanBooking, events: list[Event]) ->
         return refused_outcome(DenialCode.OVERLOADED)
     until_s = command.from_s + command.lasts_s
     state.bookings[command.job] = Booking(
-        dict(command.features), command.client, command.from_s, command.lasts_s, until_s
+        dict(command.features),
+        command.client,
+        command.from_s,
+        command.lasts_s,
+        until_s,
+        origin=command.origin,
     )
     _record_booking_scheduled_index(state, state.bookings[command.job])
     return DONE
@@ -93,7 +98,9 @@ def start_booking(state: PoolState, command: KeepBooking, events: list[Event]) -
             return NO_EFFECT
     elif booking is None:
         until_s = state.time_s + command.lasts_s
-        booking = Booking(features, command.client, 0, command.lasts_s, until_s)
+        booking = Booking(
+            features, command.client, 0, command.lasts_s, until_s, origin=command.origin
+        )
     else:
         return NO_EFFECT
     if not _has_seats_to_book(state, server, command):
@@ -342,7 +349,7 @@ def _move_checkouts_to_booking(
     client, until_s = booking.client, booking.until_s
     for id, feature, count in command.checkouts:
         holding = PoolHeldSeats(HoldPurpose.BOOKING, feature, count, client, until_s, until_s, job)
-        holding.product = command.products.get(id)
+        holding.product, holding.origin = command.products.get(id), booking.origin
         entry = booked_seats_id(job, holding.requested_feature)
         hold_checkout_seats(
             state, state.table.features[feature], server, id, holding, entry, events

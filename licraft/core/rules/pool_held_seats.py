@@ -78,6 +78,7 @@ def start_offline_checkout(
         since_s=state.time_s,
         vendor=command.vendor,
         product=product,
+        origin=command.origin,
     )
     if shortage := check_offline_limit(
         state, holding, HoldLimits(command.most, command.limits_product)

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_identity import ClientIdentity, ClientOrigin
 from licraft.core.licenses.named_users import PlaceRequest
 from licraft.core.prices import Product, requested_feature
 from licraft.core.state_version import added_in_version
@@ -109,6 +109,7 @@ class PoolHeldSeats:
     product: Product | None = field(default=None, metadata=added_in_version(4))
     no_write_off: bool = field(default=False, metadata=added_in_version(5))
     """Whether the license code in any of its tickets forbids writing it off."""
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(5))
 
     @property
     def requested_feature(self) -> str:
@@ -161,6 +162,7 @@ class Booking:
     """The log index at which it was planned or last enlarged, which sets its queue position."""
     active_s: int = field(default=0, metadata=added_in_version(ACTIVITY_SINCE))
     """When it last got its seats, was changed or confirmed, or a step ended; 0 if unrecorded."""
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(5))
 
     @property
     def last_active_s(self) -> int:

@@ -41,10 +41,11 @@ from licraft.schema.bookings import (
     BookingRequest,
     BookingView,
 )
-from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo, FeatureCount
+from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, FeatureCount
 from licraft.schema.events import EventKind
 from licraft.schema.problems import SITE_LEASE, Problem
 from licraft.schema.public_client_ids import public_client_info
+from licraft.server.checkout.eligibility.client_origin import act_as_holder, capture_origin
 from licraft.server.checkout.eligibility.named_users import check_named_user
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -171,7 +172,14 @@ class BookingManager:
         if denial is not None:
             return denial
         features = tuple(sorted(request.features.items()))
-        command = PlanBooking(request.id, features, client, from_s, round(request.seconds))
+        command = PlanBooking(
+            request.id,
+            features,
+            client,
+            from_s,
+            round(request.seconds),
+            capture_origin(request.client),
+        )
         return await self._await_commit(self._context.proposer.submit(command))
 
     async def _book_seats(
@@ -183,11 +191,11 @@ class BookingManager:
         planned_index: int = 0,
     ) -> CommandOutcome | Problem:
         """Check out the seats of all features and commit them to the job's booking."""
-        planned = planned_index > 0
+        planned, origin = planned_index > 0, capture_origin(checkout_request.client)
 
         def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> Command:
             return KeepBooking(
-                self._context.name, job, checkouts, client, duration_s, planned, products
+                self._context.name, job, checkouts, client, duration_s, planned, products, origin
             )
 
         return await self._check_out_and_transfer_to_pool(
@@ -355,8 +363,9 @@ class BookingManager:
                 return Problem(409, DenialCode.NO_SEATS, detail, in_use=used)
         if booking.is_held:
             return None
-        checkout_request = CheckoutsRequest(features, client=ClientInfo(*booking.client))
-        return self._multi_feature.check_admission(checkout_request, booking.from_s)
+        with act_as_holder(booking) as client:
+            checkout_request = CheckoutsRequest(features, client=client)
+            return self._multi_feature.check_admission(checkout_request, booking.from_s)
 
     async def _commit_change(
         self,
@@ -391,13 +400,13 @@ class BookingManager:
         more = {name: count - booking.features.get(name, 0) for name, count in changed}
         missing = {name: count for name, count in more.items() if count > 0}
         if missing and booking.is_held:
-            client = ClientInfo(*booking.client)
-            checkout_request = CheckoutsRequest(
-                missing, request.wait, client=client, waited=request.waited
-            )
-            done = await self._check_out_and_transfer_to_pool(
-                job, checkout_request, command, booked
-            )
+            with act_as_holder(booking) as client:
+                checkout_request = CheckoutsRequest(
+                    missing, request.wait, client=client, waited=request.waited
+                )
+                done = await self._check_out_and_transfer_to_pool(
+                    job, checkout_request, command, booked
+                )
         else:
             done = await self._await_commit(self._context.proposer.submit(command((), {})))
         if isinstance(done, Problem):
@@ -473,12 +482,12 @@ class BookingManager:
 
         The attempts continue until `tick` cancels this task.
         """
-        client = ClientInfo(*booking.client)
         while True:
             left_s = max(1, booking.until_s - self._state.time_s)
-            checkout_request = CheckoutsRequest(booking.features, float(left_s), client=client)
             since = booking.planned_index or 1  # Older releases and backups store no index.
-            await self._book_seats(job, checkout_request, booking.client, booking.duration_s, since)
+            with act_as_holder(booking) as client:
+                request = CheckoutsRequest(booking.features, float(left_s), client=client)
+                await self._book_seats(job, request, booking.client, booking.duration_s, since)
             await asyncio.sleep(_RETRY_DELAY_S)
 
     # -- listing bookings ---------------------------------------------------------------------

@@ -54,6 +54,10 @@ from licraft.schema.public_client_ids import public_client_info, with_public_id
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator
 from licraft.server.checkout.checkout_handler import CheckoutResult
+from licraft.server.checkout.eligibility.client_origin import (
+    capture_origin,
+    describe_holder,
+)
 from licraft.server.checkout.eligibility.named_users import (
     check_named_user,
     find_place,
@@ -295,6 +299,7 @@ class OfflineCheckoutHandler:
                 product=product,
                 limits_product=limits.counts_product,
                 limits=replace(checked, most=None),
+                origin=capture_origin(request.client),
             )
         )
         if isinstance(outcome, Problem):
@@ -447,13 +452,13 @@ class OfflineCheckoutHandler:
         seats = state.table.features.get(holding.feature)
         if seats is not None and lease_admission.is_recounting(seats):
             return False
-        return not self._find_policy_limits(holding, ClientInfo(*holding.client), None).policy
+        return not self._find_policy_limits(holding, describe_holder(holding), None).policy
 
     async def _plan_extension(
         self, id: str, holding: PoolHeldSeats, request: OfflineRenewal
     ) -> ExtendKept | Problem:
         """Return the command that adds as much of the requested time as fits, or a denial."""
-        client = ClientInfo(*holding.client)
+        client = describe_holder(holding)  # The policy sees the address that it has now.
         product, name = holding.product, holding.requested_feature
         denied = (
             self._policy_evaluator.check_access(name, client)
@@ -685,7 +690,7 @@ class OfflineCheckoutHandler:
                 and other.purpose is HoldPurpose.OFFLINE
                 and not other.written_off
                 and other.until_s > holding.until_s
-                and self._policy_evaluator.find_rule("offline", name, ClientInfo(*other.client))
+                and self._policy_evaluator.find_rule("offline", name, describe_holder(other))
                 is rule
             ):
                 total += other.requested_count if counts_product else other.count

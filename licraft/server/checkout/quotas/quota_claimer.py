@@ -52,6 +52,7 @@ from licraft.core.site_records.sites import SITE_ID_PREFIX
 from licraft.policies.policy import QUOTA_VERBS, QuotaDemand
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import Problem
+from licraft.server.checkout.eligibility.client_origin import act_as_holder
 from licraft.server.checkout.eligibility.named_users import restrict_terms
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.grant_plan import Takeover
@@ -612,7 +613,8 @@ class QuotaClaimer:
         terms = self._code_selector.terms_to_backfill(holding.feature, claim, None)
         terms = terms if count_booked_terms(self._state, holding) else None
         missing = _MissingClaim(id, holding.feature, holding.count, (), terms)
-        return self._add_missing_keys(missing, claim, ClientInfo(*holding.client), holding.product)
+        with act_as_holder(holding) as client:
+            return self._add_missing_keys(missing, claim, client, holding.product)
 
     def _missing_claim_for_checkout(self, checkout: LedgerCheckout) -> _MissingClaim | None:
         """Return the quota claim that a checkout is missing, or None if it is missing none."""
