@@ -359,6 +359,7 @@ class LicenseServer:
         self._change_events.tick(status)
         self.activity.denials.tick()
         self.events.tick()
+        self.flush_ledger()  # A restart must not revive a checkout whose end was reported.
         self.activity.gossip.tick(status)
         self.admin.health_checks.gossip.tick(status)
         self.admin.notifier.tick(status)
