@@ -43,7 +43,7 @@ REGRESSION_SEEDS = (
     *(64234, 64954, 65031, 66182, 66287, 66523, 66708, 66921, 67094, 67352, 67435, 67927),
     *(68016, 68463, 69229, 70092, 71227, 71422, 71817, 72109, 72602, 72781, 74571),
     *(73851, 74183, 74925, 75271, 75914, 75963, 76429, 76655, 76950, 77707, 77809),
-    *(79037, 78964, 77927, 79491, 6896),
+    *(79037, 78964, 77927, 79491),
 )
 
 
@@ -51,6 +51,11 @@ REGRESSION_SEEDS = (
 @pytest.mark.parametrize("seed", REGRESSION_SEEDS)
 def test_a_seed_that_once_disagreed_agrees(seed):
     Run(generate(seed)).play()
+
+
+@pytest.mark.gate
+def test_a_crash_does_not_revive_a_lingering_seat_whose_end_was_logged():
+    Run(generate(6896), all_views=True).play()
 
 
 @pytest.mark.gate
