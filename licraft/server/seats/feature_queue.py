@@ -87,9 +87,10 @@ class FeatureQueue:
     borrowed: Counter[str] = field(default_factory=Counter)
     """The seats borrowed since the process started, by their `BorrowSource`."""
     cached_at_index: int = -1
-    """The log index at which the next four fields, which every request reads, were cached."""
+    """The log index at which the following fields, which every request reads, were cached."""
     allocation: int = 0
     """The seats that this server may grant; 0 while more seats are in service than are licensed."""
+    has_excess: bool = False
     threshold_seats: int = 0
     """The highest number of seats in use that does not exceed the borrowing threshold."""
     may_owe: bool = False

@@ -138,7 +138,10 @@ class GrantManager:
             queue.may_owe = False
             return
         own = seats.allocations.get(self._server, 0)
-        queue.allocation = 0 if seats.excess_seats else own
+        had_excess, queue.has_excess = queue.has_excess, bool(seats.excess_seats)
+        if had_excess and not queue.has_excess and queue.ready:
+            self.wait_queue.pause_for_peers(queue, self._server)
+        queue.allocation = 0 if queue.has_excess else own
         queue.threshold_seats = max_in_use_within_threshold(own, self.borrowing_threshold(seats))
         owes = seats.pending or seats.above_target or seats.retiring or seats.excess_seats
         queue.may_owe = bool(owes)

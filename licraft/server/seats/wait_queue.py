@@ -380,6 +380,12 @@ class WaitQueue:
         if was_blocked and not waiter.condition.blocker and len(self._replicated.state.servers) > 1:
             self.queue(waiter.condition.feature).paused_until_s = self._clock.now() + _SETTLE_S
 
+    def pause_for_peers(self, queue: FeatureQueue, own_name: str) -> None:
+        """Give peers time to borrow for their requests, which they cannot do during an excess."""
+        servers = self._replicated.state.servers.values()
+        if any(queue.feature in each.waiting for each in servers if each.name != own_name):
+            queue.paused_until_s = self._clock.now() + _SETTLE_S + self.tick_s
+
     def pause_for_proof_waiter(self, queue: FeatureQueue, waiter: Waiter) -> bool:
         """Pause a queue if seats that have just become free may be an earlier request's.
 
