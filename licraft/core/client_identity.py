@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import NamedTuple
 
 
@@ -18,12 +17,3 @@ class ClientIdentity(NamedTuple):
     host: str
     pid: int
     app: str
-
-
-@dataclass(frozen=True, slots=True)
-class ClientOrigin:
-    """What else a policy can match. The pool stores it for seats that it judges again later."""
-
-    project: str = ""
-    display: str = ""
-    address: str = ""

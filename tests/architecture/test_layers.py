@@ -78,8 +78,9 @@ INNER_LAYERS = {
     "api": "http metrics roles access route_declaration concurrency_limit event_stream pool_status"
     " routes guests endpoint credentials openapi",
     "cli.common": "terminal connection parameters views",
-    "core": "state_version client_identity product_version seat_distribution command_outcomes"
-    " leases prices leveling seat_counts licenses seats site_records pool log counting rules",
+    "core": "state_version client_identity client_origin product_version seat_distribution"
+    " command_outcomes leases prices leveling seat_counts licenses seats site_records pool log"
+    " counting rules",
     "reports": "model log history analysis rendering",
     "server.admin": "views changes queue process",
     "server.checkout": "model eligibility quotas modes ending acquisition",

@@ -14,7 +14,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from licraft.core.client_identity import ClientIdentity, ClientOrigin
+from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.licenses.license import LicenseFile
 from licraft.core.licenses.license_terms import SeatsByTerms, TermsLimits
 from licraft.core.pool.alerts import AlertDetails, DeliveryReceipt

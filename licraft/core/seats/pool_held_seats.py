@@ -17,7 +17,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from licraft.core.client_identity import ClientIdentity, ClientOrigin
+from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.licenses.named_users import PlaceRequest
 from licraft.core.prices import Product, requested_feature
 from licraft.core.state_version import added_in_version

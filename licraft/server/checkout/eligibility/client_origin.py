@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from msgspec import UNSET
 
-from licraft.core.client_identity import ClientOrigin
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.seats.pool_held_seats import Booking, PoolHeldSeats
 from licraft.schema.checkouts import ClientInfo
 from licraft.server.checkout.eligibility.policy_evaluator import ANONYMOUS_CLIENT, CLIENT_ADDRESS
