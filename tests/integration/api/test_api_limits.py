@@ -299,8 +299,10 @@ async def test_stream_applies_backpressure_to_a_slow_reader():
         await wire.send(request("GET", "/v1/events"))
         (connection,) = server._open_connections()
         await until(lambda: connection._stalled_since is not None)
-        before = service.parts
-        await asyncio.sleep(0.05)
+        before = 0
+        while before < service.parts < 1000:  # The kernel may accept more after the first stall.
+            before = service.parts
+            await asyncio.sleep(0.1)
         assert service.parts == before < 1000
         await wire.reader.readexactly(65536 * (before + 1))
         assert service.parts > before
