@@ -323,7 +323,7 @@ def test_old_token_is_revoked_without_a_prompt_if_no_server_saw_it_used(make_poo
     assert "gamma did not respond" in run(pool, "token", "users", status=3)
     pool.start("gamma")
     pool.wait_ready()
-    time.sleep(25)  # Polling with the command would keep a core busy.
+    time.sleep(25)  # The command prompts until the pool's ttl has passed in real time.
     wait_for(lambda: not pool.licraft("token", "forget", "admin", token="").returncode, 90, "done")
     assert [pool.get(name, "/v1/pool").status for name in pool.names] == [401] * 3
 
