@@ -116,6 +116,8 @@ class QuotaDemand:
     """Set if the seats are counted under the terms of their license code."""
     product: ProductDemand | None = None
     """Set if the seats pay for a product that has quotas of its own, or is leveled."""
+    newer_positions: tuple[int, ...] = ()
+    """For each of `newer`: how many of the licensed versions are too old for it."""
 
     @cached_property
     def has_only_limits(self) -> bool:

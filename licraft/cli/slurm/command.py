@@ -94,7 +94,7 @@ def compute_desired_resources(
     unsure: dict[str, str] = {}
     for seats in features:
         own = DesiredResource(
-            max(0, count_total_seats(seats) - seats.retired),
+            count_total_seats(seats),
             seats.seat_counts.blocked_here + count_seats_in_other_pools(seats),
         )
         # Slurm needs a count, so give it the most that one booking may ask for.

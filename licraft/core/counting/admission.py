@@ -152,7 +152,7 @@ def list_free_terms(
     # A proof is good for its code's version, whose seats programs without a proof may be using.
     found, taken = [], 0
     for key, count in free:
-        shown = replace(claim, version=parse_terms(key).version, newer=())
+        shown = replace(claim, version=parse_terms(key).version, newer=(), newer_positions=())
         quotas = _iter_version_quotas(other_claims, seats, shown, state.version)
         headroom = min((each.headroom for each in quotas if each.limit), default=claim.count)
         usable = count if headroom >= claim.count else max(0, min(count, headroom - taken))
@@ -321,10 +321,26 @@ def _iter_version_quotas(
         for place in range(count_too_old_versions(versions, claim.version or ""), 0, -1)
     ]
     yield from quotas
-    if not (quotas and claim.newer):
-        return
+    top = len(quotas)
+    positions = claim.newer_positions or (top,) * len(claim.newer)
+    for place in sorted({min(each, top) for each in positions}, reverse=True):
+        if place > 0:
+            newer = [r for r, each in zip(claim.newer, positions, strict=False) if each >= place]
+            yield _version_reservation_quota(
+                other_claims, quotas[top - place :], newer, claim, state_version
+            )
+
+
+def _version_reservation_quota(
+    other_claims: QuotaState,
+    quotas: list[Quota],
+    reservations: list[tuple[str, int]],
+    claim: TakeRight,
+    state_version: int,
+) -> Quota:
+    """The unused seats of other users' reservations must stay free in each of the `quotas`."""
     left, for_others, own_idle = quotas[0].limit, 0, list[int]()
-    for key, count in claim.newer:
+    for key, count in reservations:
         reserved = min(count, left) if state_version >= 3 else count
         left -= reserved
         idle = reserved - other_claims.counts.get(key, 0)
@@ -333,4 +349,4 @@ def _iter_version_quotas(
         elif state_version >= 3:
             own_idle.append(idle)
     headroom = max([min(each.headroom for each in quotas) - for_others, *own_idle])
-    yield Quota(QuotaKind.RESERVED_VERSION, "", quotas[0].limit, for_others, headroom, claim.count)
+    return Quota(QuotaKind.RESERVED_VERSION, "", quotas[0].limit, for_others, headroom, claim.count)

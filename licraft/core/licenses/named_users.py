@@ -38,30 +38,31 @@ class Place:
     """What a user needs a place for. A use with a proof needs a second `Place` that says so."""
 
     options: str
-    """A digest. For a proof, the fingerprints of the codes' signers may follow, after spaces."""
+    """A digest."""
     version: str
     is_proved: bool = False
+    signers: tuple[str, ...] = ()
+    """For a proof: the fingerprints of the codes' signers, if they are known."""
 
     @property
     def unproved(self) -> Place:
         """The same place without a proof."""
-        return Place(self.options.partition(" ")[0], self.version)
+        return Place(self.options, self.version)
 
     def proved_by(self, signers: tuple[str, ...]) -> Place:
         """Return this place with a proof under the codes of `signers`."""
-        return Place(" ".join((self.options, *signers)), self.version, is_proved=True)
+        return Place(self.options, self.version, is_proved=True, signers=signers)
 
     def competes_with(self, other: Place) -> bool:
         """Return whether two places with a proof may be under the same codes."""
-        (own_options, *mine), (options, *theirs) = (p.options.split(" ") for p in (self, other))
-        is_foreign = mine and theirs and set(mine).isdisjoint(theirs)
-        return own_options == options and not is_foreign
+        is_foreign = self.signers and other.signers and set(self.signers).isdisjoint(other.signers)
+        return self.options == other.options and not is_foreign
 
     def covers(self, other: Place) -> bool:
         """Return whether a user who has this place needs nothing more for `other`."""
         mine, theirs = (version_coverage_sort_key(each.version) for each in (self, other))
         # A place under one signer's codes also serves a client that trusts further signers.
-        has_codes = set(self.options.split(" ")).issubset(other.options.split(" "))
+        has_codes = self.options == other.options and set(self.signers).issubset(other.signers)
         return has_codes and self.is_proved == other.is_proved and mine >= theirs
 
 

@@ -761,6 +761,8 @@ class TakeRight(Command):
     signer: str = field(default="", metadata=added_in_version(5))
     foreign: SeatsByTerms = field(default=(), metadata=added_in_version(5))
     """See `TermsDemand` for this and `signer`."""
+    newer_positions: tuple[int, ...] = field(default=(), metadata=added_in_version(5))
+    """For each of `newer`: how many licensed versions are too old. By default, as for `version`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -102,7 +102,7 @@ def _try_claim_product(
 
 def judge_claim(state: PoolState, claim: TakeRight, shortage: Quota | None) -> CommandOutcome:
     """Return the outcome for a claim: done if it fits, and no effect if that is not known yet."""
-    unknown = _find_unknown_quota(state, claim)
+    unknown = find_unknown_quota(state, claim)
     if unknown is not None and (shortage is None or shortage.kind >= unknown):
         return NO_EFFECT
     if shortage is None:
@@ -112,7 +112,7 @@ def judge_claim(state: PoolState, claim: TakeRight, shortage: Quota | None) -> C
     return refused_outcome(code, shortage.used)
 
 
-def _find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
+def find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
     """Return the first kind of quota whose limits are outdated or whose counters are incomplete."""
     seats, existing = state.table.features[claim.feature], state.quotas.claims.get(claim.id)
     demand, is_outdated = claim.product, claim.sequence != state.license.sequence

@@ -487,8 +487,11 @@ class BookingManager:
             since = booking.planned_index or 1  # Older releases and backups store no index.
             with act_as_holder(booking) as client:
                 request = CheckoutsRequest(booking.features, float(left_s), client=client)
-                await self._book_seats(job, request, booking.client, booking.duration_s, since)
-            await asyncio.sleep(_RETRY_DELAY_S)
+                done = await self._book_seats(
+                    job, request, booking.client, booking.duration_s, since
+                )
+            is_transient = isinstance(done, Problem) and done.code == DenialCode.NO_QUORUM
+            await asyncio.sleep(_CHECK_INTERVAL_S if is_transient else _RETRY_DELAY_S)
 
     # -- listing bookings ---------------------------------------------------------------------
 

@@ -46,6 +46,7 @@ class TokenDetails(msgspec.Struct, frozen=True, gc=False):
     is_proved: bool = False
     product: Product | None = None
     sharer: SharerMark | None = None
+    address: str = ""
 
 
 def client_fields(info: ClientInfo | None) -> ClientIdentity:
@@ -59,7 +60,7 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     """The contents of a checkout token: the checkout and the server that granted it.
 
     The token also names that server's period of service (its incarnation). Servers of version 0.1
-    omit the fields after `client`, and those before state version 5 ignore `sharer`.
+    omit the fields after `client`, and those before state version 5 ignore the last two.
     """
 
     version: int
@@ -79,6 +80,8 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     is_proved: bool = False
     product: Product | None = None
     sharer: SharerMark | None = None
+    address: str = ""
+    """The client's IP address, if an `idle`, `linger` or `max_time` rule depends on it."""
 
     @property
     def requested(self) -> tuple[str, int]:
@@ -109,4 +112,5 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
             self.is_proved,
             self.product,
             self.sharer,
+            self.address,
         )

@@ -37,8 +37,10 @@ def decode_trusted_token(token: str) -> TokenFields:
 def _list_details(details: TokenDetails) -> tuple[object, ...]:
     """Return a token's optional fields in their order, without the unused ones at the end."""
     values = astuple(details)
-    if details.sharer is not None:
+    if details.address:
         return values
+    if details.sharer is not None:
+        return values[:8]
     if details.product is not None:
         return values[:7]
     return values[: 6 if details.license_terms else 3 if details.term is None else 4]

@@ -9,8 +9,8 @@ from licraft.schema.features import FeatureView
 
 
 def count_total_seats(seats: FeatureView) -> int:
-    """Return the licensed seats, or at a site the most that it could lease."""
-    return max(seats.entitled, seats.leasable or 0)
+    """Return the licensed seats that are not retired, or at a site the most that it could lease."""
+    return max(0, max(seats.entitled, seats.leasable or 0) - seats.retired)
 
 
 def count_seats_in_other_pools(seats: FeatureView) -> int:

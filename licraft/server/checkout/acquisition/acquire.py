@@ -618,6 +618,8 @@ class SeatAcquirer:
             if request.is_leveled:
                 if request.count and not attempt.has_seats_for(request):
                     return RETRY
+                if request.count and self._quota_claimer.must_await_recount(request, plan.demand):
+                    return await self._wait_for_recount(attempt, request)  # It keeps its seats.
                 attempt.hand_over_seats(request)
             old_ids = attempt.replaced_ids[id] = plan.takeover.claim_ids
             ids = [id, *old_ids]

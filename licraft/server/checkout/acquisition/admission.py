@@ -472,7 +472,10 @@ class AdmissionController:
         project, display, needs = who.project or "", who.display or "", request.version or None
         if seats.recount_version is not None and not (needs or product or lost):
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
-        return TokenDetails(project, display, needs, checkout_term, key, is_proved, product, mark)
+        address = self._policy_evaluator.address_for_token(lost)
+        return TokenDetails(
+            project, display, needs, checkout_term, key, is_proved, product, mark, address
+        )
 
     def _select_terms(
         self, request: SeatRequest, code_filter: CodeFilter | None, claim_id: str

@@ -14,7 +14,7 @@ from msgspec import UnsetType
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import NO_LICENSE
 from licraft.core.pool.policy import NO_POLICY
-from licraft.core.product_version import covers_version
+from licraft.core.product_version import count_too_old_versions
 from licraft.errors import TextError
 from licraft.policies.ldap_membership import LdapMembership
 from licraft.policies.lint import find_unsupported_rules
@@ -35,6 +35,7 @@ from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.rpc import EMPTY, RAW, Rpc
 from licraft.server.license.terms import LicensedTerms
+from licraft.server.seats.token_fields import TokenFields
 from licraft.util.clock import format_timestamp
 from licraft.util.user_host_matching import fold_name
 
@@ -49,6 +50,8 @@ MAX_CACHED_DECISIONS = 50_000
 """The size limit of each decision cache. There is one entry per client identity and feature."""
 
 EMPTY_POLICY = Policy(0, [], [])
+TIMER_VERBS = frozenset(("idle", "linger", "max_time"))
+"""The kinds of rules that apply to a checkout after its request has ended."""
 _DAY_S = 86_400
 
 _Name = str | UnsetType
@@ -79,6 +82,7 @@ class PolicyEvaluator:
         self._reserved_cache: dict[str, int] | None = None
         self._keys_cache: dict[tuple[_CacheKey, tuple[str, ...]], tuple[str, ...]] = {}
         self._recountable_cache: dict[str, bool] = {}
+        self._timers_by_address = frozenset[str]()
         self._generation = 0
         self._ldap = LdapMembership()
         self._ldap_revision = 0
@@ -185,6 +189,9 @@ class PolicyEvaluator:
         if not self._file.counts_by_rule:
             policy = policy.with_counters_by_line()
         self.current, self.loading = policy, None
+        self._timers_by_address = TIMER_VERBS.intersection(
+            rule.verb for rule in policy.rules if _depends_on_address(rule)
+        )
         self._period_s = 60 if policy.has_schedules else _DAY_S
         self._invalidate_caches()
 
@@ -268,6 +275,31 @@ class PolicyEvaluator:
         own = policy.find_first_rule(verb, product, policy_client, at) if product else None
         return own or policy.find_first_rule(verb, feature, policy_client, at)
 
+    def address_for_token(self, lost: TokenFields | None) -> str:
+        """Return the address that `find_holder_rule` will need for a new or reacquired checkout."""
+        if not self._timers_by_address:
+            return ""
+        return (lost and lost.address) or CLIENT_ADDRESS.get()
+
+    def find_holder_rule(
+        self, verb: str, fields: TokenFields, at_s: float | None = None
+    ) -> PolicyRule | None:
+        """Like `find_rule`, for the holder of a token.
+
+        A request that a peer has forwarded has no address. If the token has none either, the holder
+        may be exempt, so no rule applies.
+        """
+        address, product = fields.address or CLIENT_ADDRESS.get(), fields.product_name
+        if not address and verb in self._timers_by_address:
+            rules_for = self.policy.index_by_feature(verb).rules_for
+            if any(map(_depends_on_address, rules_for(fields.feature) + rules_for(product))):
+                return None
+        token = CLIENT_ADDRESS.set(address)
+        try:
+            return self.find_rule(verb, fields.feature, fields.client_info, at_s, product)
+        finally:
+            CLIENT_ADDRESS.reset(token)
+
     def queue_priority(self, feature: str, client: ClientInfo | None, product: str = "") -> int:
         """Return the client's priority in the feature's queue. Lower values are served first."""
         policy = self.policy
@@ -341,7 +373,7 @@ class PolicyEvaluator:
     def counts_by_address(self, feature: str) -> bool:
         """Return whether a limit or reservation of the feature depends on clients' addresses."""
         return any(
-            "address" in rule.subjects.kinds | rule.exempt.kinds
+            _depends_on_address(rule)
             for verb in ("limit", "reserve")
             for rule in self.policy.index_by_feature(verb).rules_for(feature)
         )
@@ -396,15 +428,20 @@ class PolicyEvaluator:
             self._reserved_cache = {name: seats for name, seats in sums.items() if seats}
         return self._reserved_cache
 
-    def reservations_for_version(self, feature: str, version: str) -> tuple[tuple[str, int], ...]:
-        """Return the version-specific reservations that can serve a client needing `version`."""
+    def find_version_reservations(self, feature: str, position: int) -> dict[tuple[str, int], int]:
+        """Return the reservations that need the licensed version at `position`, or a later one.
+
+        Each (quota counter key, seats) pair maps to the position of the oldest version it can use.
+        """
         policy = self.policy
         if "reserve" not in policy.rule_types:
-            return ()
-        found = policy.list_version_reservations(feature, self._pool_time())
-        return tuple(
-            (key, seats) for licensed, key, seats in found if covers_version(licensed, version)
-        )
+            return {}
+        versions = self._replicated.state.table.features[feature].versions
+        return {
+            (key, seats): oldest
+            for version, key, seats in policy.list_version_reservations(feature, self._pool_time())
+            if (oldest := count_too_old_versions(versions, version)) >= position
+        }
 
     def _count_versions(self, feature: str) -> int:
         """Return the number of versions of the feature that are licensed side by side."""
@@ -418,6 +455,10 @@ def _parse_policy(text: str, features: list[str], allow_ldap: bool, is_site: boo
     policy = adapt_for_site(policy) if is_site else policy
     policy.preload_features(features)
     return policy
+
+
+def _depends_on_address(rule: PolicyRule) -> bool:
+    return "address" in rule.subjects.kinds or "address" in rule.exempt.kinds
 
 
 def _make_cache_key(feature: str, client: ClientInfo | None) -> _CacheKey:

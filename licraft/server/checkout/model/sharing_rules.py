@@ -49,6 +49,8 @@ class JoinRequest(msgspec.Struct, tag="join", array_like=True):
     keys: tuple[str, ...] = ()
     """The counters that the client matches in that policy, which may depend on its address."""
     limits: tuple[tuple[str, int], ...] = ()
+    address: str = ""
+    """The address for the client's token."""
 
     @property
     def code_filter(self) -> CodeFilter:

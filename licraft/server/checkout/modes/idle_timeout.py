@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.seats.ledger import LedgerCheckout
+from licraft.policies.rule import PolicyRule
 from licraft.schema.checkouts import ClientInfo, HeartbeatRequest, HeartbeatResult
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.modes.sharing import SharedSeatManager
@@ -38,10 +39,13 @@ class IdleTimeoutEnforcer:
         rule = self._policy_evaluator.find_rule(
             "idle", checkout.feature, client, product=product.feature if product else ""
         )
+        return self._timeout_under(rule, checkout)
+
+    def _timeout_under(self, rule: PolicyRule | None, checkout: LedgerCheckout) -> float | None:
         if rule is None or not rule.time_s:
             return None
         terms = decode_trusted_token(checkout.token).license_terms
-        options = self._license_manager.terms.options_of(checkout.feature, terms, product)
+        options = self._license_manager.terms.options_of(checkout.feature, terms, checkout.product)
         return max(rule.time_s, parse_duration_option(options, MIN_IDLE))
 
     def end_idle_checkouts(self, request: HeartbeatRequest) -> dict[str, HeartbeatResult]:
@@ -62,5 +66,6 @@ class IdleTimeoutEnforcer:
         return ended
 
     def _has_timed_out(self, checkout: LedgerCheckout, token: str, idle_s: float) -> bool:
-        after_s = self.timeout_s(checkout, decode_trusted_token(token).client_info)
+        rule = self._policy_evaluator.find_holder_rule("idle", decode_trusted_token(token))
+        after_s = self._timeout_under(rule, checkout)
         return after_s is not None and idle_s >= after_s

@@ -18,6 +18,7 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.log.claim_commands import RenameClaim
 from licraft.core.prices import Product
 from licraft.core.seats.ledger import LedgerCheckout
+from licraft.policies.rule import PolicyRule
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
@@ -27,6 +28,7 @@ from licraft.server.license.manager import LicenseManager
 from licraft.server.license.terms import LINGER, parse_duration_option
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import OfferDirectory, make_group_name
+from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import Clock
 from licraft.util.user_host_matching import is_same_host, is_same_user, user_host_key
@@ -92,8 +94,7 @@ class LingerManager:
             return ""
         group = self._group_name(request.feature, request.client_request.feature, client)
         is_offered = self._offers.offered_checkout_ids(group) or self._offers.peer_offers(group)
-        lingers = is_offered or self._linger_time_s(request.feature, client, request.product)
-        return group if lingers else ""
+        return group if is_offered or self._would_linger(request) else ""
 
     def _group_name(self, counted: str, requested: str, client: ClientInfo) -> str:
         """Name a group after the counted feature. Earlier releases name it after the product."""
@@ -108,9 +109,7 @@ class LingerManager:
         Return False if neither the policy nor the license sets a linger time.
         """
         grants, fields = self._grants, decode_trusted_token(checkout.token)
-        if not self._linger_time_s(
-            checkout.feature, fields.client_info, fields.product, fields.license_terms
-        ):
+        if not self._linger_time_s(fields):
             return False
         id = LINGERING + checkout.id
         while (
@@ -134,7 +133,7 @@ class LingerManager:
             self._clock.now(),
         )
         client, known = fields.client_info, self._seats.get(checkout.id)
-        time_s = self._linger_time_s(feature, client, fields.product, fields.license_terms)
+        time_s = self._linger_time_s(fields)
         since_s = (
             known.since_s if known else now - max(0.0, self._clock.wall() - checkout.granted_at_s)
         )
@@ -223,14 +222,20 @@ class LingerManager:
             del self._at_peers[name, group]
             self._grants.wait_queue.reevaluate_seat_groups(group)
 
-    def _linger_time_s(
-        self, feature: str, client: ClientInfo, product: Product | None, terms: str = ""
-    ) -> float:
-        if not (client.user or client.host):
+    def _would_linger(self, request: SeatRequest) -> bool:
+        feature, name = request.feature, request.product_name
+        rule = self._policy_evaluator.find_rule("linger", feature, request.client, product=name)
+        return self._time_under(rule, feature, request.product) > 0
+
+    def _linger_time_s(self, fields: TokenFields) -> float:
+        if not (fields.client.user or fields.client.host):
             return 0.0
-        rule = self._policy_evaluator.find_rule(
-            "linger", feature, client, product=product.feature if product else ""
-        )
+        rule = self._policy_evaluator.find_holder_rule("linger", fields)
+        return self._time_under(rule, fields.feature, fields.product, fields.license_terms)
+
+    def _time_under(
+        self, rule: PolicyRule | None, feature: str, product: Product | None, terms: str = ""
+    ) -> float:
         options = self._license_manager.terms.options_of(feature, terms, product)
         return max(rule.time_s if rule else 0.0, parse_duration_option(options, LINGER))
 

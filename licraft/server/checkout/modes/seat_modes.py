@@ -14,7 +14,7 @@ from licraft.core.log.events import CheckoutMoved
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.policies.policy import ADMISSION_VERBS
 from licraft.schema.events import LINGERING
-from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.eligibility.policy_evaluator import TIMER_VERBS, PolicyEvaluator
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.modes import idle_timeout, lingering, sharing, time_limits
 from licraft.server.checkout.modes.takeover import TakeoverPlanner
@@ -28,7 +28,6 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import OfferDirectory
 from licraft.server.seats.sharer_rosters import SharerRosters
 
-_VERBS = frozenset(("idle", "linger", time_limits.VERB))
 _SCAN_BATCH_SIZE = 500
 """The number of checkouts that one tick scans for shared and lingering seats."""
 
@@ -102,7 +101,7 @@ class SeatModes:
             verbs = policy.rule_types_for((feature, *terms.products.get(feature, ())))
             has_options = bool(terms.modes.get(feature)) or feature in terms.paid_modes
             profile = self._profiles[feature] = FeatureProfile(
-                has_modes=has_options or not _VERBS.isdisjoint(verbs),
+                has_modes=has_options or not TIMER_VERBS.isdisjoint(verbs),
                 has_rules=not ADMISSION_VERBS.isdisjoint(verbs),
             )
         return profile
@@ -168,7 +167,7 @@ class SeatModes:
             may_be_reusable = (
                 any(terms.modes.values())
                 or terms.paid_modes
-                or not _VERBS.isdisjoint(policy.rule_types)
+                or not TIMER_VERBS.isdisjoint(policy.rule_types)
                 or self.sharing.sharers
                 or self.lingering.has_seats
             )

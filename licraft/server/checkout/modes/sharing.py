@@ -197,6 +197,7 @@ class SharedSeatManager:
             product=request.product_name,
             mark=mark_of(options.lost) if options.lost else self._new_mark(request.id),
             policy=self._context.state.quotas.policy,
+            address=self._policy_evaluator.address_for_token(options.lost),
         )
         if options.instead_of and (old := self._grants.token_issuer.verify(options.instead_of)):
             join.instead_of = old.id, mark_of(old).id
@@ -233,7 +234,9 @@ class SharedSeatManager:
         ):
             key, is_proved = group.key, True
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
-        details = TokenDetails(*join.details, join.term, key, is_proved, sharer=mark)
+        details = TokenDetails(
+            *join.details, join.term, key, is_proved, sharer=mark, address=join.address
+        )
         roster, token = self.sharers[seat.id], self.rosters.issue_token(seat, join.client, details)
         self.rosters.add(roster, token, join.policy, join.keys)
         return with_token(seat, roster.sharers[mark.id].token)

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from licraft.core.prices import Product
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
-from licraft.schema.checkouts import AskNote, ClientInfo
+from licraft.policies.rule import PolicyRule
+from licraft.schema.checkouts import AskNote
 from licraft.schema.problems import TIME_LIMIT
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.seat_request import SeatRequest
@@ -76,7 +77,9 @@ class TimeLimitTracker:
         feature, product = request.feature, request.product
         if not self.has_rule_for(feature, product):
             return None
-        return self._term_from_policy(feature, product, request.client, self._clock.wall())
+        now, name = self._clock.wall(), request.product_name
+        rule = self._policy_evaluator.find_rule(VERB, feature, request.client, now, name)
+        return self._make_term(rule, now)
 
     def seconds_left(self, fields: TokenFields) -> float | None:
         """Return the seconds until a checkout reaches its time limit, or None if no limit applies.
@@ -163,17 +166,11 @@ class TimeLimitTracker:
         """
         if fields.term is not None and fields.term.policy == self._policy_evaluator.current.number:
             return fields.term
-        return self._term_from_policy(fields.feature, fields.product, fields.client_info, since_s)
+        rule = self._policy_evaluator.find_holder_rule(VERB, fields, since_s)
+        return self._make_term(rule, since_s)
 
-    def _term_from_policy(
-        self, feature: str, product: Product | None, client: ClientInfo | None, since_s: float
-    ) -> CheckoutTerm:
-        rule, number = (
-            self._policy_evaluator.find_rule(
-                VERB, feature, client, since_s, product.feature if product else ""
-            ),
-            self._policy_evaluator.current.number,
-        )
+    def _make_term(self, rule: PolicyRule | None, since_s: float) -> CheckoutTerm:
+        number = self._policy_evaluator.current.number
         return (
             CheckoutTerm(since_s, number, rule.time_s, rule.warn_s)
             if rule

@@ -41,6 +41,7 @@ from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState, ServerStatus
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import count_too_old_versions
+from licraft.core.rules.quota import find_unknown_quota
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import (
@@ -168,10 +169,19 @@ class QuotaClaimer:
         if (
             version is not None
             and seats is not None
-            and count_too_old_versions(seats.versions, version)
+            and (position := count_too_old_versions(seats.versions, version))
         ):
-            newer = self._policy_evaluator.reservations_for_version(request.feature, version)
-            demand = replace(demand or QuotaDemand(), version=version, newer=newer)
+            # Its seats could also serve a reservation of an older version.
+            has_positions = self._state.version >= admission.SINCE
+            found = self._policy_evaluator.find_version_reservations(
+                request.feature, 1 if has_positions else position
+            )
+            demand = replace(
+                demand or QuotaDemand(),
+                version=version,
+                newer=tuple(found),
+                newer_positions=tuple(found.values()) if has_positions else (),
+            )
         selection = self._code_selector.select(request.feature, code_filter)
         if selection.needs_claim and request.count:
             proofs = selection.provable.seats if selection.provable else None
@@ -213,8 +223,13 @@ class QuotaClaimer:
             sequence=state.license.sequence if demand.terms or demand.product else 0,
             product=demand.product,
             also_instead_of=tuple(old_ids[1:]) if state.version >= admission.SINCE else (),
+            newer_positions=demand.newer_positions,
         )
         return _with_terms(claim, demand, count_others(state, claim)) if demand.terms else claim
+
+    def must_await_recount(self, request: SeatRequest, demand: QuotaDemand) -> bool:
+        """Return whether the counters that would decide a claim are still incomplete."""
+        return find_unknown_quota(self._state, self.build_claim(request, demand)) is not None
 
     def has_claim(self, id: str, count: int, demand: QuotaDemand) -> bool:
         """Return whether the checkout `id` has a sufficient claim of its own, or a cached one."""

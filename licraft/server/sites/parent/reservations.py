@@ -88,7 +88,7 @@ class ReservationGuard:
         state = self._context.state
         versions = state.table.features[feature].versions if feature in state.table.features else ()
         for place in range(len(versions) - 1, 0, -1):
-            reserved = self._policy_evaluator.reservations_for_version(feature, versions[place][0])
+            reserved = self._policy_evaluator.find_version_reservations(feature, place)
             if idle := sum(max(0, n - state.quotas.counts.get(key, 0)) for key, n in reserved):
                 used = quotas.count_newer_version_seats(feature, versions, place)
                 ids = frozenset(
