@@ -8,6 +8,7 @@ The model is written from the manual, and imports nothing from licraft. Read it 
     sites        how a parent and its sites differ from one pool
     admission    the ways to serve one request, and what stands in their way
     responses    which grants and denials are right, and the order of the queue
+    bookings     bookings that start later or change their size
     model        how operations, timers and responses change the state
     counts       the numbers that views must show
 

@@ -11,7 +11,7 @@ from math import inf
 from consistency import sites, sold
 from consistency.sold import Claim
 from consistency.state import Holder, Holding, NamedUser
-from consistency.vocabulary import Book, Checkout, TakeOffline, Terse, replace, value
+from consistency.vocabulary import Book, Checkout, Enlarge, TakeOffline, Terse, replace, value
 
 DENIAL_CODES = {
     "license": {"not_licensed"},
@@ -97,6 +97,8 @@ def _list_claims(state, request, feature, count):
         may_level=isinstance(request, Checkout),
         offline_hours=request.hours if isinstance(request, TakeOffline) else 0,
     )
+    if isinstance(request, Enlarge) and (old := state.find_booked(request.booking, feature)):
+        return [_pay_difference(state, old.claim, own)]
     claims = [_at_price(state, own, price) for price in state.prices(feature, request.proof)]
     if state.seat_codes(feature) or not claims:
         claims.insert(0, own)
@@ -105,6 +107,22 @@ def _list_claims(state, request, feature, count):
     # The pool may answer without a proof, which the application will then reject.
     order = [None, *state.prices(feature)]
     return sorted((replace(c, prover="") for c in claims), key=lambda c: order.index(c.price))
+
+
+def find_booked_price(state, booked, seats):
+    """Return the price of a resized booking: its own, or else the first with the same units."""
+    prices = [each for each in state.prices(booked.feature) if each.paid_with == booked.counted]
+    prices = [each for each in prices if each.cost(seats) < inf]
+    return min(prices, key=lambda each: each.tariff != booked.price.tariff, default=None)
+
+
+def _pay_difference(state, booked, added):
+    if not booked.price:
+        return added
+    seats = booked.count + added.count
+    if not (price := find_booked_price(state, booked, seats)):
+        return replace(added, price=booked.price, paid=inf)
+    return replace(added, price=price, paid=max(0, price.cost(seats) - booked.units))
 
 
 def _is_step_of(state, booking, claim):
@@ -620,6 +638,22 @@ def count_usage(holdings, feature, selects):
     return as_product + least, as_product + most
 
 
+def count_limited(holdings, rule, selects):
+    """Like `count_usage`, for a rule that need not see the checkouts from before its policy."""
+    least, most = count_usage(holdings, rule.feature, selects)
+    if escaped := [each for each in holdings if each.may_escape(rule)]:
+        groups = {each.claim.level_group for each in escaped} - {None}
+        seen = [h for h in holdings if h not in escaped and h.claim.level_group not in groups]
+        least, _ = count_usage(seen, rule.feature, selects)
+    return least, most
+
+
+def is_reservation_unknown(holding, rules):
+    """A seat fills only one reservation, even if its holders have several."""
+    own = [rule for rule in rules if any(map(rule.matches, holding.clients))]
+    return len(own) > 1 or any(map(holding.may_escape, own))
+
+
 def _check_limits(after, route):
     claim, client = route.claim, route.claim.client
     features = {claim.feature, claim.counted}
@@ -632,7 +666,7 @@ def _check_limits(after, route):
             return rule.matches(other) and other.group(scope) == client.group(scope)
 
         limit = rule.each or rule.each_host or rule.together
-        least, most = count_usage(after.holdings, rule.feature, selects)
+        least, most = count_limited(after.holdings, rule, selects)
         if route.joins and any(map(selects, route.joins.clients)):
             least = 0
         elif route.replaces or (rule.feature != claim.feature):
@@ -656,14 +690,11 @@ def _check_reservations(state, after, route):
         is_tight = surely_free < sum(units for _, units in reservations) or any(
             r.version for r in rules
         )
-        return obstacle_if("reservation", claim.feature, possible=is_tight)
+        certain = _takes_reserved_seats(state, after, claim, reservations)
+        return obstacle_if("reservation", claim.feature, certain, is_tight)
 
-    # A seat fills only one reservation, even if its holders have several.
     all_rules = list_reserve_rules(state, counted)
-    overlap = any(
-        sum(any(map(rule.matches, holding.clients)) for rule in all_rules) > 1
-        for holding in after.holdings_of(counted)
-    )
+    overlap = any(is_reservation_unknown(each, all_rules) for each in after.holdings_of(counted))
     left, kept_least, kept_most, may_use_own = state.capacity(counted), 0, 0, False
     for rule in rules:
         seats = min(rule.seats, left)
@@ -680,6 +711,40 @@ def _check_reservations(state, after, route):
     takes_more = after.count_taken(counted) > state.count_taken(counted)
     certain = 0 <= free < kept_least and takes_more and not may_use_own
     return obstacle_if("reservation", claim.feature, certain, surely_free < kept_most)
+
+
+def _takes_reserved_seats(state, after, claim, reservations):
+    """Return whether a claim leaves too little for the reservations of versions and products."""
+    counted, left, unused = claim.counted, state.capacity(claim.counted), []
+    taken = after.count_taken(counted)
+    if not state.count_taken(counted) < taken <= left:
+        return False
+    for rule, most in reservations:
+        if rule.matches(claim.client) and rule.feature in (counted, claim.feature):
+            return False
+        _, used = count_usage(after.holdings_of(counted), counted, rule.matches)
+        seats = max(0, min(left, _count_surely_reserved(state, rule, counted)) - used)
+        version = rule.version if rule.feature == counted else 0
+        unused.append(Claim(counted, seats, claim.client, version or 0))
+        left -= most
+
+    def count_missing(state):
+        used = [each for each in state.claims_in_use(counted) if not each.price]
+        used = [Claim(counted, each.count, each.client, each.version) for each in used]
+        return sold.count_unplaced(state.codes, used + unused, counted)
+
+    is_short = taken + sold.charge(unused) > state.capacity(counted)
+    return is_short or count_missing(after) > count_missing(state) == 0
+
+
+def _count_surely_reserved(state, rule, counted):
+    """A product without seats of its own reserves its price (tokens.rst)."""
+    if rule.feature == counted:
+        return rule.seats
+    if sold.seat_codes(state.license, rule.feature):
+        return 0
+    prices = state.prices(rule.feature)
+    return min(each.cost(1) * rule.seats * (each.paid_with == counted) for each in prices)
 
 
 def list_reserve_rules(state, counted):

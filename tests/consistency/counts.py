@@ -67,6 +67,7 @@ def count_feature(state, feature, stranded=0):
     ]
     return {
         "licensed": licensed,
+        "issued": max(0, licensed - dict(state.retired).get(feature, 0)),
         "in service": max(capacity, taken),
         "counted in service": max(capacity, taken) if capacity < inf else 0,
         "checked out": used - offline,
@@ -77,7 +78,7 @@ def count_feature(state, feature, stranded=0):
         "booked": taken - used,
         "taken": taken,
         "offline or booked": offline + taken - used,
-        "overdrawn": max(0, min(taken, capacity) - licensed),
+        "overdrawn": max(0, min(taken, state.count_allowed(feature)) - licensed),
         "reserved": reserved,
         "set aside": Between(*(taken - used + each for each in blocked)),
         "held for a down server": Between(
@@ -108,7 +109,7 @@ def _count_reserved(state, feature, unused):
     reservations = admission.list_reservations(state, feature)
     rules = admission.list_reserve_rules(state, feature) if reservations else ()
     held = state.holdings_of(feature)
-    overlap = any(sum(any(map(rule.matches, h.clients)) for rule in rules) > 1 for h in held)
+    overlap = any(admission.is_reservation_unknown(each, rules) for each in held)
     left, least, most = state.capacity(feature), 0, 0
     for rule, seats in reservations:
         own = min(seats, left)
@@ -130,7 +131,7 @@ def _count_waiting(state, feature):
             r for part in request.parts for _, r in admission.list_routes(state, request, part)
         ]
         counted, is_outdated = {r.claim.counted for r in routes}, request in state.outdated_requests
-        least += counted == {feature} and not is_outdated
+        least += counted == {feature} and not (is_outdated or state.may_be_stalled(request))
         most += feature in counted or is_outdated
     return Between(least, most)
 
@@ -193,7 +194,7 @@ def check_limit_use(state, client, feature, used, limit):
             return rule.matches(other) and other.group(scope) == client.group(scope)
 
         if limit == (rule.each or rule.each_host or rule.together):
-            found.append(admission.count_usage(state.holdings, feature, selects))
+            found.append(admission.count_limited(state.holdings, rule, selects))
     is_right = any(least <= used <= most for least, most in found)
     require(is_right, "wrong use of a limit in a denial", f"{used} of {limit}, not {found}")
 

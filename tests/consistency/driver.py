@@ -1,6 +1,7 @@
 """Performs operations on an `InProcessPool` as its clients would, and collects what they see."""
 
 import asyncio
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from inspect import isawaitable
 from math import inf
@@ -13,11 +14,13 @@ from consistency.responses import require
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingChange
 from licraft.schema.checkouts import CheckinRequest, CheckoutsRequest, HeartbeatRequest
+from licraft.schema.features import AllocationsRequest
 from licraft.schema.named_users import NamedUserRequest
 from licraft.schema.offline import OfflineRenewal, OfflineReturn
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import PREFER_REFERRAL, Problem
 from licraft.schema.release_own_seats import ReleaseRequest
+from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.testing import InProcessPool
 
 LEASE_S = 6.0
@@ -58,12 +61,27 @@ class Session:
     changed_s: float = 0.0
     is_idle: bool = False
 
+    @property
+    def is_plan(self):
+        return isinstance(self.request, v.BookInAdvance)
+
+
+@contextmanager
+def coming_from(client):
+    """Tell the handlers the client's address, as the HTTP layer does."""
+    token = CLIENT_ADDRESS.set(client.address)
+    try:
+        yield
+    finally:
+        CLIENT_ADDRESS.reset(token)
+
 
 TARGETS = {
     v.LateRetry: {"checked in"},
     v.Withdraw: {"waiting"},
     v.MoveToFront: {"waiting"},
-    v.GiveBack: {"offline", "booked"},
+    v.GiveBack: {"offline", "booked", "planned"},
+    v.Reduce: {"booked"},
     v.Renew: {"offline", "booked"},
     v.WriteOff: {"offline"},
 }
@@ -80,6 +98,18 @@ class Driver:
         self._signed, self._codes, self._policies = {}, {}, 0
         for name in pool.names:
             self._trust_signers(name)
+            self._hide_addresses_from(name)
+
+    def _hide_addresses_from(self, name):
+        """A real server does not learn a client's address from a peer's call stack."""
+        engine = self.pool_of(name).engine(name)
+        handler = engine.handler
+
+        async def handle(sender, body):
+            with coming_from(v.Client("", "")):
+                return await handler(sender, body)
+
+        engine.handler = handle
 
     def _trust_signers(self, name):
         self.server(name).license_manager.reload(wire.trusted_keys())
@@ -131,7 +161,11 @@ class Driver:
         sessions = self.list_sessions(*TARGETS.get(type(operation), {"running"}))
         if isinstance(operation, v.Retry | v.LateRetry):
             sessions = [each for each in sessions if self._may_retry(each)]
+        if isinstance(operation, v.MoveToFront):
+            sessions = [each for each in sessions if not each.is_plan]
         session = _pick(sessions, operation.target)
+        if session and isinstance(operation, v.Reduce):
+            operation = replace(operation, feature=pick_feature(session.response, operation))
         return session and replace(operation, target=session.request.id)
 
     def _may_retry(self, session):
@@ -143,6 +177,13 @@ class Driver:
         )
 
     def _resolve_request(self, request):
+        if isinstance(request, v.BookInAdvance):
+            return request if len(self.list_sessions("waiting", "planned")) < MAX_WAITING else None
+        if isinstance(request, v.Enlarge):
+            if not (job := _pick(self.list_sessions("booked"), request.booking)):
+                return None
+            request = replace(request, booking=job.request.id, client=job.request.client)
+            return replace(request, hours=job.until_hour - self.hour, waits=False)
         job = _pick(self.list_sessions("booked"), request.job)
         running = [each for each in self.list_sessions("running") if len(each.checkouts) == 1]
         old = _pick(running, request.instead_of)
@@ -163,14 +204,18 @@ class Driver:
         name = self.server_name(operation)
         if isinstance(operation, v.Request):
             session = self.sessions[operation.id] = Session(operation, name)
-            session.task = asyncio.create_task(self._request(session))
+            with coming_from(operation.client):
+                if session.is_plan:
+                    return await self._plan(session)
+                session.task = asyncio.create_task(self._request(session))
             await asyncio.wait([session.task], timeout=0.3 if operation.waits else TIMEOUT_S)
             return None
         if isinstance(operation, v.Followup):
-            call = self._follow_up(operation, name, self.sessions[operation.target])
+            session = self.sessions[operation.target]
+            with coming_from(session.request.client):
+                result = await self._follow_up(operation, name, session)
         else:
-            call = self._administer(operation, name)
-        result = await call
+            result = await self._administer(operation, name)
         if isinstance(result, Problem):
             return _read_problem(type(operation).__name__, result)
         return result if isinstance(result, v.Granted) else None
@@ -190,6 +235,10 @@ class Driver:
             if self.may_continue_at_parent(request):
                 referrals = server.clients.referrals
                 return await self._call(referrals.apply_preference(handle, body, PREFER_REFERRAL))
+        elif isinstance(request, v.Enlarge):
+            old = self.sessions[request.booking].response
+            change = wire.write_resize(request, old, request.parts)
+            return await self._call(server.change_booking(request.booking, change))
         else:
             handle = server.book if isinstance(request, v.Book) else server.take_offline
         return await self._call(handle(body))
@@ -202,6 +251,11 @@ class Driver:
             session.status = "denied"
             self.events.append(_read_problem(request.id, response, may_resend=request.waits))
             return
+        if isinstance(request, v.Enlarge):
+            job, session.status = self.sessions[request.booking], "ended"
+            self.events.append(wire.read_enlargement(request, job.response, response))
+            job.response = response
+            return
         grant = wire.read_grant(request, response, self._codes)
         self.events.append(grant)
         session.status = {v.Book: "booked", v.TakeOffline: "offline"}.get(type(request), "running")
@@ -212,6 +266,26 @@ class Driver:
         if old:
             old.status = "ended"
 
+    async def _plan(self, session):
+        request, body = session.request, wire.write_request(session.request)
+        body.begins = wire.write_time(self.hour + request.delay_hours)
+        session.response = await self._call(self.server(session.server).book(body))
+        if isinstance(session.response, Problem):
+            session.status = "ended"
+            return _read_problem(request.id, session.response)
+        session.status = "planned"
+        session.until_hour = self.hour + request.delay_hours + request.hours
+        return None
+
+    def _poll_plan(self, session):
+        """See whether an advance booking has started, as `licraft booking list` shows it."""
+        pool, request = self.pool_of(session.server), session.request
+        views = {each.id: each for each in pool.server(pool.leader).bookings().bookings}
+        require(request.id in views, "an advance booking is gone", request)
+        session.response, session.status = views[request.id], views[request.id].state
+        if session.status == "booked":
+            self.events.append(wire.read_grant(request, session.response, self._codes))
+
     async def ask_why(self, request):
         """Return the response of `licraft why`, if that can describe the request."""
         (feature, count), *others = request.parts.items()
@@ -220,8 +294,9 @@ class Driver:
         name, who = self.server_name(request), request.client
         options = f"edition={request.edition}" if request.edition else ""
         asked = feature, count, str(request.version or ""), who.user, who.host
-        check = self.server(name).check(*asked, display=who.display, options=options)
-        response = await self._call(check)
+        check = self.server(name).check(*asked, who.project, who.app, who.display, options=options)
+        with coming_from(who):
+            response = await self._call(check)
         require(not isinstance(response, Problem), "why failed", response)
         return response
 
@@ -246,6 +321,8 @@ class Driver:
                 return await self._call(server.admin.self_release.release(release))
             case v.Withdraw():
                 session.status = "ended"
+                if session.is_plan:
+                    return await server.end_booking(request.id)
                 session.task.cancel()
             case v.MoveToFront():
                 return await server.admin.queue.move_to_front(f"client-{request.id}")
@@ -258,6 +335,10 @@ class Driver:
                 refusal = await server.write_off(ticket.id)
                 session.status = "offline" if isinstance(refusal, Problem) else "ended"
                 return refusal
+            case v.Reduce():
+                change = wire.write_resize(request, session.response, {operation.feature: -1})
+                response = await self._call(server.change_booking(request.id, change))
+                return self._read_change(session, response)
             case v.Renew():
                 return await self._renew(name, session, ticket, operation.hours)
         return None
@@ -272,6 +353,9 @@ class Driver:
             response = await self._call(
                 self.server(name).change_booking(session.request.id, change)
             )
+        return self._read_change(session, response)
+
+    def _read_change(self, session, response):
         if isinstance(response, Problem):
             return response
         grant = wire.read_grant(session.request, response, self._codes)
@@ -297,6 +381,9 @@ class Driver:
                 return await admin.named_users.remove(
                     operation.feature, NamedUserRequest(operation.user)
                 )
+            case v.Retire():
+                change = AllocationsRequest(-operation.seats)
+                return await admin.change_handlers.add_or_retire_seats(operation.feature, change)
             case v.Sleep():
                 for elapsed_s in range(0, operation.seconds, HEARTBEAT_S):
                     await pool.advance(min(HEARTBEAT_S, operation.seconds - elapsed_s))
@@ -355,6 +442,7 @@ class Driver:
             await pool.server(name).drain(name, on=False)
         else:
             pool.start(name)
+            self._hide_addresses_from(name)
             if pool is self.pool:
                 self._trust_signers(name)
         for _ in range(6):
@@ -376,10 +464,13 @@ class Driver:
 
     async def send_heartbeats(self, in_outage=False):
         for session in list(self.sessions.values()):
-            if session.task.done() and not session.task.cancelled():
+            if session.is_plan and session.status in ("planned", "waiting") and not in_outage:
+                self._poll_plan(session)
+            if session.task and session.task.done() and not session.task.cancelled():
                 session.task.result()
             for checkout in list(session.checkouts) if session.status == "running" else ():
-                await self._renew_checkout(session, checkout, in_outage)
+                with coming_from(session.request.client):
+                    await self._renew_checkout(session, checkout, in_outage)
 
     async def _renew_checkout(self, session, checkout, in_outage):
         """Follow the rules of http-clients.rst until the checkout is renewed or lost."""
@@ -429,6 +520,11 @@ class Driver:
                 self.events.append(replace(gap, proof=new))
                 session.proofs[checkout.feature] = new
             require(not new or result.ttl <= new.max_ttl_s, "ttl above max_ttl", result)
+
+
+def pick_feature(booking, reduction):
+    names = [each.name for each in booking.features]
+    return reduction.feature if reduction.feature in names else names[0]
 
 
 def _pick(sessions, target):

@@ -18,6 +18,7 @@ OPERATION_TRAITS = {
     v.Failover: "failover",
     v.Drain: "drain",
     v.SetClockForward: "clock",
+    v.Retire: "retire",
 }
 
 
@@ -53,6 +54,8 @@ def _describe_grant(request, grant, has_waited):
         "wait": request.waits and has_waited,
         "offline": isinstance(request, v.TakeOffline),
         "booking": request.job,
+        "in_advance": isinstance(request, v.BookInAdvance),
+        "resize": isinstance(request, v.Enlarge),
     }
 
 
@@ -71,4 +74,9 @@ def _describe_code(code, codes):
 def _describe_rule(rule):
     kind = f"{rule.kind}_rule" if rule.kind in ("offline", "linger", "overdraft") else rule.kind
     keys = ("each", "each_host", "together") if kind == "limit" else ()
-    return {kind: not rule.lend} | {key: getattr(rule, key) for key in (*keys, "hours", "lend")}
+    return {
+        kind: not rule.lend,
+        "version_rule": rule.version,
+        **{key: getattr(rule, key) for key in (*keys, "hours", "dates", "lend")},
+        **{name.split()[0]: True for name in rule.names if " " in name},
+    }

@@ -36,7 +36,17 @@ CHANGE_TRAITS = (
     *("new_license", "new_policy", "revoke", "user_list", "move_to_front", "restart", "failover"),
     *("drain", "clock"),
 )
-TRAITS = LICENSE_TRAITS + POLICY_TRAITS + REQUEST_TRAITS + CHANGE_TRAITS
+BASE_TRAITS = LICENSE_TRAITS + POLICY_TRAITS + REQUEST_TRAITS + CHANGE_TRAITS
+ATTRIBUTES = {
+    "project": ("dam", "bridge", ""),
+    "address": ("10.0.0.1", "10.0.0.2"),
+    "app": ("gui", "batch"),
+    "display": (":0", ":1", ""),
+}
+"""What a rule can match besides users and hosts. Rules name the first value."""
+TRAITS = (*BASE_TRAITS, *ATTRIBUTES, "dates", "version_rule", "in_advance", "resize", "retire")
+FIRST_FULL_SEED = 100_000
+"""Smaller seeds have only `BASE_TRAITS`, because tests rely on their exact configurations."""
 SITE_TRAITS = ("floor", "site_cap", "link")
 
 NEEDS = {
@@ -45,7 +55,9 @@ NEEDS = {
     **dict.fromkeys(("signer", "unbound", "max_ttl"), "proof"),
     **dict.fromkeys(("offline_limit", "no_write_off", "offline_rule"), "offline"),
     **dict.fromkeys(("lend", "priority", "overtake", "move_to_front"), "wait"),
-    **dict.fromkeys(("starts", "expires", "hours", "max_time"), "clock"),
+    **dict.fromkeys(("starts", "expires", "hours", "max_time", "dates", "in_advance"), "clock"),
+    "resize": "booking",
+    "version_rule": "version",
     "share_limit": "share",
     "min_idle": "idle",
     "overdraft_rule": "overdraft",
@@ -67,7 +79,7 @@ class Configuration:
 def generate(seed):
     """Return the configuration for a seed."""
     source = random.Random(seed)
-    generator = Generator(source, choose_traits(source))
+    generator = Generator(source, choose_traits(source, seed))
     operations = [v.InstallLicense(0, generator.make_license()), generator.install_policy()]
     operations += [generator.make_operation() for _ in range(OPERATIONS)]
     return Configuration(seed, source.choice((1, 3, 3)), tuple(operations))
@@ -76,7 +88,8 @@ def generate(seed):
 def generate_with_sites(seed):
     """Return the configuration of a parent and two sites. In one of eight, a pool has 3 servers."""
     source = random.Random(f"sites {seed}")
-    traits = choose_traits(source) | {each for each in SITE_TRAITS if source.random() < 0.4}
+    traits = choose_traits(source, seed)
+    traits |= {each for each in SITE_TRAITS if source.random() < 0.4}
     generator = SiteGenerator(source, traits)
     operations = [v.InstallLicense(0, generator.make_license()), generator.install_policy()]
     operations += [generator.set_limits(name) for name in SITES]
@@ -85,10 +98,11 @@ def generate_with_sites(seed):
     return Configuration(seed, servers, tuple(operations), site_servers=tuple(others))
 
 
-def choose_traits(source):
+def choose_traits(source, seed):
+    offered = TRAITS if seed >= FIRST_FULL_SEED else BASE_TRAITS
     density = source.choice((0.1, 0.2, 0.3, 0.5))
     central = ("version", "edition", "count", "booking", "renewal", "new_license")
-    traits = {each for each in TRAITS if source.random() < density + 0.25 * (each in central)}
+    traits = {each for each in offered if source.random() < density + 0.25 * (each in central)}
     for trait, needed in NEEDS.items():
         if trait in traits:
             traits.add(needed)
@@ -118,6 +132,11 @@ class Generator:
         self._clients = [
             Client(user, self.pick(*HOSTS), self.pick("", ":0", ":0"))
             for user in ("ann", *USERS[: self.pick(2, 3, 4)])
+        ]
+        self._attributes = [each for each in ATTRIBUTES if each in traits]
+        self._clients = [
+            replace(client, **{each: self.pick(*ATTRIBUTES[each]) for each in self._attributes})
+            for client in self._clients
         ]
 
     def pick(self, *choices):
@@ -233,13 +252,18 @@ class Generator:
     def make_policy(self):
         traits = [trait for trait in POLICY_TRAITS if self.uses(trait, 0.7)]
         traits += [trait for trait in ("each", "together", "reserve") if self.uses(trait, 0.2)]
+        traits += ["version_rule"] * self.uses("version_rule", 0.7)
         self.random.shuffle(traits)
         return tuple(rule for trait in traits for rule in self._make_rules(trait))
 
     def _make_rules(self, trait):
         feature, number = self._pick_feature(), self.pick(1, 2, 2, 3)
         some = self.pick(("ann",), ("bob",), ("cy",), ("ann", "bob"), ("ws2",))
+        if self._attributes and self.random.random() < 0.6:
+            some = self.pick(*((f"{each} {ATTRIBUTES[each][0]}",) for each in self._attributes))
         most = self.pick((), (), some)
+        today = self.hour // 24
+        dates = self.pick((today, today), (today + 1, today + 2)) if self.uses("dates") else None
         hours = self.pick((6, 18), (0, 11), (14, 23))
         schedule = hours if self.uses("hours", 0.3) else None
         match trait:
@@ -250,11 +274,15 @@ class Generator:
                 return [Rule("deny", feature, some, hours=hours)]
             case "each" | "each_host" | "together":
                 exempt = self.pick("", "", "bob")
-                return [Rule("limit", feature, most, exempt, schedule, **{trait: number})]
+                return [
+                    Rule("limit", feature, most, exempt, schedule, dates=dates, **{trait: number})
+                ]
             case "reserve":
                 version = 2 if self.uses("version", 0.2) else None
-                seats = self.pick(1, 1, 2)
-                return [Rule("reserve", feature, some, "", schedule, seats=seats, version=version)]
+                keys = {"seats": self.pick(1, 1, 2), "version": version, "dates": dates}
+                return [Rule("reserve", feature, some, "", schedule, **keys)]
+            case "version_rule":
+                return [Rule("reserve", "cad", some, seats=1, version=self.pick(2, 2, 3))]
             case "lend":
                 return [Rule("reserve", feature, some, seats=1, lend=True)]
             case "priority":
@@ -279,8 +307,8 @@ class Generator:
 
     # Requests.
 
-    def make_request(self, kind=v.Checkout):
-        features, more = [self._pick_feature()], {}
+    def make_request(self, kind=v.Checkout, **more):
+        features = [self._pick_feature()]
         others = [each for each in self.features if each not in features]
         if kind is not v.TakeOffline and self.uses("multi", 0.3):
             features.append(self.pick(*others))
@@ -289,7 +317,7 @@ class Generator:
                 more["alternatives"] = (self.pick(*others),)
             if self.uses("instead_of", 0.25):
                 more["instead_of"] = self.random.randrange(60)
-        if kind is not v.Book:
+        if not issubclass(kind, v.Book):
             more["version"] = self.pick(1, 1, 2, 2, 2, 3) if self.uses("version", 0.7) else 0
             more["edition"] = self.pick("basic", "pro") if self.uses("edition", 0.4) else ""
         if kind is v.Checkout:
@@ -309,7 +337,8 @@ class Generator:
         )
 
     def _pick_count(self, kind):
-        return self.pick(1, 2, 2, 3) if kind is v.Book or self.uses("count", 0.4) else 1
+        is_job = kind in (v.Book, v.BookInAdvance)
+        return self.pick(1, 2, 2, 3) if is_job or self.uses("count", 0.4) else 1
 
     def _pick_duration(self):
         """The clock moves in multiples of 8 hours, so it never stops right at one of these ends."""
@@ -329,6 +358,10 @@ class Generator:
             ("offline", 0.7, lambda: v.WriteOff(at, target)),
             ("booking", 3, lambda: self.make_request(v.Book)),
             ("booking", 1, lambda: v.GiveBack(at, target)),
+            ("in_advance", 3, self._book_in_advance),
+            ("resize", 3, lambda: self.make_request(v.Enlarge, booking=target)),
+            ("resize", 2, lambda: v.Reduce(at, target, self._pick_feature())),
+            ("retire", 2, lambda: v.Retire(at, self.pick(*self.counted), self.pick(1, 1, 2, -1))),
             ("renewal", 3, lambda: v.Renew(at, target, self._pick_duration())),
             ("wait", 1, lambda: v.Withdraw(at, target)),
             ("move_to_front", 2, lambda: v.MoveToFront(at, target)),
@@ -350,6 +383,10 @@ class Generator:
         offered = [entry for entry in menu if entry[0] is None or entry[0] in self.traits]
         _, weights, makers = zip(*offered, strict=True)
         return self.random.choices(makers, weights)[0]()
+
+    def _book_in_advance(self):
+        request = self.make_request(v.BookInAdvance, delay_hours=self.pick(4, 4, 12))
+        return replace(request, waits=True)
 
     def _set_clock_forward(self):
         hours = self.pick(8, 16, 24, 48)

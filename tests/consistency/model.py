@@ -8,7 +8,7 @@ end in, and raises `Disagreement` when there is none.
 from itertools import product, takewhile
 from math import inf
 
-from consistency import admission, responses, sites, sold
+from consistency import admission, bookings, responses, sites, sold
 from consistency import vocabulary as v
 from consistency.responses import keep_possible, require
 from consistency.state import NamedUser, State, Timer
@@ -32,6 +32,7 @@ class Model:
             if early:
                 states = _explain(states[0], events[:early], end_s, were_blocked, is_final=False)
             states = keep_possible(states, lambda each: [apply(each, operation, result, end_s)])
+            states = [bookings.note_stalled_plans(each, end_s) for each in states]
             return keep_possible(states, lambda s: _explain(s, events[early:], end_s, were_blocked))
 
         # New rules take a moment to apply, in which a timer may free seats under the old ones.
@@ -49,7 +50,7 @@ class Model:
 def _explain(state, events, end_s, were_blocked, is_final=True):
     """Return the settled states that some order of the events and the due timers leads to."""
     settled, failures, seen = [], [], set()
-    todo = [(state, tuple(events))]
+    todo, held = [(state, tuple(events))], len(state.holdings)
     while todo:
         if (node := todo.pop()) in seen:
             continue
@@ -61,18 +62,20 @@ def _explain(state, events, end_s, were_blocked, is_final=True):
             todo.append((overdue[0], rest))  # Without events between them, any order will do.
             continue
         todo += [(after, rest) for _, after in timers]
+        # A timer can free seats after the pool has tried a new request's better alternatives.
+        hindered = were_blocked | {
+            each for each in state.pending if not each.waits and len(state.holdings) < held
+        }
         for event in rest or [None]:
             try:
                 if event:
                     others = tuple(each for each in rest if each is not event)
-                    todo += [
-                        (after, others) for after in _accept(state, event, end_s, were_blocked)
-                    ]
+                    todo += [(after, others) for after in _accept(state, event, end_s, hindered)]
                 elif not is_final:
                     settled.append(state)
                 else:
                     _check_settled(state)
-                    settled.append(state)
+                    settled.append(bookings.note_stalled_plans(state, end_s))
             except Disagreement as failure:
                 failures.append((len(rest), failure))
     if not settled:
@@ -99,6 +102,12 @@ def apply(state, operation, result, end_s):
     if isinstance(operation, RULE_CHANGES):
         state = replace(state, outdated_requests=frozenset(state.pending))
     match operation:
+        case v.BookInAdvance():
+            return bookings.add_plan(state, operation, result)
+        case v.Reduce():
+            return bookings.reduce(state, operation, result, is_done)
+        case v.Retire():
+            return _retire(state, operation.feature, operation.seats, is_done)
         case v.Request():
             return replace(state, pending=(*state.pending, operation))
         case v.Renew():
@@ -122,6 +131,7 @@ def apply(state, operation, result, end_s):
         case v.GiveBack():
             for holding, _ in held:
                 state = _end(state, holding)
+            state = state.without_request(operation.target)
         case v.Abandon():
             timeout = Timer(state.now_s + 25, end_s + TTL_S + SLACK_S)
             for holding, holder in held:
@@ -138,10 +148,10 @@ def apply(state, operation, result, end_s):
         case v.InstallLicense():
             state = _note_new_codes(state, replace(state, license=operation.codes))
         case v.InstallPolicy():
-            state = _unsettle_linger(replace(state, policy=operation.rules))
+            state = _note_new_policy(state, operation.rules)
         case v.SetClockForward():
             state = _note_new_codes(state, replace(state, hour=state.hour + operation.hours))
-            state = _unsettle_linger(state, is_later=True)
+            state = bookings.start_plans(_unsettle_linger(state, is_later=True))
         case v.Outage():
             state = _note_outage(state, operation, end_s)
         case v.SetLimits(name=name, floor=floor, cap=cap, lease_hours=hours):
@@ -151,7 +161,9 @@ def apply(state, operation, result, end_s):
 
 def reconnect(state, island):
     """Return the state after a site's link has returned, with the parent's license and policy."""
-    current = replace(island, license=state.license, policy=state.policy)
+    current = replace(island, license=state.license)
+    if island.policy != state.policy:
+        current = _note_new_policy(current, state.policy)
     for holding in _unsettle_linger(_note_new_codes(island, current)).holdings:
         state = state.swap(None, holding)
     return sites.update_site(state, island.island, is_cut_off=False, lease=(), kept=())
@@ -200,7 +212,13 @@ def _list_linger_times(state, holding, claim):
     codes = _list_governing_codes(state, holding)
     rule = state.first_rule("linger", claim)
     times_s = [max(code.linger_s, rule.time_s if rule else 0) for code in codes]
-    return times_s + [0] * bool(holding.is_outdated or holding.request.job)
+    may_not = holding.is_outdated or holding.request.job or (rule and holding.may_escape(rule))
+    return times_s + [0] * bool(may_not)
+
+
+def _note_new_policy(state, rules):
+    holdings = tuple(replace(each, predates_policy=each.is_checkout) for each in state.holdings)
+    return _unsettle_linger(replace(state, policy=rules, holdings=holdings))
 
 
 def _note_new_codes(before, state):
@@ -238,9 +256,8 @@ def _note_outage(state, operation, end_s):
 
 
 def _release(state, holding, holder, is_done):
-    is_allowed = state.first_rule(
-        "self_release", replace(holding.claim, client=holder.request.client)
-    )
+    client = replace(holder.request.client, project="", display="")  # See reclaiming.rst.
+    is_allowed = state.first_rule("self_release", replace(holding.claim, client=client))
     if is_done:
         require(is_allowed and not holding.job, "released against the policy", holding)
         return _update_holders(state, holding, holding.holders, doom="released")
@@ -261,6 +278,13 @@ def _write_off(state, holding, is_done):
     is_protected = holding.is_outdated or any(code.no_write_off for code in codes)
     require(is_protected, "write-off refused", holding)
     return state
+
+
+def _retire(state, feature, seats, is_done):
+    allowed, left = state.count_allowed(feature), state.capacity(feature) - seats
+    require(is_done == (0 <= left <= allowed < inf), "wrong response to a retirement", is_done)
+    retired = dict(state.retired) | {feature: allowed - left}
+    return replace(state, retired=tuple(sorted(retired.items()))) if is_done else state
 
 
 def _add_user(state, feature, name, is_done):
@@ -342,11 +366,14 @@ def _find_reassignment_hour(state, user):
 def _accept(state, event, end_s, were_blocked):
     """Return the states that an event can lead to."""
     if isinstance(event, v.Granted | v.Denied):
-        (request,) = (each for each in state.pending if each.id == event.id)
+        request = next((each for each in state.pending if each.id == event.id), None)
+        require(request, "a booking started too early", event)
         if isinstance(event, v.Denied):
             responses.check_denial(state, request, event)
             return [state.without_request(request.id)]
         states = responses.accept_grant(state, request, event, were_blocked)
+        if isinstance(request, v.Enlarge):
+            states = [bookings.merge_added_seats(each, request) for each in states]
         # A seat that was paid with other units is not taken over but checked in, so it may linger.
         paid = {each.paid_with or each.feature for each in event.seats}
         for old, _ in state.kept_by(request.instead_of):
@@ -398,10 +425,10 @@ def _list_losses(state, holding, holder):
         yield holder.doom, True
     if sites.may_be_excess(state, holding):
         yield "no_seats", False
-    if holder.is_idle and state.first_rule("idle", claim):
+    if holder.is_idle and (rule := state.first_rule("idle", claim)):
         allows = [code.min_idle_s <= v.IDLE_S for code in _list_governing_codes(state, holding)]
         if any(allows) or holding.is_outdated:
-            yield "idle", all(allows) and not holding.request.job
+            yield "idle", all(allows) and not (holding.request.job or holding.may_escape(rule))
     rule = state.first_rule("max_time", claim)
     if rule and not holding.job and (state.hour - holder.since_hour) * 3600 >= rule.time_s:
         # Under a newer rule, the program first gets a warning period.

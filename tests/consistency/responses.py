@@ -92,7 +92,7 @@ def check_denial(state, request, denial):
     names |= {code.paid_with for code in state.license if code.feature in names} - {""}
     require(any(name in denial.detail for name in names), "wrong feature", f"{denial}, not {names}")
     if request.waits and not any(each.cause in FINAL_CAUSES for each in fitting):
-        require(_may_never_fit(state, request), "denied instead of waiting", denial)
+        require(may_never_fit(state, request), "denied instead of waiting", denial)
 
 
 def may_refer(state, request):
@@ -120,7 +120,7 @@ def _check_stays_at_site(state, request, excuses):
         require(find_excuses(state, moved), "not referred to the parent", request)
 
 
-def _may_never_fit(state, request):
+def may_never_fit(state, request):
     """Return whether a request could be denied even if nobody else held any seats."""
     own_booking = tuple(holding for holding, _ in state.held_by(request.job))
     return find_excuses(replace(state, holdings=own_booking), request, in_queue=False)
@@ -128,7 +128,8 @@ def _may_never_fit(state, request):
 
 def check_waiting(state, request):
     require(request.waits, "no response", request)
-    require(find_excuses(state, request), "left waiting for no reason", request)
+    has_reason = state.may_be_stalled(request) or find_excuses(state, request)
+    require(has_reason, "left waiting for no reason", request)
 
 
 # The queue (seats.rst).
@@ -158,19 +159,26 @@ def _check_queue(state, request, route):
         if route.booking or its.booking:
             competes = route.booking is its.booking
         else:
-            competes = not causes & NOT_COMPETING
+            competes = not (causes & NOT_COMPETING or _must_overtake(state, claim))
         competes |= "cap" in causes and its.claim.feature == claim.feature
         shares_limit = any(rule.matches(other.client) for rule in limits)
         yield from obstacle_if("queue", claim.feature, possible=competes or shares_limit)
         yield from obstacle_if("limit", claim.feature, possible=shares_limit)
 
 
+def _must_overtake(state, claim):
+    """`overtake` promises only the free seats of one server, so this needs a pool of one."""
+    rule = state.has_one_server and state.first_rule("overtake", claim)
+    return rule and (claim.count if rule.feature == claim.feature else claim.units) <= rule.seats
+
+
 def list_blocked(state):
     """Return the waiting requests that may be waiting for anything but free seats."""
-    return {
+    return ({each.request for each in state.plans} - set(state.pending)) | {
         request
         for request in state.pending
-        if any(each.cause != "seats" for each in find_excuses(state, request, in_queue=False))
+        if state.may_be_stalled(request)
+        or any(each.cause != "seats" for each in find_excuses(state, request, in_queue=False))
     }
 
 
@@ -203,7 +211,7 @@ def _list_overtaken(state, after, request, route, were_blocked):
                 )
                 and {each.cause for each in excuses} <= {"seats", "queue"}
                 and is_blocked(excuses)
-                and not _may_never_fit(state, other)
+                and not may_never_fit(state, other)
             )
         if is_harmed:
             yield other.id
@@ -264,10 +272,12 @@ def _accept_seats(state, request, part, seats, were_blocked):
         _check_proof(state, request, wanted, seats)
         overtaken = list(_list_overtaken(state, after, request, wanted, were_blocked))
         require(not overtaken, "served out of turn", f"{request.id} before {overtaken}")
-        if not request.waits and len(request.parts) == 1:
+        if not (request.waits or request in were_blocked) and len(request.parts) == 1:
             _check_preference(state, request, route, [r for its, r in routes if its < rank])
             _check_edition(state, request, wanted, seats)
-        if request.hours:
+        if plan := state.find_plan(request):
+            require(seats.until == plan.until_hour, "an advance booking's end has moved", seats)
+        elif request.hours:
             (holding,) = (h for h, _ in after.held_by(request.id) if h.claim is route.claim)
             check_end(after, holding, request.hours)
         return [after]

@@ -13,6 +13,7 @@ from consistency.driver import Driver, make_pool
 from consistency.model import Model
 from consistency.responses import keep_possible, require
 from consistency.sold import charge
+from consistency.state import State
 from consistency.usage import UsageHistory
 from consistency.vocabulary import Disagreement
 from licraft.testing import run_virtual
@@ -46,7 +47,8 @@ class Run(logging.Handler):
 
     def __init__(self, configuration, all_views=False):
         super().__init__(logging.ERROR)
-        self.configuration, self.model = configuration, Model()
+        self.configuration = configuration
+        self.model = Model([State(has_one_server=configuration.servers == 1)])
         self.all_views, self.usage = all_views, UsageHistory()
         self.steps, self._exceptions, self._is_cleaning_up = [], [], False
         self.requests = self.open_requests = 0
@@ -224,7 +226,7 @@ class Run(logging.Handler):
     async def _end_all_sessions(self):
         await self._end_sessions(v.Withdraw, "waiting")
         await self._end_sessions(v.Checkin, "running")
-        await self._end_sessions(v.GiveBack, "offline", "booked")
+        await self._end_sessions(v.GiveBack, "offline", "booked", "planned")
         if timers := self._list_timers():
             end_s = max(timer.latest_s for timer in timers)
             await self._perform(v.Sleep(0, ceil(end_s - self.pool.now())))

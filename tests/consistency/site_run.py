@@ -77,6 +77,8 @@ class SiteRun(Run):
             return
         if isinstance(operation, v.PoolEvent):
             await self._withdraw_requests(operation.site)
+        if isinstance(operation, v.CutLink | v.RestoreLink):
+            await self._end_sessions(v.GiveBack, "planned")
         self.steps.append(step := Step(operation, driver.events, self._is_cleaning_up))
         if isinstance(operation, v.Request) and not self._is_cleaning_up:
             model = self.islands.get(operation.client.site, self.model)

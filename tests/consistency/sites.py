@@ -139,4 +139,5 @@ def split(state, name):
     state = update_site(state, name, is_cut_off=True)
     own = tuple(each for each in state.holdings if each.site == name)
     sites = (state.find_site(name),)
-    return state.without(own), replace(state, holdings=own, pending=(), sites=sites, island=name)
+    island = replace(state, holdings=own, pending=(), plans=(), sites=sites, island=name)
+    return state.without(own), island

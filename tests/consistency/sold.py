@@ -33,6 +33,8 @@ class Claim(Terse):
     levels_with: str = ""
     is_shared: bool = False
     offline_hours: float = 0
+    paid: float | None = None
+    """The units of a resized booking, which can differ from the price of its seats."""
 
     @property
     def counted(self):
@@ -42,6 +44,8 @@ class Claim(Terse):
     @property
     def units(self):
         """The seats of the counted feature that the claim would take alone."""
+        if self.paid is not None:
+            return self.paid
         return self.price.cost(self.count) if self.price else self.count
 
     @property

@@ -64,6 +64,11 @@ class Holding(Terse):
     """Whether the feature's valid codes have changed since the grant."""
     may_have_moved: bool = False
     """Whether it has been through a failover."""
+    predates_policy: bool = False
+    """Whether it was checked out before the current policy was installed."""
+
+    def may_escape(self, rule):
+        return self.predates_policy and rule.needs_origin
 
     @property
     def is_booking(self):
@@ -85,6 +90,21 @@ class Holding(Terse):
         who = "+".join(holder.request.id for holder in self.holders) or f"({self.request.id})"
         price = f" at {self.claim.price.id}" if self.claim.price else ""
         return f"{who}: {self.claim.count} {self.claim.feature}{price}"
+
+
+@value
+class Plan(Terse):
+    """An advance booking that has no seats yet. The requests `ahead` were made before it."""
+
+    request: Request
+    from_hour: int
+    ahead: frozenset[Request]
+    retry_s: float = -inf
+    """If it may have been denied for good, the time by which the pool has tried again."""
+
+    @property
+    def until_hour(self):
+        return self.from_hour + self.request.hours
 
 
 @value
@@ -136,6 +156,9 @@ class State:
     sites: tuple[Site, ...] = ()
     island: str = ""
     """If this is the state of a site whose link is down, its name."""
+    plans: tuple[Plan, ...] = ()
+    retired: tuple[tuple[str, int], ...] = ()
+    has_one_server: bool = False
 
     def __repr__(self):
         users = [f"{each.user} of {each.feature}" for each in self.named_users]
@@ -169,6 +192,10 @@ class State:
         if self.island:
             lease = self.find_site(self.island).lease
             return sum(seats for code, seats in lease if code.feature == feature)
+        return max(0, self.count_allowed(feature) - dict(self.retired).get(feature, 0))
+
+    def count_allowed(self, feature):
+        """Return the licensed seats, and the part of the overdraft that the policy allows."""
         codes = self.seat_codes(feature)
         allowed = [rule.seats for rule in self.rules("overdraft", feature)][:1]
         overdraft = min([sum(code.overdraft for code in codes), *allowed])
@@ -251,4 +278,18 @@ class State:
         return replace(self, named_users=tuple(filter(None, users)))
 
     def without_request(self, id):
-        return replace(self, pending=tuple(each for each in self.pending if each.id != id))
+        return replace(
+            self,
+            pending=tuple(each for each in self.pending if each.id != id),
+            plans=tuple(each for each in self.plans if each.request.id != id),
+        )
+
+    def find_plan(self, request):
+        return next((each for each in self.plans if each.request is request), None)
+
+    def may_be_stalled(self, request):
+        """Return whether an advance booking may be outside the queue, awaiting its next attempt."""
+        return any(each.request is request and self.now_s <= each.retry_s for each in self.plans)
+
+    def find_booked(self, id, feature):
+        return next((each for each, _ in self.held_by(id) if each.claim.feature == feature), None)

@@ -18,7 +18,35 @@ def install(*codes):
     return v.InstallLicense(0, codes)
 
 
+FARM = v.Client("cy", "ws1", address="10.0.0.1")
+
+
+def reserve_for_bob(version):
+    return v.InstallPolicy(0, (v.Rule("reserve", "cad", ("bob",), seats=1, version=version),))
+
+
 TRACES = {
+    "a reserved version keeps the seat of a newer code": (
+        1,
+        install(Code("a", "cad", 3, version=1), Code("b", "cad", 1, version=3)),
+        reserve_for_bob(version=2),
+        v.Checkout(0, "r1", ANN, {"cad": 1}, version=3),
+    ),
+    "a reserved version keeps the seat of a newer code if those of its own are taken": (
+        1,
+        install(*(Code(f"v{n}", "cad", 1, version=n) for n in (1, 2, 3))),
+        reserve_for_bob(version=2),
+        v.Checkout(0, "r1", ANN, {"cad": 1}, version=2),
+        v.Checkout(0, "r2", ANN, {"cad": 1}, version=3),
+    ),
+    "a seat lingers for an address after a checkin at a peer, and under a new license": (
+        3,
+        install(Code("a", "cad", 1)),
+        v.InstallPolicy(0, (v.Rule("linger", "cad", ("address 10.0.0.1",), time_s=15),)),
+        v.Checkout(0, "r1", FARM, {"cad": 1}),
+        v.Checkin(1, "r1"),
+        install(Code("a", "cad", 1), Code("b", "sim", 1)),
+    ),
     "a named place with a reseller's proof is not one of the vendor's": (
         1,
         install(
@@ -163,3 +191,69 @@ async def test_a_renewal_right_after_a_new_policy_obeys_its_lowest_limit(limits)
         denial = await driver.perform(v.Renew(0, "away", 98))
         assert isinstance(denial, v.Denied)
         assert denial.code == "limit_reached"
+
+
+async def play(driver, *operations):
+    for operation in operations:
+        await driver.perform(operation)
+        await driver.pool.advance(2.0)
+
+
+async def test_a_reserved_version_leaves_a_newer_seat_to_others_while_one_of_its_own_is_free():
+    async with make_pool(1, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(*(Code(f"v{n}", "cad", 1, version=n) for n in (1, 2, 3))),
+            reserve_for_bob(version=2),
+            v.Checkout(0, "r1", ANN, {"cad": 1}, version=3),
+            v.Checkout(0, "r2", BOB, {"cad": 1}, version=2),
+        )
+        assert len(driver.list_sessions("running")) == 2
+
+
+@pytest.mark.parametrize("share", [(), ("host",)], ids=["unshared", "shared"])
+async def test_a_forwarded_heartbeat_keeps_the_exemption_of_an_address(share):
+    rule = v.Rule("idle", "cad", exempt="address 10.0.0.1", time_s=3600)
+    async with make_pool(3, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(Code("a", "cad", 9, share=share)),
+            v.Checkout(0, "earlier", FARM, {"cad": 1}),
+            v.InstallPolicy(0, (rule,)),
+            v.Checkout(1, "exempt", FARM, {"cad": 1}),
+            v.Checkout(1, "office", v.replace(FARM, address="10.0.0.2"), {"cad": 1}),
+        )
+        for session in driver.sessions.values():
+            session.server, session.is_idle = pool.names[2], True
+        await driver.send_heartbeats()
+        assert [each.id for each in driver.events if isinstance(each, v.Lost)] == ["office"]
+
+
+async def test_a_leveled_request_keeps_its_turn_during_a_recount():
+    price = Code("b", "flow", inf, paid_with="cad", price=1, level=("user",))
+    async with make_pool(3, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(Code("a", "cad", 1), price),
+            v.Checkout(0, "running", FARM, {"cad": 1}),
+            v.Checkout(0, "early", ANN, {"flow": 1}, waits=True),
+            v.Checkout(0, "late", BOB, {"cad": 1}, waits=True),
+        )
+        await driver.perform(v.InstallPolicy(0, (v.Rule("limit", "flow", each=5),)))
+        await play(driver, v.Checkin(0, "running"))
+        assert [each.id for each in driver.events] == ["running", "early"]
+
+
+async def test_an_advance_booking_follows_a_new_price_without_a_long_pause():
+    seats = Code("a", "cad", 1), Code("b", "sim", 1)
+    async with make_pool(1, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(*seats, Code("c", "flow", inf, paid_with="cad", price=1)),
+            v.Checkout(0, "running", BOB, {"cad": 1}),
+            v.BookInAdvance(0, "job", ANN, {"flow": 1}, hours=10),
+            v.SetClockForward(0, 8),
+            install(*seats, Code("d", "flow", inf, paid_with="sim", price=1)),
+            v.Sleep(0, 2),
+        )
+        assert driver.sessions["job"].status == "booked"

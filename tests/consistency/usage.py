@@ -6,6 +6,7 @@ A peak must therefore lie between two bounds, which are equal for most features.
 
 from collections import Counter, defaultdict
 from datetime import UTC, datetime
+from math import inf
 from unittest.mock import patch
 
 import msgspec
@@ -95,7 +96,9 @@ class UsageHistory:
 
     def _check_denials(self, report):
         denials = [each for each in self._denials if self._is_logged(each)]
-        most = len(self._denials) + self._optional_denials
+        # No client sees how often the pool is denied the seats for an advance booking.
+        plans = [each for each in self._requests.values() if isinstance(each, v.BookInAdvance)]
+        most = inf if plans else len(self._denials) + self._optional_denials
         self._check_range("the number of denials is", report.denials.total, len(denials), most)
         for use in report.features:
             possible = [each for each in self._denials if each.cause == "named_users"]
@@ -104,11 +107,14 @@ class UsageHistory:
                 len({self._requests[each.id].client.user for each in some})
                 for some in (filter(self._is_logged, certain), possible)
             )
+            most += len(plans)
             found = use.named_users.turned_away if use.named_users else 0
             self._check_range("the people turned away are", found, least, most, use.feature)
 
     def _is_logged(self, denial):
-        return denial.code != "resend"
+        """A plan asks for no seats yet, and a job's repeated denials may count as one."""
+        is_optional = isinstance(self._requests[denial.id], v.BookInAdvance | v.Enlarge)
+        return denial.code != "resend" and not is_optional
 
 
 def _count_billed(state, feature):
@@ -132,10 +138,11 @@ def _count_in_passing(old, new, operation, feature):
         for state in (old, new)
     )
     ended = operation.target if isinstance(operation, v.GiveBack | v.WriteOff) else None
+    enlarged = operation.booking if isinstance(operation, v.Enlarge) else None
     claims = [
         each.claim
         for key, each in (before | after).items()
-        if key[0] != ended and not (each.is_booking and key in before)
+        if key[0] != ended and not (each.is_booking and key in before and key[0] != enlarged)
     ]
     return min(sold.charge(claims), max(old.capacity(feature), new.capacity(feature)))
 

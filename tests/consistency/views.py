@@ -336,7 +336,7 @@ async def _read_lmstat(reading):
     reading.listed["lmstat"] = set()
     for name, totals in re.findall(r"Users of (\w+): +\((.*)\)", text):
         numbers = [int(each) for each in re.findall(r"\d+", totals)] or [inf]
-        reading.add("lmstat", name, dict(zip(("licensed", "unavailable"), numbers, strict=False)))
+        reading.add("lmstat", name, dict(zip(("issued", "unavailable"), numbers, strict=False)))
 
 
 async def _read_free(reading):

@@ -111,9 +111,19 @@ class Client:
     display: str = ""
     site: str = PARENT
     """The pool that the client's request goes to."""
+    project: str = ""
+    address: str = ""
+    app: str = ""
 
     def __repr__(self):
-        return f"{self.user}@{self.host}{self.display}" + f" in {self.site}" * bool(self.site)
+        name = f"{self.user}@{self.host}{self.display}"
+        parts = name, self.project, self.address, self.app, self.site and f"in {self.site}"
+        return " ".join(filter(None, parts))
+
+    def is_called(self, name):
+        """Return whether an entry of a rule, such as `ann` or `project dam`, means this client."""
+        attribute, _, given = name.rpartition(" ")
+        return getattr(self, attribute) == given if attribute else name in (self.user, self.host)
 
     def group(self, attributes):
         """Return the client's sharing or leveling group, or None if an attribute is missing."""
@@ -123,7 +133,7 @@ class Client:
 
 @entity
 class Rule(Terse):
-    """A policy rule (policies.rst) for the users and hosts in `names`, or else for everyone."""
+    """A policy rule (policies.rst) for the clients in `names`, or else for everyone."""
 
     kind: str
     feature: str
@@ -139,6 +149,12 @@ class Rule(Terse):
     lend: bool | None = None
     place: int | None = None
     time_s: int | None = None
+    dates: tuple[int, int] | None = None
+
+    @property
+    def needs_origin(self):
+        """Whether the rule may fail to match the checkouts that are older than its policy."""
+        return any(name.startswith(("project ", "display ", "address ")) for name in self.names)
 
     @property
     def is_company_wide(self):
@@ -150,10 +166,12 @@ class Rule(Terse):
     def matches(self, client):
         if client.site and self.is_company_wide:
             return False
-        is_named = not self.names or client.user in self.names or client.host in self.names
-        return is_named and client.user != self.exempt
+        is_named = not self.names or any(map(client.is_called, self.names))
+        return is_named and not (self.exempt and client.is_called(self.exempt))
 
     def applies_at(self, hour):
+        if self.dates and not self.dates[0] <= hour // 24 <= self.dates[1]:
+            return False
         return not self.hours or self.hours[0] <= hour % 24 < self.hours[1]
 
 
@@ -198,6 +216,20 @@ class TakeOffline(Request):
 
 class Book(Request):
     """Seats for the steps of a batch job."""
+
+
+@entity
+class BookInAdvance(Book):
+    """A booking whose `hours` begin later. It then waits for its seats."""
+
+    delay_hours: int = 4
+
+
+@entity
+class Enlarge(Book):
+    """More seats for an earlier `booking`."""
+
+    booking: str | int = ""
 
 
 @entity
@@ -260,6 +292,21 @@ class Renew(Followup):
     """An offline seat or a booking is to last for `hours` from now."""
 
     hours: int
+
+
+@entity
+class Reduce(Followup):
+    """A booking gives up one seat of a feature."""
+
+    feature: str
+
+
+@entity
+class Retire(Operation):
+    """An administrator takes seats out of service, or puts them back if `seats` is negative."""
+
+    feature: str
+    seats: int
 
 
 @entity

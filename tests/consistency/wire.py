@@ -13,7 +13,7 @@ from consistency import vocabulary as v
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import VendorPrivateKey, public_key_from_hex
 from licraft.offline.ticket import parse_ticket
-from licraft.schema.bookings import BookingRequest, BookingView
+from licraft.schema.bookings import BookingChange, BookingRequest, BookingView
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest, OfflineSeat
 from licraft.testing.clock import WALL_S
@@ -101,6 +101,8 @@ def _write_rule(rule):
         "for": ", ".join(names) or "everyone",
         "except": rule.exempt or None,
         "hours": rule.hours and "{}:00-{}:00".format(*rule.hours),
+        "from": rule.dates and str(_to_date(rule.dates[0])),
+        "until": rule.dates and str(_to_date(rule.dates[1])),
         "time": rule.time_s and f"{rule.time_s}s",
         **{key: getattr(rule, key) for key in plain},
     }
@@ -116,7 +118,8 @@ def make_nonce(request):
 def write_request(request, old_token=UNSET, retry=UNSET):
     """Return the body of a request. `old_token` belongs to the checkout in its `instead_of`."""
     who = request.client
-    client = ClientInfo(f"client-{request.id}", who.user, who.host, display=who.display or UNSET)
+    optional = {"display": who.display or UNSET, "project": who.project or UNSET}
+    client = ClientInfo(f"client-{request.id}", who.user, who.host, app=who.app, **optional)
     common = {"id": request.id, "client": client}
     wait, seconds = WAIT_S * request.waits, request.hours * 3600.0
     if isinstance(request, v.Book):
@@ -134,6 +137,24 @@ def write_request(request, old_token=UNSET, retry=UNSET):
     return CheckoutRequest(feature, count, instead_of=old_token, retry=retry, **common)
 
 
+def write_resize(request, booking, changes):
+    """Return the body that changes the seats of `booking` by the given amounts."""
+    seats = {each.name: each.count for each in booking.features}
+    features = {name: seats.get(name, 0) + change for name, change in changes.items()}
+    return BookingChange(features, client=write_request(request).client)
+
+
+def read_enlargement(request, before, after):
+    """Return the grant of the seats that a booking has gained."""
+    paid = {each.feature: each.units for each in read_grant(request, before, {}).seats}
+    seats = [
+        v.replace(each, units=each.units - paid.get(each.feature, 0))
+        for each in read_grant(request, after, {}).seats
+        if each.feature in request.parts
+    ]
+    return v.Granted(request.id, tuple(seats))
+
+
 def list_checkouts(response):
     return getattr(response, "authorizations", [response])
 
@@ -149,7 +170,8 @@ def read_grant(request, response, codes):
     """Return what a successful response says. `codes` maps signed texts to their codes."""
     if isinstance(response, BookingView):
         until = _to_hour(response.until)
-        seats = [v.Seats(each.name, until=until, **_read_paid(each)) for each in response.features]
+        features = sorted(response.features, key=lambda each: each.name)
+        seats = [v.Seats(each.name, until=until, **_read_paid(each)) for each in features]
     elif isinstance(response, OfflineSeat):
         ticket = parse_ticket(response.ticket)[0]
         more = {"proof": codes.get(ticket.code), "until": _to_hour(response.until)}

@@ -52,6 +52,7 @@ class Program(SimulatedTransport):
             asked.client.user,
             asked.client.host,
             display=asked.client.display or None,
+            project=asked.client.project or None,
             client_id=f"client-{asked.id}",
             vendor_key=public_text(wire.signing_key(asked.proof).public) if asked.proof else None,
         )

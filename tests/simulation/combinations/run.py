@@ -145,7 +145,7 @@ def generate_operations(seed):
     Changes and unlicensed requests become rarer, so that more requests compete for seats.
     """
     source = random.Random(seed)
-    traits = choose_traits(source)
+    traits = choose_traits(source, seed)
     generator = Generator(source, traits)
     yield v.InstallLicense(0, generator.make_license())
     yield generator.install_policy()
@@ -239,6 +239,9 @@ async def _check_out_everything(workload):
     if any(code.named_users for code in codes):
         codes = tuple(v.replace(code, named_users=0) for code in codes)
         await workload.perform(v.InstallLicense(0, codes))
+    for name, seats in list(pool.server(pool.leader).state.table.features.items()):
+        if retired := min(seats.retired, sold.count_seats(sold.seat_codes(codes, name))):
+            await workload.perform(v.Retire(0, name, -retired))
     index = pool.log.index
     await pool.until(lambda: all(pool.engine(name).applied >= index for name in pool.names))
     wishes = []

@@ -6,11 +6,12 @@ from functools import partial
 
 from consistency import sold, wire
 from consistency import vocabulary as v
-from consistency.driver import TARGETS
+from consistency.driver import TARGETS, pick_feature
 from consistency.vocabulary import replace
 
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingChange
+from licraft.schema.features import AllocationsRequest
 from licraft.schema.named_users import NamedUserRequest
 from licraft.schema.offline import OfflineRenewal, OfflineReturn
 from licraft.schema.policies import PolicyRequest
@@ -22,6 +23,8 @@ from simulation.injection.network import NoAnswer
 from simulation.liveness import Liveness
 
 _OUTAGES = {v.Restart: "restart", v.Failover: "absent", v.Drain: "drain"}
+_START_S = 3.0
+"""When an advance booking's owner looks whether it has its seats."""
 
 
 @dataclass
@@ -32,6 +35,10 @@ class PoolHeld:
     status: str = "requested"
     stays_until_s: float = 0.0
     ticket: object = None
+    response: object = None
+    sent_s: float = 0.0
+    is_resized: bool = False
+    """A booking changes only once more, because a late duplicate could undo a later change."""
     holdings: list[Holding] = field(default_factory=list)
 
 
@@ -104,7 +111,9 @@ class Workload:
     # Operations.
 
     async def perform(self, operation):
-        if isinstance(operation, v.Request):
+        if isinstance(operation, v.Enlarge):
+            await self._enlarge(operation)
+        elif isinstance(operation, v.Request):
             await self._request(operation)
         elif not isinstance(operation, v.Followup):
             self.trace.tell("admin", str(operation))
@@ -152,14 +161,47 @@ class Workload:
             await self._hold(self.sessions[asked.id])
 
     async def _hold(self, session):
-        asked, sent_s = session.asked, self.pool.now()
+        asked, session.sent_s = session.asked, self.pool.now()
         body, is_booking = wire.write_request(asked), isinstance(asked, v.Book)
         if is_booking:
             body.wait = WAIT_S * asked.waits
+        if isinstance(asked, v.BookInAdvance):
+            body.begins = wire.write_time(self.hour + asked.delay_hours)
         response = await self.call(asked, "book" if is_booking else "take_offline", body)
         if isinstance(response, Problem):
             self.note_denial(asked, response.code, response.detail)
+        elif isinstance(asked, v.BookInAdvance):
+            session.status = "planned"
+        else:
+            self._note_held(session, response)
+
+    async def _note_started_bookings(self, operation):
+        await asyncio.sleep(_START_S)
+        for view in getattr(await self.call(operation, "bookings"), "bookings", ()):
+            session = self.sessions[view.id]
+            if (session.status, view.state) == ("planned", "booked"):
+                self._note_held(session, view)
+
+    async def _enlarge(self, asked):
+        job, sent_s = self._pick(asked.booking, {"booked"}), self.pool.now()
+        if not job or job.is_resized:
             return
+        asked = replace(asked, client=job.asked.client)
+        response = await self._resize(asked, job, asked.parts)
+        if isinstance(response, Problem):
+            self.note_denial(asked, response.code, response.detail)
+            return
+        for seats in wire.read_enlargement(asked, job.response, response).seats:
+            id = f"{asked.id}/{seats.feature}"
+            self.note_grant(Holding(id, asked, seats, sent_s, partial(self._is_held, job)))
+
+    async def _resize(self, operation, job, changes):
+        job.is_resized, change = True, wire.write_resize(job.asked, job.response, changes)
+        return await self.call(operation, "change_booking", job.asked.id, change)
+
+    def _note_held(self, session, response):
+        asked, sent_s, session.response = session.asked, session.sent_s, response
+        is_booking = isinstance(asked, v.Book)
         session.status = "booked" if is_booking else "offline"
         session.ticket = None if is_booking else parse_ticket(response.ticket)[0]
         for seats in wire.read_grant(asked, response, self.codes).seats:
@@ -196,7 +238,11 @@ class Workload:
                     await call("end_booking", asked.id)
                 elif isinstance(operation, v.GiveBack) or await call("write_off", asked.id):
                     await call("return_offline", asked.id, OfflineReturn(session.ticket.key))
-            case v.Renew():
+            case v.Reduce() if not session.is_resized:
+                feature = pick_feature(session.response, operation)
+                self.checker.freed_ids.add(f"{asked.id}/{feature}")
+                await self._resize(operation, session, {feature: -1})
+            case v.Renew() if not session.is_resized:
                 await self._renew(operation, session)
 
     async def _renew(self, operation, session):
@@ -247,5 +293,10 @@ class Workload:
                 self.hour += operation.hours
                 for clock in self.pool.clocks.values():
                     clock.set_wall(clock.wall() + operation.hours * 3600)
+                if any(each.status == "planned" for each in self.sessions.values()):
+                    await self._note_started_bookings(operation)
+            case v.Retire(feature=feature, seats=seats):
+                change = AllocationsRequest(-seats)
+                await call("admin.change_handlers.add_or_retire_seats", feature, change)
             case v.Outage():
                 await self.faults.inject(_OUTAGES[type(operation)])
