@@ -454,7 +454,7 @@ def _check_reuse(state, request, route):
             and all(code.share and claim.is_covered_by(code) for code in seat.codes)
             and all(_may_share(code, request, seat) for code in codes if code.share)
             and seat.codes <= codes_with_a_place(state, claim)
-            and not _may_need_newer_place(state, claim, seat)
+            and not _may_need_other_place(state, claim, seat)
             and not (claim.prover and len({code.prover for code in codes}) > 1)
             and not _may_span_two_proofs(claim, seat)
         )
@@ -468,12 +468,15 @@ def _may_span_two_proofs(claim, seat):
     return is_first_proof and claim.count > 1 and len({code.terms for code in seat.codes}) > 1
 
 
-def _may_need_newer_place(state, claim, seat):
-    """The place for a newer version goes only to a user who runs it (named-users.rst)."""
+def _may_need_other_place(state, claim, seat):
+    """Nobody takes a place of another version or edition just to share a seat (licenses.rst)."""
     is_new_user = all(client.user != claim.client.user for client in seat.clients)
-    oldest = min((code.version for code in sold.usable_codes(state.codes, claim)), default=inf)
-    is_newer = any(code.version > oldest for code in seat.codes)
-    return state.count_places(claim.counted) and is_new_user and is_newer
+    differs = any(
+        its.version > other.version or its.options != other.options
+        for its in seat.codes
+        for other in sold.usable_codes(state.codes, claim)
+    )
+    return state.count_places(claim.counted) and is_new_user and differs
 
 
 def has_unknown_sharers(holding):
