@@ -109,7 +109,11 @@ class Run(logging.Handler):
         result = await driver.perform(operation)
         try:
             await self._settle(MOMENT_S if self._is_immediate(operation) else SETTLE_S)
-            self.model.states = await self._explain(operation, result)
+            states = await self._explain(operation, result)
+            if _count_dead(states) < _count_dead(before) and states[0].policy:
+                await self._settle(SETTLE_S)  # A quota is freed a moment after its seat's timeout.
+                states = await self._explain(operation, result)
+            self.model.states = states
         finally:
             step.observed, driver.events = [result] * bool(result) + driver.events, []
         self.usage.record(step, self.model.states)
@@ -265,6 +269,10 @@ class Run(logging.Handler):
         options = f"--seeds {self.configuration.seed}" + " --all-views" * self.all_views
         options += " --sites" * bool(at_sites)
         return "\n".join([*lines, f"replay: python -m tests.consistency {options}"])
+
+
+def _count_dead(states):
+    return sum(bool(each.timeout) for holding in states[0].holdings for each in holding.holders)
 
 
 def _count_ways(state, request):
