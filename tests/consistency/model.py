@@ -225,11 +225,21 @@ def _note_new_codes(before, state):
     changed = {code.feature for code in set(before.codes) ^ set(state.codes)}
     for holding in state.holdings:
         if changed & {holding.claim.feature, holding.claim.counted}:
-            state = state.swap(holding, replace(holding, is_outdated=True))
+            holders = holding.holders
+            is_shareable = any(code.share for code in state.seat_codes(holding.claim.feature))
+            if is_shareable and not all(code.share for code in holding.codes):
+                holders = tuple(_restart_timeout(state, each) for each in holders)
+            state = state.swap(holding, replace(holding, holders=holders, is_outdated=True))
     for user in state.named_users:
         if user.feature in changed:
             state = state.swap_user(user, replace(user, uses=frozenset()))
     return _unsettle_linger(state) if changed else state
+
+
+def _restart_timeout(state, holder):
+    """A program's own timeout starts when its seat becomes shareable (licenses.rst)."""
+    latest_s = state.now_s + TTL_S + 2 * SLACK_S
+    return replace(holder, timeout=holder.timeout and Timer(holder.timeout.earliest_s, latest_s))
 
 
 def _unsettle_linger(state, is_later=False):

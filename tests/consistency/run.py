@@ -110,7 +110,8 @@ class Run(logging.Handler):
         try:
             await self._settle(MOMENT_S if self._is_immediate(operation) else SETTLE_S)
             states = await self._explain(operation, result)
-            if _count_dead(states) < _count_dead(before) and states[0].policy:
+            gone = set(self._list_timers(before)) - set(self._list_timers(states))
+            if states[0].policy and any(each.earliest_s <= pool.now() for each in gone):
                 await self._settle(SETTLE_S)  # A quota is freed a moment after its seat's timeout.
                 states = await self._explain(operation, result)
             self.model.states = states
@@ -185,7 +186,7 @@ class Run(logging.Handler):
             for state in self.model.states
             for each in state.holdings
             if (each.lingers and each.claim.client.user == request.client.user)
-            or (each.claim.is_shared and any(code.share_limit < inf for code in each.codes))
+            or (each.claim.is_shared and any(code.share_limit < inf for code in state.codes))
         )
 
     def _is_immediate(self, operation):
@@ -269,10 +270,6 @@ class Run(logging.Handler):
         options = f"--seeds {self.configuration.seed}" + " --all-views" * self.all_views
         options += " --sites" * bool(at_sites)
         return "\n".join([*lines, f"replay: python -m tests.consistency {options}"])
-
-
-def _count_dead(states):
-    return sum(bool(each.timeout) for holding in states[0].holdings for each in holding.holders)
 
 
 def _count_ways(state, request):

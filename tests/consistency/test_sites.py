@@ -15,7 +15,11 @@ def play(seed):
     SiteRun(generate_with_sites(seed)).play()
 
 
-GATE_SEEDS = (*range(8, 30), 45394, 45420, 45757, 45863, 45955, 46376, 47171, 47847, 79728, 79929)
+GATE_SEEDS = (
+    *range(8, 30),
+    *range(100_000, 100_008),
+    *(45394, 45420, 45757, 45863, 45955, 46376, 47171, 47847, 79728, 79929),
+)
 
 
 @pytest.mark.parametrize(

@@ -26,6 +26,18 @@ def reserve_for_bob(version):
 
 
 TRACES = {
+    "a step pays in another way if its booked units are no longer licensed": (
+        1,
+        install(Code("a", "cad", 1), in_cad := Code("b", "flow", inf, paid_with="cad", price=1)),
+        v.Book(0, "job", ANN, {"flow": 1}, hours=10),
+        install(
+            Code("later", "cad", 1, starts=1),
+            in_cad,
+            Code("c", "sim", 1),
+            Code("d", "flow", inf, paid_with="sim", price=1),
+        ),
+        v.Checkout(0, "r1", ANN, {"flow": 1}, job="job"),
+    ),
     "a reserved version keeps the seat of a newer code": (
         1,
         install(Code("a", "cad", 3, version=1), Code("b", "cad", 1, version=3)),

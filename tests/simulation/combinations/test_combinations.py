@@ -107,8 +107,8 @@ def test_a_seed_is_the_same_run_again():
 
 
 def test_a_seed_begins_with_its_configuration_in_the_consistency_test():
-    expected = list(map(repr, generate(7).operations))
-    assert list(map(repr, generate_operations(7)))[: len(expected)] == expected
+    expected = list(map(repr, generate(100_007).operations))
+    assert list(map(repr, generate_operations(100_007)))[: len(expected)] == expected
 
 
 @pytest.mark.mutant

@@ -30,6 +30,7 @@ from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.wait_evaluator import list_needed_seats
+from licraft.server.checkout.eligibility.named_users import find_place
 from licraft.server.checkout.model.denial_helpers import suggest_remedy
 from licraft.server.checkout.model.grant_plan import DEFAULT_OPTIONS, GrantKind, GrantPlan
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -268,6 +269,8 @@ class CheckoutDryRun:
             plan = shared or self._admission.admit(request, who)
         if isinstance(plan, Problem):
             return _denied_result(request, plan)
+        if (denial := self._check_combined_places(request, client, plan)) is not None:
+            return _denied_result(request, denial)
         if not plan.needs_seats:
             return await self._simulate_seat_reuse(request, client, plan, seats)
         waiter = self._grants.wait_queue.create_waiter(
@@ -287,6 +290,19 @@ class CheckoutDryRun:
             return check
         use = self._list_use(request.feature, others)
         return await self._explain_shortage(waiter, request, seats, use, check, refusal)
+
+    def _check_combined_places(
+        self, request: SeatRequest, client: ClientInfo, plan: GrantPlan
+    ) -> Problem | None:
+        """Return a denial if the seats would combine codes, and the user cannot have each place."""
+        terms = self._wait_evaluator.quota_checker.predict_terms(request, plan)
+        if len(terms) < 2:
+            return None
+        selection = self._admission.code_selector.select_for_request(request)
+        place = find_place(
+            self._context.state, request.feature, client.user, selection, terms=terms
+        )
+        return place if isinstance(place, Problem) else None
 
     def _list_use(self, feature: str, peer_seats: dict[str, LendableSeats]) -> dict[str, int]:
         own = self._grants.ledger.in_use.get(feature, 0)

@@ -10,7 +10,7 @@ from itertools import islice
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses import named_places
-from licraft.core.licenses.license_terms import TermsDemand, parse_terms
+from licraft.core.licenses.license_terms import SeatsByTerms, TermsDemand, parse_terms
 from licraft.core.licenses.named_users import (
     NamedUserList,
     Place,
@@ -28,11 +28,17 @@ from licraft.server.license.code_selection import CodeSelection
 
 
 def find_place(
-    state: PoolState, feature: str, user: str, selection: CodeSelection | None, id: str = ""
+    state: PoolState,
+    feature: str,
+    user: str,
+    selection: CodeSelection | None,
+    id: str = "",
+    terms: SeatsByTerms = (),
 ) -> PlaceRequest | Problem | None:
     """Return the places that a user needs for a grant, a denial, or None if nobody needs any.
 
     The grant is from the codes in `selection`, or from those that the claim `id` already has.
+    A dry run has no claim, and passes the `terms` that it would get.
     Without a selection, as for a booking, a place of any class will do.
     """
     names = state.named_users.get(feature)
@@ -43,17 +49,17 @@ def find_place(
     if selection is None or not (names.classes and selection.groups):
         return PlaceRequest(feature, user_key(user, state.version))
     claim = state.quotas.claims.get(id)
-    keys = [key for key, _ in (claim.terms if claim else ()) if key in selection.by_key]
+    keys = [key for key, _ in (claim.terms if claim else terms) if key in selection.by_key]
     keys = keys or _list_usable_terms(names, feature, user, selection)[:1]
     request = _build_request(feature, user, selection, keys)
     if keys and named_places.has_room(names, request):
         return request
     code = selection.groups[0].code
-    terms = [f"version {code.version}"] if code.version else []
-    terms += [f"{name}={text}" for name, text in code.program_options.items()]
+    needs = [f"version {code.version}"] if code.version else []
+    needs += [f"{name}={text}" for name, text in code.program_options.items()]
     if selection.provable is not None and selection.provable.places != names.classes:
-        terms.append("a license proof")
-    summary = f"licensed to named users, and no place with {' and '.join(terms) or 'these terms'}"
+        needs.append("a license proof")
+    summary = f"licensed to named users, and no place with {' and '.join(needs) or 'these terms'}"
     summary += f" is free for {request.user}"
     return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary, cause=NAMED_USERS)
 

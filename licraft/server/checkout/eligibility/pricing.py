@@ -382,6 +382,9 @@ class Pricing:
             return [] if needs_price else [request_own_seats(client_request)]
         if own.provable is not None and not is_proved:
             return []  # Only the feature's own seats have a proof.
+        units = self._state.table.features.get(booked.feature)
+        if units is not None and units.status is not CodeStatus.VALID:
+            return []  # Another way to pay may still be licensed.
         return self._select_booked_prices(client_request, steps, booked, booked.product)
 
     def _list_steps_on_units(self, client_request: CheckoutRequest) -> list[SeatRequest]:

@@ -26,7 +26,12 @@ from licraft.core.counting.admission import (
     iter_quotas,
     list_free_terms,
 )
-from licraft.core.licenses.license_terms import TermsDemand, choose_terms, count_choosable_seats
+from licraft.core.licenses.license_terms import (
+    SeatsByTerms,
+    TermsDemand,
+    choose_terms,
+    count_choosable_seats,
+)
 from licraft.core.log.commands import TakeRight
 from licraft.core.seats.quota import QuotaState
 from licraft.policies.policy import QuotaDemand
@@ -175,6 +180,14 @@ class QuotaChecker:
             includes = tuple(part.client_request for part, _ in plan.earlier)
             request = structs.replace(request, count=short.needed, includes=includes)
         return self._quota_claimer.denials.explain(request, demand, short)
+
+    def predict_terms(self, request: SeatRequest, plan: GrantPlan) -> SeatsByTerms:
+        """Return the license terms that a request's claim would get now, if it needs any."""
+        if plan.demand is None or plan.demand.terms is None:
+            return ()
+        claim = self._quota_claimer.build_claim(request, plan.demand, plan.takeover.claim_ids)
+        free = self._list_free_terms(claim, Counter())
+        return choose_terms(free, claim.count, proved=claim.proofs is not None)
 
     def _find_demand(self, request: SeatRequest, plan: GrantPlan) -> QuotaDemand | None:
         state = self._replicated.state
