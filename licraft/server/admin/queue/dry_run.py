@@ -280,6 +280,8 @@ class CheckoutDryRun:
         can_fit = request.count <= self._admission.count_obtainable_seats(request.feature)
         if plan.demand is not None and is_blocked and can_fit:
             refusal = self._wait_evaluator.quota_checker.find_denial(request, plan)
+            if refusal is None and seats.is_unlimited:
+                refusal = deny_for_earlier_requests(request)
         if refusal is not None and refusal.code != DenialCode.NO_SEATS:
             return _denied_result(request, refusal)
         (needed,) = list_needed_seats([(request, plan)])
