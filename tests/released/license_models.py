@@ -107,7 +107,9 @@ def _write_pool(folder, pool, seats, paths):
     pool.wait_ready()
     wait_for((directory / "snapshot").exists, READY_S, "a snapshot")
     # The last grant dates the recording (see `data.recorded_at_s`).
-    pool.checkin("alpha", pool.checkout("alpha", "cad", wait=30)["token"])
+    granted = pool.checkout("alpha", "cad", wait=30)
+    assert granted.status == 201, granted.body
+    pool.checkin("alpha", granted["token"])
     listed = list_held(lambda path: pool.get("alpha", path).body, paths)
     data.keep_directory(pool, folder)
     (folder / "log.txt").write_text("\n".join(log) + "\n", "utf-8")
