@@ -447,6 +447,9 @@ def _check_reuse(state, request, route):
         yield from obstacle_if(
             "reuse", claim.feature, possible=not is_sure or has_unknown_sharers(old)
         )
+    if route.replaces and len(request.parts) > 1:
+        is_over = state.count_taken(claim.counted) > state.capacity(claim.counted)
+        yield from obstacle_if("seats", claim.feature, possible=is_over)
     if seat := route.joins:
         is_sure = (
             not (seat.is_outdated or seat.may_have_moved or seat.timeout or seat.request.job)
@@ -683,6 +686,8 @@ def _check_reservations(state, after, route):
     """A grant must leave enough free seats for the unused part of other users' reservations."""
     claim, counted = route.claim, route.claim.counted
     reservations = list_reservations(state, counted)
+    if route.booking and claim.version and any(rule.version for rule, _ in reservations):
+        return obstacle_if("reservation", claim.feature, possible=True)
     if route.joins or route.booking or state.island or not reservations:
         return []
     rules = [rule for rule, _ in reservations]
@@ -805,7 +810,8 @@ def check_standing(state, holding):
             holding.is_booking or price.cost(claim.count) <= claim.units
         ):
             count = claim.count if price.cost(claim.count) <= claim.units else 1
-            route = Route(replace(claim, price=price, count=count))
+            paid = claim.units if holding.is_booking else None
+            route = Route(replace(claim, price=price, count=count, paid=paid))
             found.append(find_obstacles(rest, holding.request, route))
     best = min(found, key=lambda each: (is_blocked(each), len(each)), default=None)
     if best is None:

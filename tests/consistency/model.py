@@ -28,6 +28,8 @@ class Model:
 
         def attempt(before, early):
             were_blocked = responses.list_blocked(before)
+            if isinstance(operation, v.GiveBack | v.WriteOff):
+                were_blocked |= responses.list_racing(before)
             states = [replace(before, now_s=start_s)]
             if early:
                 states = _explain(states[0], events[:early], end_s, were_blocked, is_final=False)

@@ -182,6 +182,12 @@ def list_blocked(state):
     }
 
 
+def list_racing(state):
+    """Return the waiters that accept different codes, and so race for a seat in the free pool."""
+    wishes = {(each.version, each.edition, each.proof) for each in state.pending}
+    return set(state.pending) if len(wishes) > 1 and not state.has_one_server else set()
+
+
 def _list_overtaken(state, after, request, route, were_blocked):
     """Yield the earlier requests that are waiting for the seats that a grant takes."""
     claim = route.claim
@@ -248,17 +254,18 @@ def may_grant(state, request, parts=None):
 def accept_grant(state, request, grant, were_blocked):
     """Return the states that a grant can lead to."""
     require(len(grant.seats) == len(request.parts), "granted in part", grant)
-    states = [state]
+    start, states = state, [state]
     for part, seats in zip(request.parts, grant.seats, strict=True):
 
         def accept(state, part=part, seats=seats):
-            return _accept_seats(state, request, part, seats, were_blocked)
+            return _accept_seats(start, state, request, part, seats, were_blocked)
 
         states = keep_possible(states, accept)
     return states
 
 
-def _accept_seats(state, request, part, seats, were_blocked):
+def _accept_seats(start, state, request, part, seats, were_blocked):
+    """`start` is the state before the first part, which may have freed seats for this one."""
     routes = list_routes(state, request, part)
 
     def attempt(choice):
@@ -270,8 +277,9 @@ def _accept_seats(state, request, part, seats, were_blocked):
         _check_payment(state, after, route, seats)
         _check_takeover(state, request, route)
         _check_proof(state, request, wanted, seats)
-        overtaken = list(_list_overtaken(state, after, request, wanted, were_blocked))
-        require(not overtaken, "served out of turn", f"{request.id} before {overtaken}")
+        if after.count_taken(route.claim.counted) > start.count_taken(route.claim.counted):
+            overtaken = list(_list_overtaken(state, after, request, wanted, were_blocked))
+            require(not overtaken, "served out of turn", f"{request.id} before {overtaken}")
         if not (request.waits or request in were_blocked) and len(request.parts) == 1:
             _check_preference(state, request, route, [r for its, r in routes if its < rank])
             _check_edition(state, request, wanted, seats)

@@ -176,7 +176,8 @@ class Run(logging.Handler):
                 counts.check_free(state, request, why.unused, "why")
             return [state]
 
-        keep_possible(before, compare)
+        # A denied request may have freed its user's lingering units first.
+        keep_possible(before + self.model.states * (session.status == "denied"), compare)
 
     def _may_miss_reusable_seat(self, request):
         """Until a lingering seat or room on a shared one is announced, peers grant free seats."""

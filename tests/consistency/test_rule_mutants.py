@@ -15,7 +15,7 @@ from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 ANN, BOB = v.Client("ann", "ws1", project="dam"), v.Client("bob", "ws2")
 LICENSE = Code("a", "cad", 2), Code("b", "flow", inf, paid_with="cad", price=1)
 
-MUTANTS = {
+CASES = {
     "overtake": (
         (PolicyEvaluator, "may_overtake_in_queue", lambda *_: False),
         v.InstallPolicy(0, (Rule("overtake", "cad", seats=1),)),
@@ -47,9 +47,9 @@ MUTANTS = {
 
 
 @pytest.mark.mutant
-@pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.parametrize("name", CASES)
 def test_a_pool_that_ignores_a_rule_is_caught(name, monkeypatch):
-    change, *operations = MUTANTS[name]
+    change, *operations = CASES[name]
     configuration = Configuration(0, 1, (v.InstallLicense(0, LICENSE), *operations))
     Run(configuration).play()
     monkeypatch.setattr(*change)

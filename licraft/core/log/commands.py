@@ -785,7 +785,7 @@ class NoteRights(Command):
     terms: tuple[tuple[str, str, bool], ...] = field(default=(), metadata=added_in_version(4))
     """For some of the checkouts: their ID, their license terms, and whether they have a proof."""
     rekeyed: tuple[str, ...] = field(default=(), metadata=added_in_version(4))
-    """The checkouts whose quota keys replace their old ones, because an LDAP group has changed."""
+    """The checkouts whose quota keys replace their old ones, as after a change in an LDAP group."""
     products: dict[str, ProductClaim] = field(default_factory=dict, metadata=added_in_version(4))
 
 

@@ -83,6 +83,7 @@ class PolicyEvaluator:
         self._keys_cache: dict[tuple[_CacheKey, tuple[str, ...]], tuple[str, ...]] = {}
         self._recountable_cache: dict[str, bool] = {}
         self._timers_by_address = frozenset[str]()
+        self._reservation_keys_cache: dict[str, frozenset[str]] = {}
         self._generation = 0
         self._ldap = LdapMembership()
         self._ldap_revision = 0
@@ -114,7 +115,7 @@ class PolicyEvaluator:
 
     def _invalidate_caches(self) -> None:
         self._denial_cache, self._demand_cache, self._reserved_cache = {}, {}, None
-        self._keys_cache, self._recountable_cache = {}, {}
+        self._keys_cache, self._recountable_cache, self._reservation_keys_cache = {}, {}, {}
         self._generation += 1
 
     def load_if_changed(self) -> None:
@@ -414,6 +415,14 @@ class PolicyEvaluator:
         return policy.list_reservations(
             feature, self._pool_time(), self._count_versions(feature), self._list_sold(feature)
         )
+
+    def reservation_keys(self, feature: str) -> frozenset[str]:
+        """Return the keys of `active_reservations`. Each checkout must have one of them."""
+        self._invalidate_if_stale()
+        if feature not in self._reservation_keys_cache:
+            keys = frozenset(key for key, _ in self.active_reservations(feature))
+            self._reservation_keys_cache[feature] = keys
+        return self._reservation_keys_cache[feature]
 
     def reserved_seats_by_feature(self) -> dict[str, int]:
         """Return the number of currently reserved seats for each feature that has any."""

@@ -646,7 +646,7 @@ class QuotaClaimer:
         if (
             product is not None
             or not (claim.keys and claim.terms)
-            or self._policy_evaluator.current.ldap_groups
+            or self._may_need_new_keys(claim)
         ):
             fields = decode_trusted_token(checkout.token)
             terms = (
@@ -680,7 +680,7 @@ class QuotaClaimer:
     ) -> _MissingClaim | None:
         """Add the counters that `claim` is missing. Return None if there is nothing to report."""
         name = product.feature if product else ""
-        if (rekeyed := self._update_for_ldap(missing, claim, client, name)) is not None:
+        if (rekeyed := self._update_keys(missing, claim, client, name)) is not None:
             return rekeyed
         demand = (
             None
@@ -694,15 +694,27 @@ class QuotaClaimer:
             return None
         return missing._replace(keys=demand.keys if demand else (), product=own)
 
-    def _update_for_ldap(
+    def _may_need_new_keys(self, claim: QuotaClaim) -> bool:
+        """Return whether a claim's counters may be outdated although the policy is the same.
+
+        LDAP groups change, and the reservation of a product begins and ends with its price.
+        """
+        if self._policy_evaluator.current.ldap_groups:
+            return True
+        if not claim.keys or self._state.version < admission.SINCE:
+            return False
+        reserved = self._policy_evaluator.reservation_keys(claim.feature)
+        return bool(reserved) and reserved.isdisjoint(claim.keys)
+
+    def _update_keys(
         self, missing: _MissingClaim, claim: QuotaClaim, client: ClientInfo, product: str
     ) -> _MissingClaim | None:
-        """Return the new keys of a claim whose user has joined or left an LDAP group, or None."""
+        """Return the new keys of a claim whose counters are outdated, or None."""
         policy_evaluator, own = self._policy_evaluator, claim.product
         if missing.id in self.shared_seat_ids:
             return None
         if (
-            not (policy_evaluator.current.ldap_groups and claim.all_keys)
+            not (claim.all_keys and self._may_need_new_keys(claim))
             or policy_evaluator.loading is not None
         ):
             return None
