@@ -285,13 +285,20 @@ class Policy:
         """Return the first rule of type `verb`, such as `idle`, for a feature and client."""
         return self._find_first_match((verb,), feature, client, moment)
 
-    def queue_priority(self, feature: str, client: PolicyClient, moment: datetime) -> int:
-        """Return a waiting client's queue priority. Lower numbers are served first."""
-        rule = self.find_first_rule("priority", feature, client, moment)
-        place = rule.place if rule is not None else DEFAULT_PRIORITY
+    def queue_priority(
+        self, feature: str, client: PolicyClient, moment: datetime, product: str = ""
+    ) -> int:
+        """Return a waiting client's queue priority. Lower numbers are served first.
+
+        If the feature pays for a `product`, a `priority` rule for that takes precedence.
+        """
+        names = (product, feature) if product else (feature,)
+        rules = (self.find_first_rule("priority", name, client, moment) for name in names)
+        place = next((rule.place for rule in rules if rule is not None), DEFAULT_PRIORITY)
         lends = any(
             rule.lends and rule.schedule.is_active(moment) and rule.matches(client)
-            for rule in self.index_by_feature("reserve").rules_for(feature)
+            for name in names
+            for rule in self.index_by_feature("reserve").rules_for(name)
         )
         return min(place, 1) if lends else place
 

@@ -306,12 +306,8 @@ class PolicyEvaluator:
         policy = self.policy
         if policy.rule_types.isdisjoint(("priority", "reserve")):
             return DEFAULT_PRIORITY
-        policy_client, at = (
-            self._make_policy_client(_make_cache_key(feature, client)),
-            self._pool_time(),
-        )
-        own = policy.queue_priority(product, policy_client, at) if product else DEFAULT_PRIORITY
-        return policy.queue_priority(feature, policy_client, at) if own == DEFAULT_PRIORITY else own
+        policy_client = self._make_policy_client(_make_cache_key(feature, client))
+        return policy.queue_priority(feature, policy_client, self._pool_time(), product)
 
     def may_overtake_in_queue(self, feature: str, count: int, client: ClientInfo | None) -> bool:
         """Return whether a request for `count` seats may be served before larger waiting ones."""
