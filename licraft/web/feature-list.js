@@ -207,7 +207,7 @@ function StatusNotes({ seats }) {
   return html`<ul class="notes">
     ${more > 0 && html`<li class="wait">${formatAmount(seats, more)} short</li>`}
     ${queued > 0 && (queued !== more || countNonCompeting(seats) > 0) && html`<li class="soft">${queued} in the queue</li>`}
-    ${denied > 0 && html`<li class="bad" title="Requests denied in the last hour, including retries">${denied} denied</li>`}
+    ${denied > 0 && html`<li class="bad" title="Requests denied in the last hour">${denied} denied</li>`}
     ${seats.status !== "valid" && html`<li class="bad">${hasLeaseEnded(seats) ? "lease ended" : seats.status.replaceAll("_", " ")}</li>`}
     ${expired.length > 0 && html`<li class="bad">${formatList(expired)} expired</li>`}
     ${
