@@ -709,6 +709,10 @@ class OfflineCheckoutHandler:
         vendor = vendor_of(proving.code, keys) if proving else ""
         code_filter = structs.replace(code_filter, vendors=(vendor,) if vendor else None)
         selection = self._code_selector.select(holding.feature, code_filter)
+        if vendor and not holding.count and selection.provable is None:
+            # A free product takes no units offline, but its proof needs one of the vendor's places.
+            online = structs.replace(code_filter, offline_s=0.0)
+            selection = self._code_selector.select(holding.feature, online)
         place = find_place(state, holding.feature, holding.client.user, selection, id)
         if isinstance(place, Problem):
             return place
