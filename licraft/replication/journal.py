@@ -343,7 +343,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
             position = content.find(_MAGIC, position + 1)
         log.warning(
             "%s: discarded an incomplete write of %d bytes at offset %d (the server stopped "
-            "while writing; none of it had been acknowledged)",
+            "while writing, or the disk has corrupted it)",
             self.path,
             len(content) - offset,
             offset,
