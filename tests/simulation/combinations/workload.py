@@ -221,6 +221,9 @@ class Workload:
                 session.leave("killed")
             case v.GoIdle():
                 session.is_idle = True
+                # An idle seat is freed before its holder has received the heartbeat's response.
+                if any(rule.kind == "idle" for policy in self._policies for rule in policy):
+                    self.checker.freed_ids.update(each.id for each in session.seats.values())
             case v.Retry() | v.LateRetry() if session.seats:
                 await session.repeat_checkout(self.pool.names[operation.at % len(self.pool.names)])
             case v.Revoke() | v.Release() if session.seats:
