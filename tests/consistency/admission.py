@@ -810,8 +810,7 @@ def check_standing(state, holding):
             holding.is_booking or price.cost(claim.count) <= claim.units
         ):
             count = claim.count if price.cost(claim.count) <= claim.units else 1
-            paid = claim.units if holding.is_booking else None
-            route = Route(replace(claim, price=price, count=count, paid=paid))
+            route = Route(replace(claim, price=price, count=count, paid=claim.units))
             found.append(find_obstacles(rest, holding.request, route))
     best = min(found, key=lambda each: (is_blocked(each), len(each)), default=None)
     if best is None:

@@ -77,7 +77,7 @@ from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.denials import DenialTracker
 from licraft.server.events.stream import product_view
-from licraft.server.license.code_selection import CodeFilter, CodeSelector
+from licraft.server.license.code_selection import CodeFilter, CodeSelection, CodeSelector
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import (
@@ -708,11 +708,7 @@ class OfflineCheckoutHandler:
         state, keys = self._state, self._license_manager.vendor_keys
         vendor = vendor_of(proving.code, keys) if proving else ""
         code_filter = structs.replace(code_filter, vendors=(vendor,) if vendor else None)
-        selection = self._code_selector.select(holding.feature, code_filter)
-        if vendor and not holding.count and selection.provable is None:
-            # A free product takes no units offline, but its proof needs one of the vendor's places.
-            online = structs.replace(code_filter, offline_s=0.0)
-            selection = self._code_selector.select(holding.feature, online)
+        selection = self._select_for_place(holding, code_filter)
         place = find_place(state, holding.feature, holding.client.user, selection, id)
         if isinstance(place, Problem):
             return place
@@ -727,6 +723,15 @@ class OfflineCheckoutHandler:
         return replace(
             limits, signed=tuple(signed), place=place, no_write_off=proving.code.no_write_off
         )
+
+    def _select_for_place(self, holding: PoolHeldSeats, code_filter: CodeFilter) -> CodeSelection:
+        """Return the codes in which the holder needs a named place."""
+        selection = self._code_selector.select(holding.feature, code_filter)
+        if holding.count or code_filter.vendors is None or selection.provable is not None:
+            return selection
+        # A free product takes no units offline, but its proof needs one of the vendor's places.
+        online = structs.replace(code_filter, offline_s=0.0)
+        return self._code_selector.select(holding.feature, online)
 
     def _describe_policy_rule(self, rule: PolicyRule | None) -> str:
         if rule is None:
@@ -757,9 +762,7 @@ class OfflineCheckoutHandler:
     ) -> OfflineSeat:
         version, options = self._license_manager.terms_for_checkout(id, holding.feature)
         group, product = self._find_proving_code(id, holding), holding.product
-        selection = self._code_selector.select(
-            holding.feature, self._filter_for_ticket(id, holding)
-        )
+        selection = self._select_for_place(holding, self._filter_for_ticket(id, holding))
         if not has_proved_place(self._state, holding.feature, holding.client.user, selection, id):
             group = None
         if product is not None:
