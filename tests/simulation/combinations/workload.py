@@ -90,6 +90,10 @@ class Workload:
         self.tally[f"denied: {code}"] += 1
         self.trace.tell(request.id, f"is denied: {detail}")
 
+    def has_idle_rule(self, client):
+        rules = (rule for policy in self._policies for rule in policy)
+        return any(rule.kind == "idle" and rule.matches(client) for rule in rules)
+
     def has_lost_a_ledger(self):
         causes = ("reboot", "record old backup", "record removed")
         return any(self.faults.done[cause] for cause in causes)
@@ -221,9 +225,6 @@ class Workload:
                 session.leave("killed")
             case v.GoIdle():
                 session.is_idle = True
-                # An idle seat is freed before its holder has received the heartbeat's response.
-                if any(rule.kind == "idle" for policy in self._policies for rule in policy):
-                    self.checker.freed_ids.update(each.id for each in session.seats.values())
             case v.Retry() | v.LateRetry() if session.seats:
                 await session.repeat_checkout(self.pool.names[operation.at % len(self.pool.names)])
             case v.Revoke() | v.Release() if session.seats:
