@@ -10,7 +10,7 @@ __all__ = ["pool", "python"]
 POLICY = """\
 number: 1
 rules:
-- {idle: cad, for: everyone, except: address 127.0.0.0/8, time: 1h}
+- {idle: cad, for: everyone, except: address 127.0.0.0/8, time: 1h}  # The clients use loopback.
 - {deny: cad, for: without project}
 - {reserve: mill, for: bob, seats: 1, version: 2}
 """
