@@ -307,7 +307,7 @@ class _Holding:
 
     def _list_foreign_seats(self, supply: _Supply) -> SeatsByTerms:
         """Return the proofs of other keys than the holding's, as far as they have own codes."""
-        own, vendor = set(supply.provable or ()), self._holding.vendor
+        own, vendor = set(supply.provable or ()), self._holding.vendor or self._limits.vendor
         if not (vendor and own and own.issubset(supply.licensed)):
             return ()
         sold = dict(_count_by_terms([c for c in supply.licensed if c.pool_key and c not in own]))

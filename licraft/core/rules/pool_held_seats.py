@@ -89,9 +89,14 @@ def start_offline_checkout(
         return until_s
     holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
     hold_checkout_seats(state, seats, server, command.id, holding, command.id, events)
-    if state.version >= admission.SINCE and command.vendor and product is None:
-        state.quotas.set_signer(command.id, command.vendor)
+    _record_signer(state, command.id, holding)
     return DONE
+
+
+def _record_signer(state: PoolState, id: str, holding: PoolHeldSeats) -> None:
+    """Count offline seats against the proofs of their own signer only."""
+    if state.version >= admission.SINCE and holding.vendor and holding.product is None:
+        state.quotas.set_signer(id, holding.vendor)
 
 
 @rule_for(ExtendKept)
@@ -111,6 +116,7 @@ def extend_offline_checkout(
         until_s = _admit_period(state, command, holding, events)
         if isinstance(until_s, CommandOutcome):
             return until_s
+        _record_signer(state, command.id, holding)
         if until_s > holding.until_s:
             holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
     holding.held_for = holding.held_for or command.about
@@ -131,6 +137,7 @@ def _admit_period(
     if outcome is not DONE:
         return outcome
     holding.no_write_off |= limits.no_write_off
+    holding.vendor = holding.vendor or limits.vendor  # A renewal can bring the first proof.
     return until_s
 
 

@@ -78,6 +78,8 @@ class HoldLimits:
     """The named place that is taken together with the seats."""
     no_write_off: bool = False
     """Whether the license code in the ticket forbids writing the seats off."""
+    vendor: str = ""
+    """The fingerprint of the key that signed the codes in `signed`."""
 
 
 @dataclass(slots=True)

@@ -721,7 +721,11 @@ class OfflineCheckoutHandler:
         )
         signed = (short_signature(code) for code in codes if vendor_of(code, keys) == vendor)
         return replace(
-            limits, signed=tuple(signed), place=place, no_write_off=proving.code.no_write_off
+            limits,
+            signed=tuple(signed),
+            place=place,
+            no_write_off=proving.code.no_write_off,
+            vendor=vendor,
         )
 
     def _select_for_place(self, holding: PoolHeldSeats, code_filter: CodeFilter) -> CodeSelection:

@@ -270,7 +270,7 @@ def _place(s: Scene) -> PlaceRequest:
 
 def _hold_limits(s: Scene) -> HoldLimits | None:
     strict = HoldLimits(2, s.seldom, (("a", 2),), s.one_of(None, ()), _place(s))
-    return s.one_of(None, HoldLimits(), HoldLimits(), strict)
+    return s.one_of(None, HoldLimits(), HoldLimits(vendor="v"), strict)
 
 
 def _change(s: Scene) -> site.ChangeBooking:
