@@ -269,3 +269,72 @@ async def test_an_advance_booking_follows_a_new_price_without_a_long_pause():
             v.Sleep(0, 2),
         )
         assert driver.sessions["job"].status == "booked"
+
+
+def sell(*editions, share=()):
+    return install(*(Code(name, "cad", 2, edition=name, share=share) for name in editions))
+
+
+def run_pro(id, client=ANN, server=0, **more):
+    return v.Checkout(server, id, client, {"cad": 1}, edition="pro", **more)
+
+
+WAYS_TO_START_WITH_PRO = {
+    "checkout": ((), sell("pro"), run_pro("old")),
+    "checkout with a limit": (
+        (),
+        sell("pro"),
+        v.InstallPolicy(0, (v.Rule("limit", "cad", each=5),)),
+        run_pro("old"),
+    ),
+    "job step": (
+        (),
+        sell("pro"),
+        v.Book(0, "job", ANN, {"cad": 1}, hours=10),
+        run_pro("old", job="job"),
+    ),
+    "shareable seat": (("user",), sell("pro", share=("user",)), run_pro("old")),
+    "sharer of a seat from an earlier license": (
+        ("user",),
+        sell("basic", share=("user",)),
+        v.Checkout(0, "first", ANN, {"cad": 1}),
+        sell("pro", share=("user",)),
+        run_pro("old"),
+        v.Checkin(0, "first"),
+    ),
+}
+
+
+@pytest.mark.parametrize("way", WAYS_TO_START_WITH_PRO)
+@pytest.mark.parametrize("between", [(), ("basic",)], ids=["directly", "after basic"])
+async def test_a_program_counts_toward_its_edition_when_a_second_one_is_sold(way, between):
+    share, *start = WAYS_TO_START_WITH_PRO[way]
+    async with make_pool(3, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            *start,
+            *(sell(edition, share=share) for edition in between),
+            sell("basic", "pro", share=share),
+            run_pro("second", BOB, server=1),
+            run_pro("third", FARM, server=2),
+            *(v.Checkout(1, n, v.Client(n, "ws3"), {"cad": 1}, edition="basic") for n in "ab"),
+        )
+        running = {each.request.id for each in driver.list_sessions("running")}
+        assert running == {"old", "second", "a", "b"}
+
+
+async def test_a_renewal_gains_its_first_proof_and_counts_only_against_that_signer():
+    async with make_pool(1, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(Code("a", "cad", 3), Code("b", "cad", 2, signer=RESELLER)),
+            v.Checkout(0, "r1", BOB, {"cad": 2}, proof=VENDOR),
+            v.TakeOffline(0, "r2", ANN, {"cad": 1}, hours=98),
+            v.Checkout(0, "r3", BOB, {"cad": 1}, proof=RESELLER),
+            v.TakeOffline(0, "unproved", BOB, {"cad": 1}, hours=10),
+            v.GiveBack(0, "r2"),
+        )
+        renewal = await driver.perform(v.Renew(0, "unproved", 26))
+        assert renewal.seats[0].proof.signer == RESELLER
+        await play(driver, v.Checkout(0, "last", ANN, {"cad": 1}, proof=VENDOR))
+        assert driver.sessions["last"].status == "running"

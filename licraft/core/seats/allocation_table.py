@@ -109,7 +109,7 @@ class FeatureSeats:
     This is set when a license adds a version that is older than the previous oldest.
     """
     plain_terms: str = field(default="", metadata=added_in_version(4))
-    """The license terms of checkouts that have neither a proof nor a quota claim.
+    """The license terms of checkouts that have none in their token or in a quota claim.
 
     They are those of the last license in which all the feature's codes had the same options. They
     are empty if those codes had no options.

@@ -198,7 +198,9 @@ class CheckoutHandler:
     def _grant_plain(
         self, id: str, request: CheckoutRequest, client: ClientIdentity
     ) -> Authorization | None:
-        """Grant a request that needs only unused seats, or return None if it has to wait."""
+        """Grant unused seats with a token that has no details, or return None."""
+        if request.feature in self._license_manager.terms.modes:
+            return None  # The token must record the options of its seats.
         queue = self._grants.queue(request.feature)
         granted = self._grants.try_grant(queue, id, request.count, client, None)
         if granted is None:

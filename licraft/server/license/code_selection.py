@@ -59,6 +59,8 @@ class CodeFilter(Struct, frozen=True, gc=False):
     """For an application that is already running: the key of the terms that it has now."""
     terms: str = ""
     """For seats that a site is about to lease: the keys of the terms that will do, one per line."""
+    is_step: bool = False
+    """Whether the seats are a job step's."""
 
 
 class CodeRequest(Protocol):
@@ -166,6 +168,8 @@ class CodeSelector:
         needs_claim |= bool(code_filter.offline_s) and (
             provable is not None or feature in terms.modes
         )
+        # A recount reads a booking's claims, and not the tokens of its steps.
+        needs_claim |= code_filter.is_step and feature in terms.modes
         if not groups or self._replicated.state.version < COUNTING_MIN_VERSION:
             return CodeSelection(groups, provable, None, bool(provable and provable.needs_counting))
         demand = self._build_terms_demand(feature, code_filter, groups, provable)
@@ -273,6 +277,16 @@ class CodeSelector:
         claim = self._replicated.state.quotas.claims.get(id)
         seats = claim and (claim.proved_terms or claim.terms)
         return seats[0][0] if seats else fields.license_terms if fields else ""
+
+    def terms_for_sharer(self, feature: str, key: str, code_filter: CodeFilter) -> str:
+        """Return the terms of a client that joins a seat with the terms `key`.
+
+        If all codes have other options by now, the client runs with those.
+        """
+        if feature in self._license_manager.terms.different_options:
+            return key
+        current = self.select(feature, code_filter).best_key or key
+        return key if parse_terms(key).options == parse_terms(current).options else current
 
     def find_proving_group(
         self, id: str, feature: str, code_filter: CodeFilter, fields: TokenFields | None = None

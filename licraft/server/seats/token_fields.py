@@ -76,7 +76,7 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     """The product version that the client needs: None for any version, or "" if unknown."""
     term: CheckoutTerm | None = None
     license_terms: str = ""
-    """The key of the terms under which the seats were granted, if they differ or were proved."""
+    """The key of the terms under which the seats were granted, if they have options or a proof."""
     is_proved: bool = False
     product: Product | None = None
     sharer: SharerMark | None = None

@@ -74,3 +74,35 @@ def test_old_and_new_clients_keep_proved_seats_of_two_editions(python, pool, tmp
         assert client("beta").checkout("mill", wait=30).options == {"edition": "basic"}
         assert all(map(has_seat, old))
         assert all(seat.valid for seat in new)
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)
+def test_an_old_server_counts_an_adopted_seat_under_the_options_in_its_token(
+    python, pool, tmp_path
+):
+    licraft, key = [*python, "-m", "licraft"], tmp_path / "vendor/vendor.key"
+    pool.start("alpha", "beta", run=lambda config: [*licraft, "run", "--config", str(config)])
+    pool.start("gamma")
+    pool.wait_ready(within_s=PATIENCE_S)
+    pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
+
+    def sell(id, edition, *more):
+        terms = "--feature=mill", "--count=2", f"--id={id}", f"--option=edition={edition}", *more
+        code = run(licraft, "vendor", "code", "--key", key, *terms).strip()
+        assert pool.ask("gamma", "POST", "/v1/license/codes", {"code": code}).status == 200
+
+    sell("first", "pro")
+    with Client([pool.urls[name] for name in ("gamma", "alpha", "beta")], pool.client) as client:
+        seat = client.checkout("mill", wait=30, options={"edition": "pro"})
+        assert seat.server == "gamma"
+        sell("second", "basic", "--replaces=first")
+        pool.stop("gamma")
+        wait_for(lambda: seat.server != "gamma", PATIENCE_S, "the seat moves to an old server")
+        pool.start("gamma")
+        pool.wait_ready(within_s=PATIENCE_S)
+        sell("third", "pro")
+        client.checkout("mill", wait=30, options={"edition": "pro"})
+        with pytest.raises(NoSeatsAvailable, match="edition=pro"):
+            client.checkout("mill", options={"edition": "pro"})
+        assert seat.valid

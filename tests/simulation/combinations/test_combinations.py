@@ -19,7 +19,7 @@ from simulation.trace import Trace
 
 pytestmark = pytest.mark.gate
 
-SEEDS = (42, 9, 26, 61, 17, 100057)
+SEEDS = (42, 9, 26, 61, 17, 100057, 113010)
 
 
 def lose_moved_checkout(self, fields):

@@ -453,7 +453,8 @@ class AdmissionController:
         key, is_proved = "", False
         if (lost := options.lost) is not None:
             key, is_proved = self.code_selector.terms_of(claim_id, lost), lost.is_proved
-        elif wants_proof or feature in self._license_manager.terms.different_options:
+        elif wants_proof or feature in self._license_manager.terms.modes:
+            # Options that all codes have today may later be those of only some codes.
             key, is_proved = self._select_terms(request, code_filter, claim_id)
         seats = self._replicated.state.table.features[feature]
         mark = None

@@ -233,6 +233,8 @@ class SharedSeatManager:
             seat.id, seat.feature, join.code_filter, listed
         ):
             key, is_proved = group.key, True
+        elif not is_proved:
+            key = self._code_selector.terms_for_sharer(seat.feature, key, join.code_filter)
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
         details = TokenDetails(
             *join.details, join.term, key, is_proved, sharer=mark, address=join.address

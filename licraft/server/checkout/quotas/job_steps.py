@@ -11,6 +11,8 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+from msgspec import structs
+
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting.admission import SINCE, find_shortage
@@ -128,9 +130,8 @@ class JobStepManager:
     ) -> QuotaDemand:
         """Return the quotas of a step: those of the license, because its booking has the rest."""
         state = self._state
-        demand = self._quota_claimer.required_claim(
-            request, code_filter or filter_for_request(request)
-        )
+        code_filter = structs.replace(code_filter or filter_for_request(request), is_step=True)
+        demand = self._quota_claimer.required_claim(request, code_filter)
         if demand is None:
             return QuotaDemand()
         product, terms = demand.product, demand.terms
