@@ -299,9 +299,12 @@ def install(pool_options: PoolOptions, file: str, alone: bool, renumber: bool, y
             except LicenseError as error:
                 text = _renumber_or_raise(file, text, error, renumber)
                 installed = _install_file(client, text, yes, alone)
-        pool_options.print_result(installed, _format_install_result(text, installed.sequence))
+        codes: Sequence[CodeView] = ()
         with suppress(ClientError):
             codes = client.license(installed.index).codes
+        message = _format_install_result(text, installed.sequence, len(codes))
+        pool_options.print_result(installed, message)
+        with suppress(ClientError):
             _warn_of_codes_for_other_pools(codes, client.pool().pool)
             for line in _describe_code_replacements(codes):
                 print_message(line)
@@ -520,17 +523,21 @@ def _explain_older_servers(text: str) -> Iterator[None]:
         ) from error
 
 
-def _format_install_result(text: str, pool_sequence: int) -> str:
+def _format_install_result(text: str, pool_sequence: int, pool_code_count: int) -> str:
     """Return the message that confirms the installation of the license file `text`.
 
-    The pool merges the file with the license codes of other vendors. `pool_sequence` is the
-    sequence number of the merged file, which may differ from the number in `text`.
+    `pool_sequence` and `pool_code_count` describe the pool's file afterward. Its sequence number
+    may differ from that in `text` even if no codes of other vendors remain, as after --alone.
     """
+    from licraft.licensing.codes import read_codes_in
+
     found = re.search(r"^sequence: *(\d+)\s*$", text, re.MULTILINE)
     if found is None or int(found[1]) == pool_sequence:
         return f"license file number {pool_sequence} is installed on the pool"
+    is_merged = pool_code_count > sum(1 for _ in read_codes_in(text))
+    merged = "merged with the codes of other vendors, " if is_merged else ""
     return (
-        f"license file number {found[1]} is installed; merged with the codes of other vendors, "
+        f"license file number {found[1]} is installed; {merged}"
         f"the pool's file has number {pool_sequence}"
     )
 

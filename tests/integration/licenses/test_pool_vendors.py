@@ -83,3 +83,19 @@ def test_vendor_file_replaces_only_its_own_seats_and_warns_of_reductions(make_po
     status, said = at_a_terminal(pool, "", *command, "--yes")
     assert (status, "Install it?" in said) == (0, False)
     assert seats() == {"cad": 20, "flow": 5}
+
+
+def test_install_reports_no_merge_without_codes_of_other_vendors(make_pool):
+    pool = make_pool({"cad": 170}, servers=1)
+    other = trust_another(pool, "alpha")
+
+    def install(text: str, *options: str) -> str:
+        (pool.directory / "new.lic").write_text(text)
+        return pool.licraft("license", "install", "new.lic", *options).stdout
+
+    install(pool.license_text({"flow": 5}, sequence=7, key=other))
+    said = install(pool.license_text({"cad": 170}, sequence=2), "--alone")
+    assert said == "license file number 2 is installed; the pool's file has number 8\n"
+    # The pool's number stays ahead of the only remaining vendor's.
+    said = install(pool.license_text({"cad": 180}, sequence=3))
+    assert said == "license file number 3 is installed; the pool's file has number 9\n"
