@@ -147,8 +147,9 @@ LICRAFT_API int32_t licraft_set(licraft_client *client, const char *name, const 
    licenses, trials and offline seats are tried before the pool, in that order.
 
    Returns NULL only if out of memory or if the client is closed. A LICRAFT_GRANTED or
-   LICRAFT_REFUSED event follows within `wait_ms` plus about 4 s. In either case, free the handle
-   with licraft_checkin or licraft_release. */
+   LICRAFT_REFUSED event follows within `wait_ms` plus about 4 s, or 12 s if servers pass health
+   checks but do not respond to the request. In either case, free the handle with licraft_checkin or
+   licraft_release. */
 LICRAFT_API licraft_seat *licraft_request(licraft_client *client, const char *features,
                                           int32_t count, const char *version, int64_t wait_ms,
                                           uint64_t tag);
@@ -172,8 +173,9 @@ LICRAFT_API licraft_seat *licraft_request_any(licraft_client *client, const char
                                               int64_t wait_ms, uint64_t tag);
 
 /* Return 1 if the seat is valid and the application may keep working, otherwise 0. This blocks, for
-   up to `wait_ms`, only while the outcome is undecided: during the initial request, and while the
-   seat is being reacquired after the machine was suspended.
+   up to `wait_ms`, only while the outcome is undecided: during the initial request, and while an
+   expired seat is being reacquired. That happens after the machine was suspended, during `grace`,
+   and when an offline seat or a local license ends.
 
    `report` may be NULL. Its `event` is the most recent event other than LICRAFT_ASKED and
    LICRAFT_CA_EXPIRING, which only licraft_next returns. */
@@ -217,8 +219,8 @@ LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const 
    feature into `into` as licraft_text does. Returns -1 and an empty name if the seat was not paid
    with another feature. `feature` is as in licraft_text, and `into` may be NULL. A leveled seat
    costs the units that it added to its group, and an offline seat those of its whole checkout.
-   License proofs do not cover these values, so use them only for display. This also works for seats
-   from licraft_checkout. Added in API version 6. */
+   With `vendor_key`, the license proof covers both values, except for an offline seat. This also
+   works for seats from licraft_checkout. Added in API version 6. */
 LICRAFT_API int32_t licraft_paid(licraft_seat *seat, const char *feature, char *into, int32_t size);
 
 /* Copy this machine's ID into `into` as licraft_text does, and return its length. A customer sends
@@ -300,9 +302,9 @@ LICRAFT_API licraft_client *licraft_open(const licraft_settings *settings, licra
 LICRAFT_API void licraft_close(licraft_client *client);
 
 /* Check out `count` seats of `feature`, waiting up to `wait_s` seconds for them to become free. If
-   servers do not respond, the call can take up to 4 s longer. `version` is the application's
-   version, or NULL. This machine's node-locked licenses and trials are tried before the pool. On
-   failure, returns NULL and fills in `error`. */
+   servers do not respond, the call can take up to 4 s longer, or about 12 s if they still pass
+   health checks. `version` is the application's version, or NULL. This machine's node-locked
+   licenses and trials are tried before the pool. On failure, returns NULL and fills in `error`. */
 LICRAFT_API licraft_seat *licraft_checkout(licraft_client *client, const char *feature, long count,
                                            double wait_s, const char *version,
                                            licraft_error *error);
@@ -315,9 +317,10 @@ LICRAFT_API int licraft_valid(licraft_seat *seat, licraft_error *why);
 /* Return how many seconds the seat stays valid if it cannot be renewed. */
 LICRAFT_API double licraft_remaining(licraft_seat *seat);
 
-/* Check in a seat, within about 2 s. Returns LICRAFT_OK, or LICRAFT_UNAVAILABLE if no server has
-   confirmed the checkin yet, in which case the client keeps retrying. NULL and seats that are
-   already checked in are ignored. */
+/* Check in a seat, within about 2 s. If another thread is running `on_lost` for the seat, this
+   first waits up to 3 s for it to return. Returns LICRAFT_OK, or LICRAFT_UNAVAILABLE if no server
+   has confirmed the checkin yet, in which case the client keeps retrying. After fork(), it returns
+   LICRAFT_LOST for the parent's seats. NULL and seats that are already checked in are ignored. */
 LICRAFT_API int licraft_checkin(licraft_seat *seat);
 
 /* Renew the seats that are due. This is only for clients with `by_hand` set. Returns the maximum
