@@ -8,7 +8,6 @@ from licraft.alerts.pool_alerts import servers_for_display
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.output import Columns, print_json, print_table
-from licraft.cli.common.views.pool_summary import NO_LIMIT
 from licraft.schema.servers import ServerView
 
 SERVER_COLUMNS: Columns[ServerView] = {
@@ -16,7 +15,7 @@ SERVER_COLUMNS: Columns[ServerView] = {
     "ROLE": lambda server: _format_role(server),
     "STATE": lambda server: server.state,
     "IN USE": lambda server: server.in_use,
-    "ALLOCATED": lambda server: NO_LIMIT if server.uncounted else server.allocated,
+    "ALLOCATED": lambda server: server.allocated,
     "LEASE": lambda server: _format_lease(server),
     "STARTS": lambda server: server.incarnation,
     "URL": lambda server: server.url,
@@ -29,9 +28,10 @@ SERVER_COLUMNS: Columns[ServerView] = {
 def list_servers(pool_options: PoolOptions) -> None:
     """List the license servers.
 
-    Servers are listed in the order in which clients try them. LEASE is how long the responding
-    server may keep granting seats without contact with a majority. STARTS is the number of times
-    that a server has started or rejoined the pool.
+    Servers are listed in the order in which clients try them. ALLOCATED is the total of all
+    features; of an uncounted feature, it includes only the seats in use. LEASE is how long the
+    responding server may keep granting seats without contact with a majority. STARTS is the number
+    of times that a server has started or rejoined the pool.
 
     Leases are renewed every second. JSON fields: `priority` and `servers`.
 

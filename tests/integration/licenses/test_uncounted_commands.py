@@ -1,5 +1,6 @@
 """Commands list and report the use of an uncounted feature, and never show its internal seats."""
 
+import json
 import re
 
 import pytest
@@ -47,6 +48,14 @@ def test_a_command_shows_the_use_but_no_limit(pool, command, expected):
     done = pool.licraft(*command.split())
     assert re.search(expected, done.stdout), done.stdout + done.stderr
     assert not PART_OF_A_BILLION.search(done.stdout + done.stderr), done.stdout
+
+
+@pytest.mark.parametrize("command", ["status", "server list"])
+def test_a_servers_allocated_seats_are_a_number(pool, command):
+    (server,) = json.loads(pool.licraft("server", "list", "--json").stdout)["servers"]
+    assert server["uncounted"]
+    shown = pool.licraft(*command.split()).stdout
+    assert re.search(rf"up +4321 +{server['allocated']} ", shown), shown
 
 
 def test_seat_settings_are_refused(pool):
