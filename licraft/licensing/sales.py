@@ -239,7 +239,7 @@ class SalesHistory:
         bound = self._bound_codes.get(make_customer_key(sale.customer))
         if bound is None or sale.code.is_local or sale.code.pool_key:
             return
-        if any(each.code.pool_key for each in self._find_replaced_sales(sale)):
+        if any(code.pool_key for code in self._find_directly_replaced_codes(sale)):
             return  # This is reported as a widened term.
         target = f"the pool key {bound.pool_key}" if bound.pool_key else "a machine"
         yield (
@@ -273,8 +273,7 @@ class SalesHistory:
         """
         code, named = sale.code, self._find_replaced_sales(sale)
         earlier = _walk_replacement_chain(named, self._find_replaced_sales)
-        indirect = {id for each in earlier for id in each.code.replaces or ()}
-        old = [each.code for each in named if each.code.id not in indirect]
+        old = self._find_directly_replaced_codes(sale)
         if old and intended is not None:
             wider = find_wider_terms(code, old, self.today)
             if any(code.starts == each.code.starts for each in earlier):
@@ -289,6 +288,13 @@ class SalesHistory:
                 f"installs it with {' or '.join(unnamed)}, and without the codes in between, gets "
                 "the seats of both"
             )
+
+    def _find_directly_replaced_codes(self, sale: Sale) -> list[LicenseCode]:
+        """Return the codes that a sale replaces, except those that one of them had replaced."""
+        named = self._find_replaced_sales(sale)
+        earlier = _walk_replacement_chain(named, self._find_replaced_sales)
+        indirect = {id for each in earlier for id in each.code.replaces or ()}
+        return [each.code for each in named if each.code.id not in indirect]
 
     # -- selling ----------------------------------------------------------------------------
 

@@ -196,6 +196,22 @@ def test_an_unbound_code_for_a_known_customer_causes_a_warning(binding):
     assert delivered_ids(f"{bind} --out out") == [["a", "d"]]
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        f"{SELL} --count 1 --replaces b",
+        f"{RENEW} b --expires 2091-12-31",
+        "upgrade b --key vendor.key --version 2",
+    ],
+)
+def test_an_unbound_code_that_indirectly_replaces_a_bound_one_causes_a_warning(command):
+    terms = f"{SELL} --count 1 --version 1"
+    run(f"{terms} --id a --pool-key {KEY_A}")
+    said = run(f"{terms} --id b --replaces a --expires 2090-12-31").stderr
+    assert ("-> any pool" in said, "not bound to a pool key" in said) == (True, False)
+    assert "the code is not bound to a pool key, although a for Acme" in run(command).stderr
+
+
 def test_names_stay_text_in_file_names_comments_and_the_list(key):
     names = ["A B", "A-B", "A/B", "../../x", "CON", "=1+1", "-rf", "...", "株" * 200]
     names += ["LIC1.eyJ eyJx", 'x" sequence: 9 # =']
