@@ -1,8 +1,11 @@
 """An uncounted feature has no limit, and otherwise behaves like any other."""
 
+import asyncio
+
 import pytest
 from support.virtual.named_users import install, request_for, sign
 
+from licraft.cli.why import summarize_availability
 from licraft.schema.checkouts import Authorization
 from licraft.testing import InProcessPool
 
@@ -62,3 +65,21 @@ async def test_the_others_go_on_when_a_server_fails(pool):
         pool.crash("gamma")
         await pool.advance(3 * TTL_S)
         assert isinstance(await ask(pool, "beta", count=10_000), Authorization)
+
+
+async def test_why_names_the_queue_if_an_earlier_request_waits_for_a_counted_code(pool):
+    async with pool:
+        codes = sign(pool, uncounted=True), sign(pool, count=3, options={"edition": "pro"})
+        await install(pool, *codes)
+        held = await ask(pool, "alpha", options=["edition=pro"], count=2)
+        waiting = asyncio.create_task(
+            ask(pool, "alpha", options=["edition=pro"], count=3, wait=30.0)
+        )
+        await pool.advance(1.0)
+        check = await pool.server("alpha").check("cad", 1, "", "bob", "ws2", options="edition=pro")
+        assert (check.granted, check.reason) == (False, "no_seats")
+        assert summarize_availability(check) == (
+            "No seat of cad: the remaining seats go to requests that are ahead in the queue."
+        )
+        await pool.checkin("alpha", held.token)
+        assert isinstance(await waiting, Authorization)
