@@ -81,6 +81,14 @@ TRACES = {
         v.TakeOffline(0, "r2", BOB, {"flow": 1}, hours=10),
         v.Renew(0, "r2", 26),
     ),
+    "a small request overtakes one that cannot combine the free seats for its proof": (
+        1,
+        install(Code("a", "cad", 2, share=("user",)), Code("b", "cad", 3)),
+        v.InstallPolicy(0, (v.Rule("overtake", "cad", seats=1),)),
+        v.Checkout(0, "r1", BOB, {"cad": 2}),
+        v.Checkout(0, "r2", ANN, {"cad": 3}, proof=VENDOR, waits=True),
+        v.Checkout(0, "r3", FARM, {"cad": 1}, waits=True),
+    ),
     "a reseller's copy of an old price does not let offline seats renew beyond the new cap": (
         1,
         install(Code("a", "cad", 9), Code("b", "flow", 2, paid_with="cad", price=2)),
@@ -338,3 +346,17 @@ async def test_a_renewal_gains_its_first_proof_and_counts_only_against_that_sign
         assert renewal.seats[0].proof.signer == RESELLER
         await play(driver, v.Checkout(0, "last", ANN, {"cad": 1}, proof=VENDOR))
         assert driver.sessions["last"].status == "running"
+
+
+async def test_why_counts_the_uncounted_units_of_several_borrows():
+    async with make_pool(3, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(Code("a", "cad", inf), Code("b", "flow", inf, paid_with="cad", price=3)),
+            v.Drain(0),
+        )
+        request = v.Checkout(0, "large", ANN, {"flow": 1_000_000})
+        check = await driver.ask_why(request)
+        await play(driver, request)
+        assert driver.sessions["large"].status == "running"
+        assert (check.granted, check.unused) == (True, 1_000_000)

@@ -17,6 +17,7 @@ from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.named_users import user_key
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_counts import SEAT
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldPurpose
@@ -555,7 +556,9 @@ class CheckoutDryRun:
             if name not in available:
                 goes_first = (order[0], self._context.name) < (other.queue_key, name)
                 lent += other.lendable + (other.collected if goes_first else 0)
-        return own + min(seats.free + lent, seats.borrowable_seats(self._context.name))
+        obtainable, room = seats.free + lent, seats.borrowable_seats(self._context.name)
+        # Without a cap, only each single borrow is limited.
+        return own + (obtainable if room >= MAX_SEATS else min(obtainable, room))
 
     def _is_held_up(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether a request would have to wait for an earlier one on this server."""

@@ -129,7 +129,12 @@ class QuotaChecker:
                 continue
             if plan.kind is GrantKind.BOOKED and _wait_reason(quota) != WaitReason.BOOKING:
                 continue  # The earlier requests may be waiting for the step's job to end.
-            blocked = self._check_earlier_waiters(name, quotas, demand, order, awaited, may_pass)
+            largest = (
+                self._largest_fitting(request, plan, demand, quota)
+                if may_pass
+                else _largest_waiter(quota, demand)
+            )
+            blocked = self._check_earlier_waiters(name, quotas, largest, order, awaited, may_pass)
             if blocked is not None:
                 return blocked
         if reserved is None or (reserved.needed <= 0 and not reserved.is_short):
@@ -137,19 +142,28 @@ class QuotaChecker:
         result = self._check_reservations(request, reserved, demand, order, overtakes=overtakes)
         return result if result.blocker else QuotaCheckResult((*quotas, *result.quotas))
 
+    def _largest_fitting(
+        self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, quota: Quota
+    ) -> int:
+        """Return the size up to which an earlier request for a quota surely fits right now."""
+        if quota.kind is not QuotaKind.TERMS:
+            return quota.headroom
+        # It may need a proof, for which not all codes can be combined.
+        free = self._list_free_terms(self._quota_claimer.build_claim(request, demand), Counter())
+        return min(quota.headroom, count_choosable_seats(free, proved=True))
+
     def _check_earlier_waiters(
         self,
         name: str,
         quotas: dict[str, Quota],
-        demand: QuotaDemand,
+        largest: int,
         order: QueueOrder,
         awaited: Collection[str],
         may_pass: bool,
     ) -> QuotaCheckResult | None:
-        """Return a blocking result if earlier requests need the rest of the quota `name`."""
+        """Return a blocking result if earlier requests of up to `largest` seats need the rest."""
         quota = quotas[name]
         seats = quota.needed
-        largest = quota.headroom if may_pass else _largest_waiter(quota, demand)
         if seats > 0 and seats + self._seats_ahead(name, order, largest) > quota.headroom:
             # The earlier request may turn out to be blocked, so keep this request's position on
             # its other quotas.
