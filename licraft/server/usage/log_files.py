@@ -19,7 +19,9 @@ import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import date, timedelta
 from itertools import pairwise
+from math import ceil
 from pathlib import Path
 from typing import IO
 
@@ -307,3 +309,9 @@ def _compress_file(path: Path) -> None:
         for block in read_blocks(path):
             packed.write(block)
     path.unlink()
+
+
+def first_retained_day(today: date, keep_s: float | None) -> date:
+    """Return the first day that can have events within the retention period `keep_s`."""
+    days = None if keep_s is None else ceil(keep_s / 86_400)
+    return date.min if days is None or days >= (today - date.min).days else today - timedelta(days)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterator
-from datetime import date, timedelta
+from datetime import date
 from pathlib import Path
 
 import msgspec
@@ -20,6 +20,7 @@ from licraft.schema.sites import SiteName
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
+from licraft.server.usage.log_files import first_retained_day
 from licraft.server.usage.log_transfer import CopyProgress, read_batch
 from licraft.server.usage.site_log_files import (
     SITES,
@@ -180,10 +181,7 @@ class SiteLogs:
 
     def _find_first_day(self) -> date:
         """Return the first day that `usage_keep` retains."""
-        keep_s, today = self._context.config.usage_keep_s, self._context.state.pool_day
-        if keep_s is None or keep_s >= (today - date.min).total_seconds():
-            return date.min
-        return today - timedelta(seconds=keep_s)
+        return first_retained_day(self._context.state.pool_day, self._context.config.usage_keep_s)
 
     def _open_copies(self) -> Iterator[tuple[str, SiteLogCopy]]:
         for path in list_site_directories(self._directory):

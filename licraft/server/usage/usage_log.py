@@ -13,7 +13,7 @@ import errno
 import logging
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
-from datetime import date, timedelta
+from datetime import date
 from pathlib import Path
 
 import msgspec
@@ -26,7 +26,12 @@ from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import is_public_id, with_public_id
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.usage.anonymize import EventAnonymizer
-from licraft.server.usage.log_files import UsageFiles, read_time_range, select_files
+from licraft.server.usage.log_files import (
+    UsageFiles,
+    first_retained_day,
+    read_time_range,
+    select_files,
+)
 from licraft.server.usage.repeated_checkouts import RepeatedCheckoutSummarizer
 from licraft.server.usage.site_log_files import SITES
 from licraft.server.usage.summary_files import export_summaries
@@ -259,7 +264,7 @@ class UsageLog:
     async def _delete_expired(self, today: date, keep_s: float) -> None:
         """Delete the events that are older than the retention period."""
         try:
-            day = today - timedelta(seconds=keep_s)
+            day = first_retained_day(today, keep_s)
             await asyncio.to_thread(self._files.remove_before, day.isoformat())
         except OSError as error:
             log.error("%s: old events cannot be removed: %s", self._directory, error.strerror)

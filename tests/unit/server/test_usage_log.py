@@ -171,11 +171,12 @@ async def test_a_third_reader_waits(tmp_path):
     assert await third == line(1) + b"\n"
 
 
-async def test_old_events_are_deleted_by_the_pool_clock(tmp_path):
+@pytest.mark.parametrize("keep_days", [5, 4.1])
+async def test_old_events_are_deleted_by_the_pool_clock(tmp_path, keep_days):
     days = [date(2026, 11, 9)]
     files = UsageFiles(tmp_path)
     files.append([line(1, day=1)])  # from a time without `usage_keep`
-    log = UsageLog(tmp_path, stream(), today=lambda: days[-1], keep_s=5 * 86400.0)
+    log = UsageLog(tmp_path, stream(), today=lambda: days[-1], keep_s=keep_days * 86400.0)
     for day in (3, 5, 5, 9):
         log._files.append([line(day, day)])
     for today, kept in ((9, [5, 5, 9]), (10, [5, 5, 9]), (11, [9]), (14, [9]), (15, [])):
