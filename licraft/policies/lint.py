@@ -71,6 +71,8 @@ def lint_policy(
         if rule.verb in ("allow", "deny") and first <= last < place:
             line = policy.rules[int(first)].line
             yield PolicyIssue(rule.line, f"has no effect: line {line} already decides for everyone")
+        if rule.verb == "overdraft" and rule.exempt != SubjectSet():
+            yield PolicyIssue(rule.line, "`except` has no effect: overdraft applies to everyone")
 
 
 def find_unsupported_rules(policy: Policy, servers: Mapping[str, int]) -> Iterator[PolicyIssue]:

@@ -173,6 +173,11 @@ def test_invalid_policy_is_refused_with_its_line(text, detail):
         ),
         ("- allow: cad\n  for: ann\n- deny: '*'\n  for: everyone", ["nobody at all can use sim"]),
         ("- deny: cad\n  for: ann", []),
+        ("- {overdraft: cad, for: everyone, seats: 0}", []),
+        (
+            "- {overdraft: cad, for: everyone, except: bob, seats: 0}",
+            ["line 3: `except` has no effect: overdraft applies to everyone"],
+        ),
         (
             "- reserve: cad\n  for: ann\n  seats: 5\n- reserve: cad\n  for: bob\n  seats: 5",
             [
