@@ -1,9 +1,8 @@
 """The machine fingerprint, which prevents copied offline seats from working on another machine.
 
 The fingerprint is a list of hashed traits, such as disk serial numbers, of which more than half
-must match. A docking station, a new network card, a new disk or a new host name therefore does not
-invalidate the seats, but a disk image on another machine does not match. Only short hashes leave
-the machine.
+must match. With at least three traits, one of them can therefore change without invalidating the
+seats. Only short hashes leave the machine.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 A rule has a verb, features, subjects (the clients that it covers) and a schedule.
 
 The verb is the rule's type, such as `allow` or `limit`. Among rules with the same verb, the first
-one that matches a client applies; `allow` and `deny` are treated as one verb for this. For limits
-and reservations, all matching rules apply.
+one that matches a client applies; `allow` and `deny` are treated as one verb for this. All matching
+limits apply, and all reservations hold seats back.
 """
 
 from __future__ import annotations

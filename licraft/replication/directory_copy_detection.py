@@ -2,7 +2,8 @@
 
 A server that starts on such a directory may have lost important state, such as offline checkouts, a
 license or a policy. A marker file in the data directory contains its own inode number. The inode
-stays the same when the directory is moved or changes owner, but a copy gets a new one.
+stays the same when the directory is moved or changes owner, but a copy gets a new one. A backup
+that is written over the existing files keeps their inodes, and is not detected.
 """
 
 from __future__ import annotations
