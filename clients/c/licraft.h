@@ -75,14 +75,14 @@ enum {
     LICRAFT_NOTHING = 0, /* no event is available yet */
     LICRAFT_GRANTED = 1,
     LICRAFT_REFUSED = 2, /* the request failed permanently; see `code` and `text` */
-    /* The seat expires in `left_ms`, or, if `held` is 0, it has expired and the client is trying to
-       reacquire it. */
+    /* The seat may expire in `left_ms`, or, if `held` is 0, it has expired and the client is trying
+       to reacquire it. */
     LICRAFT_WARNING = 3,
     LICRAFT_RESUMED = 4, /* the previous warning no longer applies */
     LICRAFT_ENDED = 5,   /* the seat was lost permanently or checked in: stop working */
     LICRAFT_CLOSED = 6,  /* the client is closed; no more events will follow */
     LICRAFT_QUEUED = 7,  /* the request is queued, and its position (`place`) changed */
-    /* Another user is asking for the seat, or the seat's time limit is near: show `text`. */
+    /* Another user is asking for the seat, or the pool will soon end it: show `text`. */
     LICRAFT_ASKED = 8,
     /* The CA certificate in `ca_file` expires within 30 days: show or log `text`. The seat remains
        valid. A client reports this event at most once a day, after LICRAFT_GRANTED. */
@@ -137,14 +137,15 @@ LICRAFT_API licraft_client *licraft_new(void);
        client_id    A secret known to all applications that share a seat through the license option
                     `share=id`. Default: $LICRAFT_CLIENT_ID, or else a random ID.
 
-   Returns LICRAFT_OK or LICRAFT_INVALID. Checking the result is optional: after an invalid name or
-   value, every request fails and reports the reason. */
+   Returns a result code. Checking it is optional: after an invalid name or value, every request
+   fails and reports the reason. */
 LICRAFT_API int32_t licraft_set(licraft_client *client, const char *name, const char *value);
 
 /* Request `count` seats of a feature, without blocking. A list such as `cad,sim=2` requests several
    features, all or nothing. One handle then covers them all, and `count` applies to each feature
    that has no number. `version` is the application's version, or NULL. This machine's node-locked
-   licenses, trials and offline seats are tried before the pool, in that order.
+   licenses, trials and offline seats are tried before the pool, in that order. With
+   $LICRAFT_BOOKING, offline seats are skipped.
 
    Returns NULL only if out of memory or if the client is closed. A LICRAFT_GRANTED or
    LICRAFT_REFUSED event follows within `wait_ms` plus about 4 s, or 12 s if servers pass health
@@ -200,9 +201,9 @@ LICRAFT_API void licraft_wake(licraft_client *client);
        model        `trial`, `node-locked`, `offline` or `pool`. Added in API version 7.
        version      The newest version that the license covers.
        expires      The license's last valid day, such as 2027-12-31. Without `vendor_key`, it is
-                    available only during the license's last 30 days. It includes installed
-                    renewals and trial extensions.
-       options      All options of the license code, as a JSON object.
+                    available only for seats granted in the license's last 30 days. It includes
+                    installed renewals and trial extensions, except for an offline seat.
+       options      The options of the license code, as a JSON object.
        option.NAME  The value of one option.
        until        When an offline seat, a trial or a node-locked seat ends, such as
                     2027-12-31T12:00:00Z.
@@ -210,8 +211,7 @@ LICRAFT_API void licraft_wake(licraft_client *client);
        ca_warning   The message of LICRAFT_CA_EXPIRING, for as long as it applies.
 
    With `vendor_key`, `version`, `expires` and the options change when the seat moves to another
-   license code, such as a renewal. `ask` and `ca_warning` also work for seats from
-   licraft_checkout. */
+   license code, such as a renewal. This also works for seats from licraft_checkout. */
 LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const char *name,
                                  char *into, int32_t size);
 
@@ -224,8 +224,8 @@ LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const 
 LICRAFT_API int32_t licraft_paid(licraft_seat *seat, const char *feature, char *into, int32_t size);
 
 /* Copy this machine's ID into `into` as licraft_text does, and return its length. A customer sends
-   it to the vendor to get a node-locked license. Returns -1 if the library was built without
-   OpenSSL or libsodium. Added in API version 7. */
+   it to the vendor to get a node-locked license. Returns -1 if the machine has no usable
+   identifier, or the library was built without OpenSSL or libsodium. Added in API version 7. */
 LICRAFT_API int32_t licraft_machine_id(char *into, int32_t size);
 
 /* Mark a seat as idle (1) or as in use again (0). Returns the number of milliseconds until the pool
@@ -243,9 +243,10 @@ LICRAFT_API void licraft_release(licraft_seat *seat);
    stored in the same files that `licraft offline` and the Python client use. */
 
 /* Check out `count` seats of one feature for offline use on this machine, for `seconds`, or for the
-   pool's default duration if that is 0. If this machine already has them, they are renewed.
-   `version` and `options` are as in licraft_request_with. On success, `left_ms` is the time until
-   the seats expire. To use them, call licraft_request, which then needs no server. */
+   pool's default duration if that is 0. If this machine already has them, they are renewed, and 0
+   keeps their duration. `version` and `options` are as in licraft_request_with. On success,
+   `left_ms` is the time until the seats expire. To use them, call licraft_request, which then needs
+   no server. */
 LICRAFT_API int32_t licraft_offline_take(licraft_client *client, const char *feature, int32_t count,
                                          const char *version, const char *options, int64_t seconds,
                                          licraft_report *report);
@@ -280,7 +281,7 @@ typedef struct licraft_settings {
     const char *app;  /* the application's name, shown to administrators */
     const char *user; /* the user's name; if NULL, the user running this process */
     const char *host; /* the host name; if NULL, this machine's name */
-    int by_hand;      /* if nonzero, no thread is started: call licraft_heartbeat yourself */
+    int by_hand;      /* if nonzero, call licraft_heartbeat yourself: no thread does */
 
     /* Called once for each seat from licraft_checkout that is lost. Calls run one at a time on a
        dedicated thread, or inside licraft_heartbeat if `by_hand` is set. The callback may block,
@@ -318,8 +319,8 @@ LICRAFT_API int licraft_valid(licraft_seat *seat, licraft_error *why);
 LICRAFT_API double licraft_remaining(licraft_seat *seat);
 
 /* Check in a seat, within about 2 s. If another thread is running `on_lost` for the seat, this
-   first waits up to 3 s for it to return. Returns LICRAFT_OK, or LICRAFT_UNAVAILABLE if no server
-   has confirmed the checkin yet, in which case the client keeps retrying. After fork(), it returns
+   first waits up to 3 s for it to return. Returns a result code. After LICRAFT_UNAVAILABLE, no
+   server has confirmed the checkin yet, and the client keeps retrying. After fork(), it returns
    LICRAFT_LOST for the parent's seats. NULL and seats that are already checked in are ignored. */
 LICRAFT_API int licraft_checkin(licraft_seat *seat);
 
