@@ -5341,6 +5341,8 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
                             ? "its user released it with `licraft release` or in the web UI"
                         : json_equals(json_member(result, "cause"), "site_lease")
                             ? "the site's lease from its parent pool has ended"
+                        : json_equals(json_member(result, "cause"), "site_excess")
+                            ? "the site uses more seats than its parent pool has for it"
                         : !strcmp(text, "not_licensed") ? "the license has expired"
                         : !strcmp(text, "unknown_feature")
                             ? "the pool has no license for this feature any more"

@@ -44,7 +44,7 @@ from licraft.client.tasks import end, wait_for_any_task
 from licraft.client.transport import NoResponse, ReceivedResponse, SingleServerLatch, Transport
 from licraft.errors import LicraftError, NotAuthorized
 from licraft.schema.checkouts import AskNote, HeartbeatAnswer, HeartbeatRequest, HeartbeatResult
-from licraft.schema.problems import SITE_LEASE, TIME_LIMIT
+from licraft.schema.problems import SITE_EXCESS, SITE_LEASE, TIME_LIMIT
 from licraft.util.text_input import to_safe_line
 
 BATCH_TOKENS = 500
@@ -57,7 +57,10 @@ A draining server would soon move the checkout again. If the checkout's own serv
 that server renews it when half of the TTL remains.
 """
 OVERLOADED = "overloaded"
-_SITE_LEASE_ENDED = "the site's lease from its parent pool has ended"
+_LOSS_MESSAGES_BY_CAUSE = {
+    SITE_LEASE: "the site's lease from its parent pool has ended",
+    SITE_EXCESS: "the site uses more seats than its parent pool has for it",
+}
 HELPED = ("renewed", "adopted", "converted")
 """Heartbeat statuses that extend a checkout.
 
@@ -540,7 +543,7 @@ class HeartbeatSender:
         if result.status in HELPED:
             self._handle_renewed_result(renewal, url, sent_at, result)
         elif result.status == "lost" and checkout.unanswered_proof_request is None:
-            detail = _SITE_LEASE_ENDED if result.cause == SITE_LEASE else ""
+            detail = _LOSS_MESSAGES_BY_CAUSE.get(result.cause or "", "")
             checkout.mark_lost(result.code or "lost", detail)
         elif result.status == "pending":
             self._handle_pending_result(renewal, url, result)

@@ -237,6 +237,15 @@ def test_lost_seat_is_reported_once(pool, begin, lost):
     assert program.lost == []
 
 
+def test_seat_lost_to_a_site_excess_names_that_cause(pool, begin):
+    pool.ttl = 1.5
+    pool.members[0].always[BEAT] = heartbeat_reply("lost", code="no_seats", cause="site_excess")
+    program = begin()
+    assert program.do("checkout 0 cad") == "checkout 0"
+    assert "the site uses more seats" in program.process.stdout.readline()
+    program.close()
+
+
 def test_seat_expires_without_renewal_and_is_not_revived(pool, begin):
     pool.ttl = 1.5
     for server in pool.members:

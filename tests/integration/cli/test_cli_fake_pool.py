@@ -16,7 +16,7 @@ from unittest.mock import ANY
 import pytest
 from click.testing import CliRunner, Result
 from integration.helpers.client_fakes import Body, FakePool, Hang, Lose, Reply, eventually
-from integration.helpers.client_responses import FEATURE, HOLDER
+from integration.helpers.client_responses import FEATURE, HOLDER, heartbeat_reply
 
 from licraft.cli.main import cli
 from licraft.licensing.codes import make_code, read_code
@@ -479,6 +479,14 @@ def test_exec_preserves_the_signal_mask_and_ignored_signals(pool):
         return [int(word, 16) & ordinary for word in printed.split()[1::2]]
 
     assert masks(wait_for_exit(process)[1]) == masks(alone.stdout)
+
+
+def test_exec_names_a_site_excess_as_the_cause_of_a_loss(pool):
+    pool.ttl = 2.0
+    process = start_command("exec", "cad", "--", "sh", "-c", "echo ready; exec sleep 30")
+    assert line(process) == "ready"
+    pool.members[0].always[BEAT] = heartbeat_reply("lost", code="no_seats", cause="site_excess")
+    assert "lost 1 seat of cad: the site uses more seats" in wait_for_exit(process)[2]
 
 
 def test_exec_terminates_the_command_when_the_seat_is_lost(pool):
