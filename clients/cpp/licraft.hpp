@@ -173,8 +173,8 @@ class seat {
         if (news.code) throw error(news);
     }
 
-    // Returns whether the seat is valid. Blocks only while the seat is being reacquired after the
-    // machine was suspended.
+    // Returns whether the seat is valid. Blocks only while the seat is being reacquired, as after
+    // the machine was suspended.
     LICRAFT_LOCAL bool valid() const { return licraft_held(seat_.get(), -1, nullptr) != 0; }
     LICRAFT_LOCAL explicit operator bool() const { return valid(); }
 

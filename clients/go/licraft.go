@@ -299,8 +299,8 @@ func (s *Seat) listen(o Options) {
 // returns the reason for a loss, and so does context.Cause with Go 1.20 or newer.
 func (s *Seat) Context() context.Context { return s.ctx }
 
-// Valid reports whether the seat may be used. It blocks only while the seat is being reacquired
-// after the machine was suspended.
+// Valid reports whether the seat may be used. It blocks only while the seat is being reacquired,
+// as after the machine was suspended.
 func (s *Seat) Valid() bool { return C.look(s.seat, -1).held != 0 }
 
 // Ensure returns an *Error with the reason if the seat is not valid.

@@ -254,8 +254,8 @@ pub enum Event {
 }
 
 impl Seat {
-    /// Returns whether the seat is valid. Blocks only while the seat is being reacquired after the
-    /// machine was suspended.
+    /// Returns whether the seat is valid. Blocks only while the seat is being reacquired, as after
+    /// the machine was suspended.
     pub fn valid(&self) -> bool {
         ask(licraft_held, self.seat, -1).held != 0
     }

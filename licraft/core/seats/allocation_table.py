@@ -72,7 +72,7 @@ class FeatureSeats:
     """The seats in service."""
     free: int = 0
     pool_held: int = 0
-    """The pool-held seats, for offline use and bookings (see `core.seats.pool_held_seats`)."""
+    """The seats of offline checkouts, bookings, leveled groups and sites' leases."""
     allocations: dict[str, int] = field(default_factory=dict)
     target: dict[str, int] | None = None
     """The distribution: the target number of seats for each server. None leaves seats in place."""
