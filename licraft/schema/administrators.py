@@ -57,7 +57,8 @@ class Me(Struct):
     """Response of `GET /v1/me`: the caller's role and name, and the caller's read permissions."""
 
     role: str
-    """One of guest (no token), client, reads or administers."""
+    """One of guest (no token), client, reads or administers; administers if no tokens are set up.
+    """
     name: str
     """The name of the token's owner; empty for the pool's shared tokens."""
     sees: bool

@@ -29,7 +29,7 @@ class AuditChange(Struct, frozen=True, omit_defaults=True):
     params: dict[str, str] = {}
     """The arguments of the command, by name."""
     user: str = ""
-    """The administrator's name, if it is known."""
+    """The name of the token's owner, the name sent with a shared token, or else `who`."""
     role: str = ""
     """Either admin or client, if a shared token was used."""
     effect: str = ""
@@ -52,19 +52,21 @@ class AuditLine(Struct, frozen=True):
     time: str
     """When the change was made, in UTC: the median of the servers' wall clocks."""
     who: str
-    """Who made the change: the token's role and fingerprint, and a name."""
+    """Who made the change: a token's role and fingerprint with any name, or another source, such as
+    a license file.
+    """
     where: str
-    """The address from which the change was made."""
+    """The address from which the change was made, or the server that made it automatically."""
     what: str
     """A description of the change."""
     before: str
-    """The state before the change."""
+    """The values that changed, as they were before."""
     after: str
-    """The state after the change."""
+    """The values that changed, as they are afterward."""
     outcome: str
     """The outcome of the change."""
     previous: str
-    """The SHA-256 of the previous record."""
+    """The SHA-256 of the previous record; all zeros for the first."""
     sha256: str
     """The SHA-256 of this record, in hexadecimal."""
     change: AuditChange | None = None
@@ -79,7 +81,7 @@ class AuditView(Struct):
     sha256: str
     """The SHA-256 of the last record, in hexadecimal."""
     records: list[AuditLine]
-    """The audit records of changes by administrators."""
+    """The requested records, as far as they are among the latest 256."""
 
 
 _ACTION = re.compile(r"[a-z ]+?(?= \w+=|\Z)")

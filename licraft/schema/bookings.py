@@ -20,8 +20,8 @@ Moment = Annotated[str, Meta(pattern=r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ$(?!\n)")
 class BookingRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """`POST /v1/bookings`: book seats for the job `id`. Either all features are booked or none.
 
-    The pool frees the seats after `seconds`, unless the booking is ended earlier. `from` is the
-    start time of the job by the pool clock, and defaults to now. The request is idempotent.
+    The booking ends after `seconds`, unless it is ended earlier. `from` is the start time of the
+    job by the pool clock, and defaults to now. The request is idempotent.
     """
 
     id: RequestId
@@ -32,7 +32,7 @@ class BookingRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     ]
     """The number of seats, by feature."""
     seconds: Annotated[float, Meta(ge=1, le=MAX_TIME_S)] = USUAL_S
-    """The duration of the booking, after which the pool frees the seats."""
+    """The duration of the booking. Steps that are running at its end keep their seats."""
     begins: Moment | None = field(default=None, name="from")
     """The start by the pool clock, as 2026-12-24T09:00:00Z; null for immediately."""
     wait: Annotated[float, Meta(ge=0, le=MAX_WAIT_S)] = 0.0
@@ -93,7 +93,7 @@ class BookingView(Struct):
     id: str
     """The name of the job."""
     state: str
-    """It is planned until the start, waiting until all seats are free, then booked."""
+    """It is planned until the start, waiting until it has all its seats, then booked."""
     features: list[BookedFeature]
     """The booked seats of each feature."""
     client: ClientInfo
@@ -103,7 +103,7 @@ class BookingView(Struct):
     begins: str | None = field(default=None, name="from")
     """When the booking starts, as 2026-12-24T09:00:00Z; null for immediately."""
     last_active: str | UnsetType = UNSET
-    """When the booking was last changed or confirmed, or a step ended."""
+    """In the state booked: when it was last changed or confirmed, or a step ended."""
 
 
 class BookingList(Struct):

@@ -20,7 +20,7 @@ class Quote(Struct):
     granted: bool
     """Whether a checkout would be granted at this price."""
     unused: int
-    """The most units that a single checkout could get now."""
+    """The most units that a single checkout could get now, if no policy rule or cap applied."""
     leveled: bool = False
     """Whether the checkout would pay only the difference to its group's charge."""
     reason: str = ""
@@ -38,6 +38,9 @@ class Check(Struct):
     in which they are tried. The other fields describe the first that would be granted, or else
     the one that the denial is about. If that one costs units, `paid` says how many, and `in_use`,
     `in_service` and `holders` refer to the units. `unused` always counts seats of the product.
+
+    `holders`, `place`, `ahead` and `usual` are filled in only for a shortage of seats. After
+    another kind of denial, the counts of seats and of waiting requests may be 0.
     """
 
     feature: str
@@ -59,9 +62,9 @@ class Check(Struct):
     holders: list[AuthorizationView] = []
     """Up to 100 current checkouts, longest held first."""
     in_use: int = 0
-    """The seats that are checked out."""
+    """The seats that are checked out, not counting those offline or at sites."""
     in_service: int = 0
-    """The seats that servers may grant."""
+    """The seats in service, including those that are taken."""
     place: int = 0
     """The queue position that a new request would get; 1 is served next."""
     usual: float | None = None
@@ -71,7 +74,7 @@ class Check(Struct):
     say: str = ""
     """The message of the policy rule that denies the checkout."""
     opens: str = ""
-    """When a feature with opening hours next opens, as 2026-12-24T06:00:00Z."""
+    """Outside the opening hours: when the feature next opens, as 2026-12-24T06:00:00Z."""
     summary: str = ""
     """The human-readable reason for a denial, without the feature's name."""
     cause: str = ""
@@ -93,7 +96,9 @@ class Check(Struct):
     is_assigned: bool | UnsetType = UNSET
     """Whether the user is an active named user already."""
     elsewhere: int | UnsetType = UNSET
-    """The part of `unused` that the parent or the sites had at the last contact."""
+    """If granted: the seats or units that the parent or the sites could add, as of the last
+    contact.
+    """
     parent: str | UnsetType = UNSET
     """Only at a site: the name of its parent pool."""
     leasable: int | UnsetType = UNSET

@@ -28,18 +28,18 @@ class AskNote(Struct, frozen=True, omit_defaults=True):
     """A message to the holder of a checkout, delivered in a heartbeat response.
 
     Normally it is another user's request to release the seats. If `cause` is `time_limit`, it is a
-    warning that the checkout is about to reach its time limit. Several heartbeat responses may
-    repeat the same message, so show each `id` only once.
+    warning that the checkout is about to end. Several heartbeat responses may repeat the same
+    message, so show each `id` only once.
     """
 
     id: str
-    """The id of the release request."""
+    """The id of the release request or warning."""
     by: str
-    """The user who asks for the seats."""
+    """The user who asks for the seats, or the sender of the warning."""
     note: str
-    """The requester's message to the holder."""
+    """The message to the holder."""
     cause: str = ""
-    """`time_limit` if this is a warning that the time limit is near."""
+    """`time_limit` for every warning that the checkout will end, whatever ends it."""
 
 
 class WaitingFor(TypedDict, total=False):
@@ -52,7 +52,7 @@ class WaitingFor(TypedDict, total=False):
     seats: int
     """Requests waiting for free seats."""
     limit: int
-    """Requests waiting because a policy limit is reached."""
+    """Requests waiting because a policy limit or a product's cap is reached."""
     reservation: int
     """Requests waiting for seats that are not reserved."""
     hours: int
@@ -76,7 +76,8 @@ class ClientInfo(Struct, forbid_unknown_fields=True, frozen=True, gc=False):
     """The identity of the application that sends a request, as shown to administrators."""
 
     id: ShortText = ""
-    """An id for this run of the application, the same in all its requests."""
+    """An id for this run of the application, the same in all its requests; responses show a hash.
+    """
     user: ShortText = ""
     """The user who runs the application."""
     host: ShortText = ""
@@ -111,7 +112,8 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     """The client that makes the request."""
     # Servers before version 0.2 reject a request that has any of these fields.
     waited: Waited | UnsetType = UNSET
-    """The seconds already waited on any server, which determine the queue position."""
+    """The seconds already waited on any server; they count in the queue if the pool saw the wait.
+    """
     instead_of: Token | UnsetType = UNSET
     """The token of a checkout that ends when this one is granted."""
     booking: RequestId | UnsetType = UNSET
@@ -122,7 +124,7 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     retry: bool | UnsetType = UNSET
     """Whether an earlier request with this id may have reached another server."""
     alternatives: Annotated[list[Name], Meta(max_length=MAX_ALTERNATIVES)] | UnsetType = UNSET
-    """Further features to try, in order of preference, if `feature` has no seats."""
+    """Further features to try, in order of preference, if `feature` cannot be granted."""
 
 
 class CheckoutsRequest(Struct, forbid_unknown_fields=True, gc=False):
@@ -144,7 +146,8 @@ class CheckoutsRequest(Struct, forbid_unknown_fields=True, gc=False):
     client: ClientInfo | None = None
     """The client that makes the request."""
     waited: Waited | UnsetType = UNSET
-    """The seconds already waited on any server, which determine the queue position."""
+    """The seconds already waited on any server; they count in the queue if the pool saw the wait.
+    """
     booking: RequestId | UnsetType = UNSET
     """The job whose booked seats should be used."""
     options: RequiredOptions | UnsetType = UNSET
@@ -206,13 +209,15 @@ class Authorization(Struct):
     servers: ServerList
     """The pool's servers."""
     proof: Proof | UnsetType | None = UNSET
-    """Proof that the server belongs to the licensed pool; omitted without a `nonce`."""
+    """Proof that the server belongs to the licensed pool; omitted without a `nonce`, or if the
+    seats cannot be proved.
+    """
     expires: str | UnsetType = UNSET
-    """The license's last valid day; omitted unless that is within 30 days."""
+    """The last valid day of these seats; omitted unless it is known to be within 30 days."""
     expires_in_days: int | UnsetType = UNSET
     """Days until `expires`, by the pool clock; 0 on the last day."""
     version: str | UnsetType | None = UNSET
-    """The newest version that the license covers; omitted if it covers all."""
+    """The newest version that these seats cover; omitted or null if they cover all."""
     options: dict[str, str] | UnsetType = UNSET
     """The vendor's options in the license code, by name; omitted if there are none."""
     idle_after: float | UnsetType = UNSET
@@ -220,7 +225,7 @@ class Authorization(Struct):
     ends_in: float | UnsetType = UNSET
     """Seconds until the checkout reaches its time limit; omitted if it has none."""
     paid: FeatureCount | UnsetType = UNSET
-    """The units that the seats cost; for a leveled product, those added to its group."""
+    """The units that the seats cost; for a leveled product, their part of the group's charge."""
 
 
 class CheckoutsAnswer(Struct):
@@ -234,7 +239,7 @@ class HeartbeatResult(Struct, omit_defaults=True):
     """The result of a heartbeat for one checkout token."""
 
     id: str
-    """The id of the checkout."""
+    """The id of the checkout, which converted may change; empty for an invalid token."""
     status: str
     """For renewed, adopted, converted: the seats are valid for `ttl`; pending: retry; confirm:
     repeat the request with `confirm`; lost: the seats are gone.
@@ -252,13 +257,16 @@ class HeartbeatResult(Struct, omit_defaults=True):
     code: str | None = None
     """Why the seats were lost."""
     ask: AskNote | None = None
-    """A colleague's release request, or a warning that the time limit is near."""
+    """A colleague's release request, or a warning that the checkout will end."""
     ends_in: float | None = None
-    """Seconds until the checkout reaches its time limit; omitted if it has none."""
+    """Seconds until the checkout ends, by its time limit or by `cause`; omitted if no end is known.
+    """
     license_code: int | None = None
     """The index in the proof's `codes` of the code that the seats now run under."""
     cause: str | None = None
-    """`site_lease` if the seats were lost because the site's lease ended."""
+    """What ends the checkout after `ends_in`: site_lease, site_excess or license_expiry. Lost seats
+    can also have the first two.
+    """
     units_license_code: int | None = None
     """The index in the proof's `codes` of the code of a product's units."""
 
@@ -274,8 +282,8 @@ class HeartbeatAnswer(Struct, omit_defaults=True):
     servers: ServerList | None = None
     """The pool's servers, if the list has changed."""
     proof: Proof | None = None
-    """With a `nonce`: the pool's signature over the results whose status is renewed, adopted or
-    converted. It may be omitted if there are none.
+    """With a `nonce`: the pool's signature over the valid results (renewed, adopted or converted)
+    that it can prove. It may be omitted if there are none.
     """
 
 
@@ -285,7 +293,9 @@ class CheckinAnswer(Struct):
     released: list[str]
     """The ids of the checkouts that this request ended."""
     unknown: list[str]
-    """The ids of the checkouts that had already ended."""
+    """The ids of the checkouts that had already ended, or whose server has not confirmed the
+    checkin yet; an empty string for an invalid token.
+    """
 
 
 class AuthorizationView(Struct):
@@ -294,13 +304,13 @@ class AuthorizationView(Struct):
     id: str
     """The id of the checkout."""
     feature: str
-    """The feature's name."""
+    """The feature's name; for a product, the feature that pays."""
     count: int
-    """The number of seats."""
+    """The number of seats or units."""
     client: ClientInfo
     """The holder."""
     server: str
-    """The server that holds the checkout."""
+    """The server that holds the checkout; SITE/NAME for a site's server."""
     granted_at: str
     """When the seats were granted. It survives a move to another server, unless that server does
     not know it: at startup, a server fetches only the 10,000 oldest of each peer. It is reset if
@@ -326,7 +336,7 @@ class AuthorizationList(Struct):
     as_of: dict[str, str | None]
     """The time of each server's data; null if there is no data from that server."""
     total: int | UnsetType = UNSET
-    """The number of checkouts before truncation, if every server has reported it."""
+    """The number of checkouts before truncation, on the servers with data; omitted if unknown."""
     next: str | UnsetType = UNSET
     """With a `limit`: the value to pass as `from` for the next page."""
     unreached: list[UnreachedSite] | UnsetType = UNSET

@@ -21,7 +21,7 @@ class TokenUse(Struct):
     address: str
     """The address from which the token was used."""
     host: str
-    """The host from which the token was used."""
+    """The host name that a client at this address reported; empty if unknown."""
     time: str
     """When the token was last used from this address."""
 
@@ -53,11 +53,13 @@ class Credentials(Struct):
     certificates: dict[str, str]
     """The fingerprint of each certificate file, by configuration key."""
     faults: list[str]
-    """The files that the last reload could not use, one sentence each."""
+    """The `detail` of each failed step in `last_reload`."""
     reloads: int | None = None  # None from a server of an earlier release
-    """The number of completed reloads since the server started; null if unknown."""
+    """The number of completed reloads since the server started, without automatic ones; null if
+    unknown.
+    """
     last_reload: list[ReloadStep] = []
-    """The result of each step of the last reload."""
+    """The result of each step of the last reload, or of a later automatic one."""
     refused_restarts: int = 0
     """The number of refused restarts since the server started."""
     last_refusal: str = ""

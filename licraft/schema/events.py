@@ -32,7 +32,7 @@ class EventKind(str, Enum):
     """No heartbeat arrived in time, so the seats were freed."""
     REVOKED = "revoked"
     REPRICED = "repriced"
-    """A leveled checkout now accounts for `count` units, because another in its group has ended."""
+    """A leveled checkout now accounts for `count` units, because its group has changed."""
     WAITING = "waiting"
     REFUSED = "refused"
     """One server rejected a request. This becomes a denial only if no server grants it soon
@@ -76,7 +76,7 @@ class EventKind(str, Enum):
 
 
 class SeatChange(Struct, omit_defaults=True, frozen=True, gc=False):
-    """The number of seats of a feature before and after a change."""
+    """The number of seats or named-user places of a feature before and after a change."""
 
     before: int = 0
     """The number of seats before the change; one billion for no limit."""
@@ -89,8 +89,7 @@ class SeatChange(Struct, omit_defaults=True, frozen=True, gc=False):
 class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """One event of `GET /v1/events`.
 
-    `server` is where the event happened, and `text` describes it for people. An event has the same
-    `id` on every server. Fields with default values are omitted.
+    An event has the same `id` on every server. Fields with default values are omitted.
     """
 
     id: str
@@ -100,36 +99,37 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     kind: EventKind
     """The kind of event."""
     server: str
-    """The server on which the event happened."""
+    """The server that reported the event."""
     text: str = ""
-    """A description of what happened."""
+    """A description for people; most events of checkouts have none."""
     feature: str = ""
-    """The feature that the event is about."""
+    """The feature that the event is about; for a product, the feature that pays."""
     count: int = 0
-    """The number of seats or events."""
+    """The number of seats, units or missed events."""
     checkout: str = ""
     """The id of the checkout."""
     client: ClientInfo | None = None
     """The client that the event is about."""
     reason: str = ""
-    """For a denial, the error code. For waiting, the wait reason. For revoked, time_limit or
-    released if that was the cause.
+    """For refused and denied, the error code. For waiting and borrowed, the reason. For revoked,
+    time_limit, released, removed or nothing. For offline, how it ended. For trouble, over if it is
+    resolved.
     """
     help: str = ""
     """For a denial, a suggested remedy; for a release request, the requester's note."""
     other: str = ""
-    """The other server in a move, or the source of borrowed seats."""
+    """The other server that the event is about, or the source of borrowed seats."""
     seconds: float = 0.0
-    """How long the seats were held, or how long the request waited."""
+    """How long the seats were held or the request waited; for waiting, how long it may wait."""
     place: int = 0
     """The queue position of a request that starts to wait; 1 is served next."""
     times: int = 1
-    """The number of denials that this entry represents."""
+    """The number of denials or summed checkouts that this entry represents."""
     licensed: dict[str, SeatChange] | None = None
-    """The features whose seat counts a license changed, by name."""
+    """The features whose licensed seat counts have changed, by name; omitted at a site."""
     asker: str = ""
-    """Who made a release request; in an anonymized usage log, a pseudonym that stays the same for
-    one user for a day.
+    """Who made a release request. In an anonymized usage log, a pseudonym for a denied user and
+    host that lasts at most a day.
     """
     summary: str = ""
     """The human-readable reason for a denial, without the feature's name."""
@@ -140,7 +140,7 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     previous: int = 0
     """The units that a repriced checkout had before."""
     at_cap: bool = False
-    """Whether the denial, or the wait before the grant, was due to a cap."""
+    """Whether the denial, or the wait before the grant, was due to a product's cap."""
     silent: float = 0.0
     """The seconds from an expired checkout's last heartbeat to the event."""
     no_place: bool = False

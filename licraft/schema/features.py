@@ -52,13 +52,13 @@ class BorrowedView(Struct, frozen=True):
 class BorrowingView(Struct):
     """The limits and status of seat borrowing between servers for one feature.
 
-    The limits apply to the whole pool. `open` lists the pending requests to borrow seats, in the
-    order in which they are served. `sources` counts the seats that the responding server has
-    borrowed.
+    The limits apply to each server that has none of its own. `open` lists the pending requests to
+    borrow seats, in the order in which they are served. `sources` counts the seats that the
+    responding server has borrowed.
     """
 
     enabled: bool
-    """Whether servers borrow seats automatically."""
+    """Whether servers borrow and lend seats."""
     pending: int
     """The number of borrows that still need seats."""
     open: list[OpenBorrow] = []
@@ -66,7 +66,9 @@ class BorrowingView(Struct):
     sources: BorrowedView = BorrowedView()
     """The seats that the responding server has borrowed, by source."""
     threshold: float | None = None
-    """The fraction of a server's allocation that may be in use before it borrows."""
+    """The fraction of a server's allocation that may be in use before it borrows; null if the
+    license file or the server's configuration decides.
+    """
     floor: int | None = None
     """The minimum allocation that a server keeps when it lends seats."""
     cap: int | None = None
@@ -81,7 +83,7 @@ class AllocationView(Struct):
     in_use: int
     """The seats that are checked out from this server."""
     target: int | None
-    """The seats that the server should have; null if no distribution is set."""
+    """The seats that the server should have; null without a distribution, or if uncounted."""
     threshold: float
     """The fraction of a server's allocation that may be in use before it borrows."""
     to_give: int = 0
@@ -89,7 +91,7 @@ class AllocationView(Struct):
     retiring: int = 0
     """Seats that will be taken out of service when they are checked in."""
     borrowing: bool = True
-    """Whether this server borrows seats automatically."""
+    """Whether this server borrows and lends seats."""
     floor: int | None = None
     """The minimum allocation that a server keeps when it lends seats."""
     cap: int | None = None
@@ -102,9 +104,9 @@ class VersionView(Struct):
     version: str | None
     """The newest version that these seats cover; null for any."""
     seats: int
-    """The seats for applications of this version or older."""
+    """The seats of the codes for this version, including overdraft seats."""
     free: int
-    """The seats that an application of this version could get now."""
+    """The unused seats that cover this version, including reserved ones."""
     uncounted: bool | UnsetType = UNSET
     """True if an uncounted code covers this version, otherwise omitted."""
 
@@ -117,7 +119,7 @@ class OptionSeatsView(Struct):
     seats: int
     """The seats of the license codes that have these options."""
     in_use: int
-    """The seats that are checked out."""
+    """The seats that are taken: checked out, offline, booked or leased to sites."""
     uncounted: bool | UnsetType = UNSET
     """True if a code with these options is uncounted."""
 
@@ -153,7 +155,7 @@ class ProductView(Struct):
     status: str = "valid"
     """The state of the price code, as one word."""
     in_use: int = 0
-    """The seats of the product that are in use, offline or booked."""
+    """The seats of the product that are in use, offline or booked, not counting sites."""
     units: int = 0
     """The units that the seats in `in_use` have cost."""
 
@@ -167,6 +169,8 @@ class FeatureView(Struct):
 
     If the feature is `uncounted`, its seats add up to a number that no use reaches, so that a
     program which does not know the flag still finds free seats. Do not show those numbers.
+
+    For a product without seats of its own, the numbers are the seats that its units can pay for.
     """
 
     feature: str
@@ -180,7 +184,7 @@ class FeatureView(Struct):
     free: int
     """The seats in the free pool, which are allocated to no server."""
     in_use: int
-    """The seats that are checked out, including those that pay for products."""
+    """The seats that are checked out, also for products, but not those offline or at sites."""
     commuters: int
     """Seats held by the pool instead of a server: offline, booked, leveled or at sites."""
     waiting: int
@@ -188,19 +192,19 @@ class FeatureView(Struct):
     denied: int
     """The requests that this server has denied for lack of seats since it started."""
     starts: str | None
-    """The first valid day, or null."""
+    """The first valid day, or null; with several codes, the latest of their first days."""
     expires: str | None
     """The last day with at least as many licensed seats as today, counting renewals; or null."""
     status: str
-    """Either valid, or why no seats are granted: expired, not_started, other_pool, bad_signature or
-    removed.
+    """Either valid, or why no seats are granted: expired, not_started, other_pool, bad_signature,
+    superseded or removed.
     """
     borrowing: BorrowingView
     """How servers borrow seats from each other."""
     servers: dict[str, AllocationView]
     """Each server's allocation, by server name."""
     over: int = 0
-    """Seats in service beyond the license; decreases as seats are checked in."""
+    """Seats in service beyond `entitled + overdraft - retired`; decreases at checkins."""
     to_give: int = 0
     """The total by which servers exceed their targets; these seats move when checked in."""
     missing: int = 0
@@ -220,7 +224,7 @@ class FeatureView(Struct):
     overdraft: int = 0
     """Extra seats that may be used beyond the licensed seats."""
     overdrawn: int = 0
-    """Seats in use beyond the licensed seats."""
+    """The overdraft seats that are in use or booked."""
     versions: list[VersionView] = []
     """The licensed versions, oldest first, if there are several."""
     pool_waiting: int | None = None
@@ -305,9 +309,11 @@ class AllocationsRequest(Struct, forbid_unknown_fields=True):
     """`POST /v1/features/F/allocations`: put `count` more seats in service, or retire seats."""
 
     count: Annotated[int, Meta(ge=-MAX_COUNT, le=MAX_COUNT)]
-    """The seats to put in service; a negative number retires seats."""
+    """The retired seats to put back in service; a negative number retires seats."""
     to: ServerName | None = None
-    """The server that gains or loses the seats; by default, the free pool."""
+    """The server that gains or loses the seats; by default, the free pool gains them, or the pool
+    as a whole loses them.
+    """
 
 
 class BorrowingRequest(Struct, forbid_unknown_fields=True):
@@ -317,11 +323,11 @@ class BorrowingRequest(Struct, forbid_unknown_fields=True):
     """
 
     enabled: bool | UnsetType | None = UNSET
-    """Whether servers borrow seats automatically."""
+    """Whether servers borrow and lend seats."""
     threshold: Annotated[float, Meta(gt=0, le=1)] | UnsetType | None = UNSET
     """The fraction of a server's allocation that may be in use before it borrows."""
     server: ServerName | None = None
-    """The server whose limits change; if omitted, those of the whole pool change."""
+    """The server whose limits change; if omitted, the defaults for all servers change."""
     floor: SeatCount | UnsetType | None = UNSET
     """The minimum allocation that a server keeps when it lends seats."""
     cap: SeatCount | UnsetType | None = UNSET

@@ -9,11 +9,11 @@ class FeatureHistory(Struct):
     """The usage time series of one feature, with one value per interval, newest last."""
 
     in_use: list[int]
-    """The most seats in use during each step."""
+    """The most seats in use in each step, also offline and at sites, sampled once a minute."""
     in_service: list[int]
-    """The most seats in service during each step; 0 if uncounted."""
+    """The most seats in service in each step, sampled once a minute; 0 if uncounted."""
     waiting: list[int]
-    """The most seats that requests waited for during each step."""
+    """The most seats that requests competed for in each step, sampled once a minute."""
     denied: list[int]
     """The number of requests denied during each step."""
 
@@ -26,7 +26,7 @@ class History(Struct):
     """
 
     end: str
-    """The time of the last step, as 2026-11-21T12:00:00Z."""
+    """The time of the response, as 2026-11-21T12:00:00Z."""
     step_s: int
     """The length of one step, in seconds."""
     features: dict[str, FeatureHistory]

@@ -30,8 +30,8 @@ class Proof(Struct, omit_defaults=True):
     server: str
     """The responding server."""
     signature: str
-    """The pool's Ed25519 signature over the nonce, the server, the pool key and the granted seats,
-    in base64url.
+    """The Ed25519 signature of the pool, or of the `site`, over the nonce, the server, the pool key
+    and the granted seats, in base64url.
     """
     code: str | None = None
     """In a checkout response: the license code that the vendor issued for `pool_key`, in base64url.

@@ -10,12 +10,12 @@ from licraft.schema.fields import MAX_COUNT, Name
 
 
 class LicensePreview(Struct):
-    """The changes that installing a license file or license codes would make."""
+    """What to check before installing a license file or license codes."""
 
     lines: list[str]
-    """The changes, one line per feature."""
+    """Reductions, later expiries and warnings, one per line; added seats are not listed."""
     fewer: bool
-    """Whether any feature would lose seats, now or later."""
+    """Whether any feature would lose seats or named users, or get a worse price, now or later."""
 
 
 class LicenseView(Struct):
@@ -61,7 +61,7 @@ class CodeView(Struct):
     no_write_off: bool = False
     """Whether the vendor forbids writing off offline seats that have a proof."""
     grace_days: int | None = None
-    """For how many days after the code expires clients keep their seats; null for 7."""
+    """For how many days after the code expires seats with a proof may be kept; null for 7."""
     # Only a price code has these fields. Its `count` is 0, because it grants no seats.
     paid_with: str | UnsetType = UNSET
     """For a price code, the feature whose seats (units) pay for the product."""
@@ -81,7 +81,7 @@ class CodeView(Struct):
     named_users: int | UnsetType = UNSET
     """How many different people may use the feature, if that is limited."""
     reassign_after: int | UnsetType = UNSET
-    """Seconds from a named user's first use until reassignment."""
+    """Seconds from a named user's first use until the place may be reassigned."""
 
 
 class ConflictView(Struct):
@@ -97,7 +97,7 @@ class ConflictView(Struct):
 
 
 class RefusedView(Struct):
-    """A license file on the responding server that the pool has refused to install."""
+    """A license file on the responding server that conflicts with the installed one."""
 
     source: str
     """The location of the license file."""
@@ -119,7 +119,9 @@ class CodeRequest(Struct, forbid_unknown_fields=True):
         ]
         | None
     ) = None
-    """The target seats per server, as alpha:10^beta:20 or a map; by default, an even split."""
+    """The target seats per server, as alpha:10^beta:20 or a map; by default, an even split unless
+    an administrator has set targets.
+    """
     threshold: Annotated[float, Meta(gt=0, le=1)] | None = None
     """The fraction of a server's allocation that may be in use before it borrows."""
 
@@ -136,7 +138,7 @@ class LicenseDocument(Struct, omit_defaults=True):
     conflicts: list[ConflictView] = []
     """Servers that have a different license file with the same sequence number."""
     refused: RefusedView | None = None
-    """The responding server's own license file, if the pool rejected it."""
+    """The responding server's own license file, if it is one of the `conflicts`."""
 
 
 class Installed(Struct):
@@ -145,4 +147,4 @@ class Installed(Struct):
     sequence: int
     """The license file's sequence number; the highest takes precedence."""
     index: int
-    """The Raft log index of the change."""
+    """A Raft log index at which the license file is installed."""
