@@ -39,7 +39,8 @@ def admin() -> None:
     "--role",
     type=click.Choice([READS, ADMINISTERS]),
     required=True,
-    help="`reads` is read-only: it can view everything, including reports and the audit log.",
+    help="`reads` is read-only. It can view reports and the audit log, but not backups or server "
+    "logs.",
 )
 @with_pool_options
 def add(pool_options: PoolOptions, name: str, role: str) -> None:

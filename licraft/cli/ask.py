@@ -22,7 +22,7 @@ from licraft.util.user_host_matching import is_same_user
 @click.command()
 @feature_parameter(required=True)
 @click.option(
-    "--user", metavar="USER", help="The user to ask; default: the user with the oldest checkout."
+    "--user", metavar="USER", help="The user to ask; default: whoever else has held a seat longest."
 )
 @click.option(
     "--note", metavar="TEXT", default="", help=("A message to include, at most 200 characters.")
@@ -32,8 +32,8 @@ def ask(pool_options: PoolOptions, feature: str, user: str | None, note: str) ->
     """Ask a colleague to release a seat.
 
     The holder's application receives the request with its next heartbeat, and `licraft exec` prints
-    it. The seat is not revoked. Each holder is asked at most once every 10 minutes: running
-    `licraft ask` again asks the next holder.
+    it. The seat is not revoked. Each checkout gets at most one request every 10 minutes: running
+    `licraft ask` again asks the holder of the next one.
 
     \b
     licraft ask cad --note "for an hour, please"

@@ -41,8 +41,7 @@ def audit() -> None:
 def show(pool_options: PoolOptions, after: int) -> None:
     """Show the most recent changes (administrator).
 
-    This shows the last 256 changes. The full history is in audit.log in each server's data
-    directory.
+    This shows the last 256 changes. Older ones are in audit.log in each server's data directory.
 
     \b
     licraft audit show --token-file admin.token
@@ -89,8 +88,8 @@ def verify(
 
     Exit status 1 if any problem is found.
 
-    --first defaults to 1, and --against-pool requires the admin token. JSON fields: `records`,
-    `last` and `faults`.
+    --first defaults to 1. Reading the pool's records requires an administrator's token. JSON
+    fields: `records`, `last` and `faults`.
 
     \b
     licraft audit verify /var/lib/licraft/alpha/audit.log

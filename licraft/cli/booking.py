@@ -139,7 +139,7 @@ def make(
     Repeating the command has no effect, but a different --for extends or shortens the booking.
 
     With --from, the booking takes the seats at that time, or as soon afterward as they are free.
-    Its queue position is determined by the time when you made the booking.
+    It waits in the queue like a request that arrived when you made the booking.
 
     A FEATURE without =N books one seat.
 
@@ -230,8 +230,8 @@ def show(pool_options: PoolOptions) -> None:
 def end(pool_options: PoolOptions, job: str, user: str | None) -> None:
     """End JOB's booking early and free its seats.
 
-    The job's applications keep the seats that they have checked out. Ending another user's booking
-    requires an administrator token.
+    The job's applications keep the seats that they have checked out. To end another user's booking,
+    name that user with --user, or use an administrator token.
 
     \b
     licraft booking end 4711

@@ -41,23 +41,23 @@ _FAILURE_DETECTION_S = 5.0
 @click.option(
     "--seen",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="The state file that records reported alerts. Default: one per user and pool.",
+    help="The state file that records reported alerts. Default: one per user and server list.",
 )
 @with_pool_options
 def check(pool_options: PoolOptions, again: bool, seen: Path | None) -> int:
     """Report new and resolved alerts, for cron jobs and monitoring.
 
-    This queries every server: at its own URL or, if the pool has a public URL, through the URL that
-    you give. Each alert is reported once, and once more when it is resolved. The exit status is 0
-    if there are no alerts, 1 if any alert is active (even one that was already reported), and 3 if
-    no server responds.
+    This queries every server that is up: at its own URL or, if the pool has a public URL, through
+    the URL that you give. An alert is reported when it is new, when it gets worse and when it is
+    resolved. The exit status is 0 if there are no alerts, 1 if any alert is active (even one that
+    was already reported), and 3 if no server responds.
 
-    Reported alerts are recorded in ~/.local/state/licraft/checked. JSON fields: `well`, `trouble`,
-    `new`, `over`, `advice` and `concerns`.
+    By default, reported alerts are recorded in ~/.local/state/licraft/checked. JSON fields: `well`,
+    `health`, `trouble`, `new`, `over`, `advice` and `concerns`.
 
     Recommendations and planned maintenance, such as a drain, begin with `*` and are not alerts.
-    Only --all shows planned maintenance. Nothing is printed if nothing has changed, so cron can
-    email the output:
+    Only --all shows planned maintenance. Except on a terminal, nothing is printed if nothing has
+    changed, so cron can email the output:
 
     \b
     */5 * * * *  licraft check

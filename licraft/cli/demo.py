@@ -175,12 +175,12 @@ def demo(
 
     The sample features are cad, sim and render. The license is bound to this pool, and the command
     prints the path of the vendor key. --json prints one line with `servers` (URLs by name),
-    `features` and `vendor_key`.
+    `features` and `vendor_key`. A pool that is restarted from --dir keeps its license.
 
     --simulate adds up to 30 users, who always leave some seats of the first feature free, and queue
-    for the other feature with the fewest seats. The demo prints a command that kills the leader,
-    and a line for each failover (with --json, on standard error). --ttl defaults to 60s, or to 15s
-    with --simulate and without --dir.
+    for the other feature with the fewest seats. With at least 3 servers, the demo prints a command
+    that kills the leader, and a line for each failover (with --json, on standard error). --ttl
+    defaults to 60s, or to 15s with --simulate and without --dir.
 
     --sites adds lyon and pune, each with one server on the next API port, a floor of 10% of each
     feature and a third of the simulated users. A site's link is cut while the file lyon.cut or

@@ -84,7 +84,7 @@ PRODUCT_COLUMNS: Columns[ProductView] = {
 @click.option(
     "--match",
     metavar="PATTERN",
-    help=("Only features that match this pattern, such as 'cad*' (quote it)."),
+    help=("Only features whose name or products match this pattern, such as 'cad*' (quote it)."),
 )
 @click.option(
     "--trouble",
@@ -100,10 +100,11 @@ def features(
     """Show the seat counts of every feature.
 
     VERSION is the newest licensed version, or the seats per version if there are several. LICENSED
-    is the number of seats that the license codes grant. Seats that are not retired are IN SERVICE:
-    either allocated to a server or in the FREE POOL, from which servers borrow. KEPT counts idle
-    seats that are reserved, booked or held for a down server. WAITING counts requests in the whole
-    pool. NAMED USERS shows how many of the licensed places are assigned.
+    is the number of seats that the license codes grant. IN SERVICE adds any overdraft, and omits
+    retired and withheld seats. Servers borrow from the FREE POOL, the seats in service that are
+    neither allocated to a server nor offline, booked, leveled or leased. KEPT counts idle seats
+    that are reserved, booked or held for a down server. WAITING counts requests in the whole pool.
+    NAMED USERS shows how many of the licensed places are assigned.
 
     SHORTAGES counts the requests that the responding server has refused for lack of seats or units
     since it started. For the whole pool's denials, whatever their reason, see `licraft top`.

@@ -30,11 +30,13 @@ def free(
     particular users.
 
     For a product that is paid with units, this is the most seats that one checkout could get. For
-    an uncounted feature it is 1000000, the most that one checkout may request.
+    an uncounted feature it is 1000000, the most that one checkout may request, unless the policy
+    sets a limit.
 
-    The number is 0 if all seats are in use, other requests are waiting, or the license has expired.
-    If the feature does not exist (exit status 1) or no server responds (exit status 3), only an
-    error message is printed, on standard error.
+    The number is 0 if a checkout would be denied, for example because no seat is free, earlier
+    requests are waiting for the free ones, or the license has expired. If the feature does not
+    exist (exit status 1) or no server responds (exit status 3), only an error message is printed,
+    on standard error.
 
     The number includes the seats that a site would get from its parent, or a parent from its sites,
     as of their last contact.

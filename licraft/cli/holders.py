@@ -70,7 +70,8 @@ def holders(
 
     If the seats are units that pay for a product, PRODUCT names it. A parent pool also lists the
     holders at its sites, with SERVER as SITE/SERVER. --feature, --user and --host select the same
-    checkouts as in `licraft revoke`.
+    checkouts as in `licraft revoke`. For offline seats and bookings, use `licraft offline list
+    --all-machines` and `licraft booking list`.
 
     \b
     licraft holders cad

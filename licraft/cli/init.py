@@ -76,7 +76,7 @@ def _parse_public_url(context: click.Context, parameter: click.Parameter, url: s
     type=CountParam(1, LAST_PORT),
     default=7700,
     show_default=True,
-    help=f"With --servers: the first API port; peer ports are {PEER_PORT_OFFSET} higher.",
+    help=f"Without --server: the first API port; peer ports are {PEER_PORT_OFFSET} higher.",
 )
 @click.option(
     "--pool",
@@ -122,8 +122,8 @@ def init(
     This writes a configuration file and a certificate for each server, and the access tokens, to
     DIR. It then prints the next steps as commands that you can paste.
 
-    Existing files are never overwritten. With --https, clients need the pool's ca.crt. --site
-    leaves out the license file and the vendor's key.
+    Existing files are never overwritten. With --https, clients or the load balancer need the pool's
+    ca.crt. With --site, the configuration names no license file and no vendor key.
 
     \b
     licraft init pool

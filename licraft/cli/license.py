@@ -127,7 +127,7 @@ def _refuse_at_site(pool_view: PoolView) -> None:
 
 @license.command()
 @click.option("--text", "as_text", is_flag=True, help="Print the license file itself.")
-@feature_parameter("Only the codes of this feature, and those that are paid with it.")
+@feature_parameter("Limit the table to this feature's codes, and those that are paid with it.")
 @with_pool_options
 def show(pool_options: PoolOptions, as_text: bool, feature: str | None) -> None:
     """Show the installed license file.
@@ -198,11 +198,12 @@ def verify(
     """Verify a license file without contacting a server.
 
     This requires the vendor's public key, which every license server also has. The exit status is 4
-    if a pool would reject the file. STATUS shows whether each code would be valid today.
+    if the file is invalid, untrusted or for another pool. STATUS shows whether each code would be
+    valid today.
 
-    Errors name their line. --pool defaults to the pool that the file names. Without --pool-key,
-    codes that are bound to a pool's key are listed as unchecked. JSON fields: `pool`, `sequence`
-    and `codes`.
+    Most errors name their line. --pool defaults to the pool that the file names. Without
+    --pool-key, codes that are bound to a pool's key are listed as unchecked. JSON fields: `pool`,
+    `sequence` and `codes`.
 
     \b
     licraft license verify acme.lic --pub vendor.pub --pool acme
@@ -273,7 +274,7 @@ def install(pool_options: PoolOptions, file: str, alone: bool, renumber: bool, y
     A license file replaces the same vendor's previous file and must have a higher `sequence`
     number. Codes from other vendors are kept. Codes without a file, and those of a file that says
     so in its first lines, are added to the installed ones. A node-locked license for this machine
-    is saved in your license directory instead.
+    is saved in your license directory instead, or in the machine's if you use sudo.
 
     If the file reduces the number of seats, now or later, the command warns you first. On a
     terminal it also asks for confirmation.
@@ -596,10 +597,10 @@ def set_clock(pool_options: PoolOptions) -> None:
 def diff(pool_options: PoolOptions, files: tuple[str, ...]) -> None:
     """Compare two license files.
 
-    This lists the codes that appear in only one of the files. A single FILE is compared with the
-    installed file, and administrators also see which features would lose seats. Without FILE, the
-    installed file is compared with any conflicting files that individual servers were given under
-    the same sequence number.
+    This lists the codes that appear in only one of the files, or with different settings. A single
+    FILE is compared with the installed file, and administrators also see which features would lose
+    seats. Without FILE, the installed file is compared with any conflicting files that individual
+    servers were given under the same sequence number.
 
     JSON field: `differences`.
 

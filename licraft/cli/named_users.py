@@ -140,7 +140,8 @@ def remove(
     """Remove users, and end their checkouts (administrator).
 
     A place that was never used is free at once. Any other place stays taken until the user's seats
-    have expired and the vendor's waiting time has passed.
+    have expired and the vendor's waiting time has passed. Offline seats last until they expire or
+    are returned.
 
     The command stops at the first user that fails. JSON field: `changes`.
 

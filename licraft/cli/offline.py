@@ -51,8 +51,9 @@ _GROUPS = r"\b(?:[0-9A-Z]{5}[\s>-]+){4,}[0-9A-Z]{0,5}"
 def offline() -> None:
     """Check out seats for offline use.
 
-    Applications on this machine can use offline seats whether or not a server is reachable, and
-    renew them when one is. When offline seats expire, they become available to other users again.
+    Your applications on this machine can use offline seats whether or not a server is reachable,
+    and renew them when one is. After the seats expire, and a safety margin has passed, they become
+    available to other users again.
     """
 
 
@@ -118,7 +119,7 @@ def take(
 ) -> None:
     """Check out seats for offline use on this machine.
 
-    If this machine already has the seats, they are renewed.
+    If this machine already has the seats, they are renewed, by default for their previous duration.
 
     --days also accepts durations such as 2w or 36h.
 
@@ -160,7 +161,7 @@ def renew(pool_options: PoolOptions, name: str, days: float | None) -> None:
     "--all",
     "everything",
     is_flag=True,
-    help=("Return all offline seats that this machine has from the pool."),
+    help=("Return all your offline seats from this pool, except air-gapped ones."),
 )
 @with_pool_options
 def give_back(

@@ -51,11 +51,13 @@ def deploy(
     Changed files are copied over ssh, as root or with sudo, to all servers or only to the named
     ones. ca.key is never copied. Stopped servers are started and running servers are reloaded. If a
     change requires a restart, the servers are restarted one at a time, the leader last, and the
-    deployment stops at the first server that does not come back.
+    deployment stops at the first server that does not come back. If no server is serving, they are
+    restarted together.
 
     Each server gets its configuration file, the files that it refers to, and its systemd unit. The
-    command waits until the server confirms that it uses them. A local server that reads from the
-    pool directory needs no copies, and is only reloaded or restarted.
+    command waits until the server confirms that it uses them, unless too few are running for a
+    quorum. A local server that reads from the pool directory needs no copies, and is only reloaded
+    or restarted.
 
     If a machine is unreachable, the others are still reloaded, but they are restarted only if you
     named them. The exit status is 3 if a machine is unreachable, a server does not come back, or a

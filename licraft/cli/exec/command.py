@@ -132,7 +132,7 @@ def exec(
     is 1. The status is 127 if CMD is not found, and 126 if it cannot be run.
 
     This command requires Linux. Options end at the first word of CMD. --json prints the granted
-    seats, a denial or a loss to standard error. Signals are forwarded to CMD. LICRAFT_SEAT_ID,
+    seats, a denial or a loss to standard error. Most signals are forwarded to CMD. LICRAFT_SEAT_ID,
     LICRAFT_FEATURE and LICRAFT_SERVER are set in CMD's environment.
 
     \b

@@ -62,9 +62,9 @@ def run_pod(
 ) -> None:
     """Run the license server of a StatefulSet's pod.
 
-    A pod with data starts its server. A pod with an empty volume joins the pool as a new member,
-    after it has removed any earlier member with its name. A new pool is created only if all pods
-    confirm that their volumes are empty, and only while the `bootstrap` permission is valid.
+    A pod with a member's data starts its server. A pod with an empty volume joins the pool as a new
+    member, after it has removed any earlier member with its name. A new pool is created only if all
+    pods confirm that their volumes are empty, and only while the `bootstrap` permission is valid.
 
     \b
     licraft kubernetes run --pod licraft-0 --domain licraft-headless.default.svc.cluster.local \\

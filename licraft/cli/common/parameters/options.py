@@ -22,7 +22,7 @@ as_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSO
 display_option = click.option(
     "--display",
     metavar="DISPLAY",
-    help="Query for this display; default: your display, unless --host is given.",
+    help="Query for this display; default: your display, unless --host is another machine.",
 )
 
 _POOL_OPTIONS = (
