@@ -142,8 +142,8 @@ class Denied(ClientError):
     """The pool denied the request. Attributes that the response did not provide are None.
 
     Denied itself is raised for a code that has no subclass. For example, `not_found` means that no
-    checkout has the given ID, and `exceeds_entitlement` that more seats were requested than are
-    licensed.
+    checkout has the given ID, and `exceeds_entitlement` that an administrator tried to distribute,
+    add or retire too many seats.
     """
 
     feature: str | None = None
@@ -154,7 +154,7 @@ class Denied(ClientError):
     deployed: int | None = None
     """The number of seats in service in the whole pool."""
     waiting: int | None = None
-    """The number of requests that are waiting for seats of the feature."""
+    """The number of requests that are waiting for the feature at the responding server."""
     opens: str | None = None
     """When a feature with restricted hours is next available, such as `2026-12-24T06:00:00Z`."""
     use_parent: bool = False
@@ -162,7 +162,7 @@ class Denied(ClientError):
 
 
 class NoSeatsAvailable(Denied):
-    """Every seat of the feature is in use.
+    """Too few seats of the feature are available.
 
     The code is `no_seats`. Pass `wait`, or ask the user to try again later.
     """
@@ -179,8 +179,8 @@ class NotLicensed(Denied):
     """The feature's license is expired, not yet valid, not trusted or for another version.
 
     The code is `not_licensed`. It is also raised if the license does not have the requested
-    options. If a client without servers finds no usable node-locked or trial license, `cause` says
-    why:
+    options, if no named user's place is free, or if a site has no lease. If a client without
+    servers finds no usable node-locked or trial license, `cause` says why:
 
     * `no_license`: no file was found, or none with a name that ends in `.lic`.
     * `unreadable`: a file or directory is missing, too large, or cannot be read.
@@ -200,7 +200,7 @@ class NotLicensed(Denied):
 
 
 class LimitReached(Denied):
-    """A limit or an exclusion of the pool's policy forbids the request.
+    """A limit, a reservation or an exclusion of the pool's policy forbids the request.
 
     The code is `limit_reached` or `excluded`. It is also raised at a built-in limit, such as 10,000
     checkouts per client.
@@ -222,7 +222,7 @@ class NotAuthorized(ClientError):
 
 
 class InvalidRequest(ClientError):
-    """The request was malformed; the message names the field.
+    """The request was malformed, or conflicts with the pool's state. The message says how.
 
     The code is `invalid_request`, `too_large` or empty.
     """
@@ -234,12 +234,12 @@ class PoolUnavailable(ClientError):
     * `unreachable`: no server responds. Try again later.
     * `no_quorum`, `recovering`, `draining`, `overloaded`: servers respond, but none can grant seats
       right now. Retry in a few seconds, or pass `wait`.
-    * `outcome_unknown`: an administrative change may or may not have been applied.
+    * `outcome_unknown`: a change may or may not have been applied.
     """
 
 
 class SeatLost(ClientError):
-    """The seat was lost or checked in, and may not be used any more.
+    """The seat was lost or checked in, or is being reacquired, and may not be used.
 
     `Seat.ensure` raises it. The code is the seat's `lost_reason`, or `returned`.
     """

@@ -39,7 +39,7 @@ def licraft_pool() -> Iterator[LicensePool]:
 
 @pytest.fixture(scope="session")
 def licraft_pool_factory() -> Iterator[Callable[..., LicensePool]]:
-    """Return a function that starts a server like `licraft_pool`, with a license of your choice.
+    """Return a function that starts a server like `licraft_pool`, with a license of your choice::
 
         pool = licraft_pool_factory({"units": 100}, prices=[PriceCode("sim", "units", 25)])
 

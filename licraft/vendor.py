@@ -48,8 +48,8 @@ To parse and verify codes and files that customers send back, use `read_code` an
 line 2: `sequence` is 'one'
 
 `sign_payload` creates a code from a JSON object. Both `make_code` and `sign_payload` reject options
-that no server can parse. They issue a `LicenseWarning`, but still create the code, if its dates are
-in the past or an option looks mistyped.
+that no server can parse. They issue a `LicenseWarning`, but still create the code, if it has
+already expired or an option looks mistyped.
 
 A `Register` records each sale in a CSV file, and creates renewals and upgrades:
 

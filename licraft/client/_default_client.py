@@ -27,7 +27,7 @@ def seat(
     alternatives: Sequence[str] | None = None,
     license: str | os.PathLike[str] | None = None,
 ) -> Seat:
-    """Check out a seat, like `Client.checkout`, from the servers listed in LICRAFT_SERVERS.
+    """Check out a seat, like `Client.checkout`, from the servers listed in LICRAFT_SERVERS::
 
         with licraft.client.seat("cad", wait=60, vendor_key=VENDOR_KEY):
             ...

@@ -136,7 +136,7 @@ class AsyncAdminMethods(ABC):
         return await self._send_request("GET", with_log_index("/v1/pool", index), PoolView)
 
     async def features(self, index: int = 0) -> list[FeatureView]:
-        """Return the status of every feature, sorted by name."""
+        """Return the status of every feature that has seats of its own, sorted by name."""
         return (
             await self._send_request("GET", with_log_index("/v1/features", index), FeatureList)
         ).features
@@ -160,11 +160,12 @@ class AsyncAdminMethods(ABC):
         *,
         sites: bool = False,
     ) -> AuthorizationList:
-        """List the pool's checkouts and their holders, optionally filtered.
+        """List the pool's online checkouts and their holders, optionally filtered.
 
         `limit` sets the page size; the oldest checkouts come first. To get the next page, pass the
-        `next` field of the result as `start`. `search` matches part of a user, host or application
-        name. With `sites`, a parent pool includes its sites, and names those that are `unreached`.
+        `next` field of the result as `start`; pages overlap. `search` matches part of a user, host
+        or application name. With `sites`, a parent pool includes its sites, and names those that
+        are `unreached`.
         """
         filters = {"feature": feature, "user": user, "server": server, "search": search}
         filters["from"], filters["sites"] = start, "true" if sites else None
@@ -225,8 +226,8 @@ class AsyncAdminMethods(ABC):
     ) -> list[Ask]:
         """List recent release requests, in which one user asked another to give up seats.
 
-        The list covers the last 10 minutes, newest first. `user` filters by the holder who was
-        asked. With `sites`, a parent pool includes its sites.
+        The list covers the last 10 minutes, or one TTL if that is longer, newest first. `user`
+        filters by the holder who was asked. With `sites`, a parent pool includes its sites.
         """
         path = with_query("/v1/asks", feature=feature, user=user, sites="true" if sites else None)
         return (await self._send_request("GET", path, AskList)).asks
@@ -247,7 +248,7 @@ class AsyncAdminMethods(ABC):
         *,
         sites: bool = False,
     ) -> QueueList:
-        """List the requests that are waiting for seats, in the order they will be served.
+        """List the requests that are waiting for seats, in the order of each feature's queue.
 
         To list only one client's requests, pass its client ID as `id`. The IDs appear in the
         result's `waiting` list. `limit` is the maximum number of entries (default: 1,000).
@@ -281,7 +282,7 @@ class AsyncAdminMethods(ABC):
         return await self._send_request("GET", f"/v1/history?hours={hours}", History)
 
     async def audit(self, after: int = 0) -> AuditView:
-        """Return the audit log of administrative changes, starting after record number `after`."""
+        """Return those of the audit log's last 256 records whose number is above `after`."""
         return await self._send_request("GET", f"/v1/audit?after={after}", AuditView)
 
     async def license(self, index: int = 0) -> LicenseDocument:
@@ -483,7 +484,7 @@ class AsyncAdminMethods(ABC):
         )
 
     async def remove_named_user(self, feature: str, user: str) -> NamedUserChange:
-        """Remove a named user, whose checkouts end at their next heartbeat."""
+        """Remove a named user, whose online checkouts end at their next heartbeat."""
         path = build_path("features", feature, "named-users", "remove")
         return await self._send_mutating_request(
             "POST", path, NamedUserChange, NamedUserRequest(user)
@@ -523,7 +524,8 @@ class AsyncAdminMethods(ABC):
     async def write_off_site(self, name: str, *, earlier: bool = False) -> SiteChange:
         """Free a lost site's seats now. If it still runs, it can use them until its lease ends.
 
-        With `earlier`, free only the seats of the pools that were this site before.
+        With `earlier`, free only the seats of the pools that were this site before. Seats whose
+        vendor forbids write-offs are not freed.
         """
         from licraft.schema.sites import SiteWriteOff
 
@@ -624,8 +626,8 @@ class AsyncAdminMethods(ABC):
         """Put `count` more licensed seats of a feature in service, so that they can be granted.
 
         A negative `count` takes seats out of service. `to` is the server that gains or loses the
-        seats. It defaults to the free pool: the seats that are allocated to no server. Raises
-        Denied with code `exceeds_entitlement`, or UnknownFeature.
+        seats. Without it, added seats go to the free pool, and retired seats may come from any
+        server. Raises Denied with code `exceeds_entitlement`, or UnknownFeature.
         """
         path = build_path("features", feature, "allocations")
         return await self._send_mutating_request(
@@ -662,7 +664,8 @@ class AsyncAdminMethods(ABC):
         """Free the seats of an offline checkout whose machine was lost.
 
         The pool can grant the seats again, although that machine can still use them until they
-        expire. Raises Denied with code `not_found` if there is no offline checkout with this ID.
+        expire. Raises Denied with code `not_found` if there is no offline checkout with this ID,
+        and NotLicensed if the vendor forbids write-offs.
         """
         await self._send_mutating_request("DELETE", build_path("offline", id), type(None))
 
@@ -730,7 +733,8 @@ class AsyncAdminMethods(ABC):
     async def end_booking(self, job: str, user: str | None = None) -> None:
         """End a job's booking and free its seats. Running processes keep the seats that they hold.
 
-        Idempotent. Ending another user's booking requires the admin token.
+        Idempotent. Requires the admin token unless the booking is for `user`, which defaults to
+        this client's.
         """
         from licraft.client.booking import retry_if_outcome_unknown
         from licraft.schema.bookings import BookingEnd

@@ -207,7 +207,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
     * `connect_timeout_s`: the timeout for connecting to one server. TLS connections are allowed
       three times as long. For heartbeats, each client adds a random amount of up to a third.
     * `read_timeout_s`: the timeout for one server's response, in addition to any `wait`.
-      Administrative changes are allowed three times as long.
+      Administrative changes are allowed three times as long, and backups 60 times. Heartbeats have
+      their own timeouts.
     * `close_timeout_s`: the timeout for checking in the remaining seats when the client closes.
     * `clock`: a function that returns monotonic time in seconds. Tests can replace it.
     * `vendor_key`: the vendor's public key, as a path or as PEM text, or a list of up to 5 keys. If
@@ -219,23 +220,24 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
       `LICRAFT_LICENSE`, and then in the user's and the machine's license directories.
     * `project`: the project that uses the seats, which the pool's policy may require. The default
       is `LICRAFT_PROJECT`.
-    * `display`: the user's desktop session, for policies and seat sharing. The default is the
-      current session, and an empty string omits it.
+    * `display`: the user's desktop session, for policies and seat sharing. The default is
+      `LICRAFT_DISPLAY` or the current session, and an empty string omits it.
     * `client_id`: a secret. If the license has the option `share=id`, applications with the same ID
       share one seat. The default is `LICRAFT_CLIENT_ID`, or else a random ID.
     * `proxy`: the URL of an HTTP proxy for all servers, `http://[user:password@]host:port`. The
       default is `LICRAFT_PROXY`, and an empty string means no proxy.
 
-    The attribute `info` has the details that administrators see: `id`, `user`, `host`, `pid` and
-    `app`.
+    The attribute `info` has the details that the client sends, such as `user`, `host`, `pid`, `app`
+    and the secret `id`.
 
-    The monitoring methods work with any of the pool's access tokens. The attributes of their
+    Most monitoring methods work with any of the pool's access tokens. The attributes of their
     results match the fields of the HTTP API's responses. To read your own writes, pass the `index`
-    of a change's result to such a method: the server then waits until it has applied that change.
+    of a change's result to a method that takes one: the server then waits until it has applied that
+    change.
 
-    The methods that change the pool require the administrator token, and send each change to one
-    server. If the response is lost, or a proxy responds instead of the server, they raise
-    PoolUnavailable with the code `outcome_unknown`. Check the pool's state before you retry.
+    Administrative changes require the administrator token, and each is sent to one server. If the
+    response is lost, or a proxy responds instead of the server, the call raises PoolUnavailable
+    with the code `outcome_unknown`. Check the pool's state before you retry.
 
     Raises InvalidRequest for invalid arguments. All errors derive from
     `licraft.errors.LicraftError`.
@@ -372,7 +374,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
         No seats are held while the request waits. `await` the result, or use `async with`, to get
         the seats keyed by feature. The other arguments and the errors are the same as for
-        `checkout`; callbacks are called once for each seat. Raises Denied if the servers are too
+        `checkout`; seat callbacks are called for each seat. Raises Denied if the servers are too
         old to support multi-feature checkouts.
         """
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
@@ -730,7 +732,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
     async def aclose(self) -> None:
         """Check in all seats that are still held, within `close_timeout_s`, and disconnect.
 
-        Also waits for running callbacks to finish, because they may be saving the user's work.
+        Also waits up to 30 s for running callbacks, because they may be saving the user's work.
         """
         if self._closing is None:
             if self._closed:

@@ -61,10 +61,10 @@ class AsyncOfflineMethods(AsyncAdminMethods):
     ) -> OfflineSeat:
         """Check out seats for offline use on this machine, for `days` or for the default duration.
 
-        The result has the checkout's `id` and its expiry time `until`. From then on, every
-        `checkout` on this machine uses these seats, and renews them when a server is reachable. If
-        the machine already has the seats, they are renewed. Raises the same errors as `checkout`,
-        and Denied if offline use is not allowed.
+        The result has the checkout's `id` and its expiry time `until`. From then on, this user's
+        checkouts on this machine try these seats first, and renew them when a server is reachable.
+        If the machine already has the seats, they are renewed. Raises the same errors as
+        `checkout`, and Denied if offline use is not allowed.
 
         The default duration is normally 7 days. For a product, the result also has `paid`. If the
         call is interrupted before the application receives the seats, they are returned like those
@@ -75,16 +75,17 @@ class AsyncOfflineMethods(AsyncAdminMethods):
             return await seats.check_out_from_pool(feature, days, count, required)
 
     async def renew_offline(self, name: str, days: float | None = None) -> OfflineSeat:
-        """Extend an offline checkout to `days` from now. `name` is its feature or its ID."""
+        """Extend an offline checkout to at most `days` from now. `name` is its feature or ID."""
         async with self._pause_offline_recovery() as seats:
             return await seats.extend(name, days)
 
     async def return_offline(self, name: str) -> str | None:
         """Return offline seats to the pool before they expire. `name` is their feature or ID.
 
-        Raises PoolUnavailable if no server responds; the seats then stay on this machine. If the
-        seats were obtained by exchanging texts by hand, as on an air-gapped machine, the result is
-        a text to pass to `hand_in_offline` on a machine that can reach the pool.
+        Raises PoolUnavailable if no server responds; the seats then stay on this machine, unless
+        the code is `outcome_unknown`. If the seats were obtained by exchanging texts by hand, as on
+        an air-gapped machine, the result is a text to pass to `hand_in_offline` on a machine that
+        can reach the pool.
 
         An interrupted call is completed in the background, or by the next application on this
         machine that reaches the pool.

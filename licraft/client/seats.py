@@ -413,9 +413,8 @@ class SeatView:
     def state(self) -> SeatState:
         """The state of the seat: HELD, SUSPENDED, LOST or RETURNED.
 
-        A seat is SUSPENDED in two cases: no server is responding but the seat has not expired yet
-        (`valid` is True), or the seat has expired and the client is trying to reacquire it (`valid`
-        is False).
+        A SUSPENDED seat is still `valid` if its renewal is overdue or `until` is near. It is not if
+        it has expired and the client is trying to reacquire it.
         """
         validity = self._current_validity()
         return SeatState.SUSPENDED if validity.may_be_reacquired else validity.state
@@ -434,7 +433,7 @@ class SeatView:
     def ends_in(self) -> float | None:
         """Seconds until the pool ends the checkout, or None.
 
-        The cause is a time limit in the pool's policy, an expired license or a site's lease.
+        `ending_cause` says why.
         """
         return self._checkout.seconds_until_time_limit()
 
@@ -455,18 +454,20 @@ class SeatView:
     def lost_reason(self) -> str | None:
         """The code for why the seat was lost, or None.
 
-        * `expired`: no server renewed the seat in time. Either the pool was unreachable, or the
-          machine slept and the client could not reacquire the seat afterward.
-        * `removed`: an administrator revoked the seat (`licraft revoke`).
+        * `expired`: the seat was not renewed in time, for example because the pool was unreachable
+          or the machine slept, or it has reached `until`.
+        * `removed`: an administrator revoked the seat (`licraft revoke`), wrote it off or removed
+          its named user.
         * `released`: the user released the seat from another machine (`licraft release`).
         * `idle`, `time_limit`: the seat reached an idle timeout or a time limit in the pool's
           policy.
         * `not_licensed`: the feature's last license code has expired, or the vendor's grace period
-          has ended.
+          or a site's lease has ended.
         * `unknown_feature`: the feature is no longer in the license, and the server that granted
           the seat is gone.
-        * `no_seats`: the server that granted the seat has failed and lost its record of the
-          checkout, and no other seat is free.
+        * `no_seats`, `limit_reached`, `excluded`: the server that granted the seat has failed and
+          lost its record of the checkout, and the pool denies a replacement. `no_seats` also ends a
+          seat that a site holds in excess.
         * `not_authorized`: the servers do not recognize the seat's token, because they belong to a
           different or re-created pool.
         * `forked`: this is a child process, and the seat belongs to its parent.
@@ -540,7 +541,8 @@ class SeatView:
         Return the seconds until the pool reclaims the idle seat, or None if there is no idle
         timeout.
 
-        `on_suspended` is called one minute before the seat is reclaimed.
+        `on_suspended` is called one minute before the seat is reclaimed, or two heartbeat intervals
+        before if that is longer.
         """
         checkout = self._checkout
         if checkout.idle_since is None:

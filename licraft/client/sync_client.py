@@ -63,8 +63,8 @@ class Seat(SeatView):
     def checkin(self) -> bool:
         """Check the seat in, and return whether a server confirmed the checkin.
 
-        Without a confirmation, the seat becomes available to others when its TTL expires.
-        Idempotent.
+        Without a confirmation, the seat becomes available to others when its TTL expires. An
+        offline or local seat needs none. Idempotent.
         """
         return self._client._check_in_seats(self)
 
@@ -112,9 +112,9 @@ class Client(OfflineMethods, SeatReleaseMethods):
     It takes the same arguments as `AsyncClient`, plus `call`. Use it in a `with` block: on exit,
     any seats that are still held are checked in, within `close_timeout_s`.
 
-    Callbacks such as `on_lost`, and log handlers, run in a dedicated thread. To run them elsewhere,
-    such as in a GUI's main thread, pass `call`: a function that receives each callback and arranges
-    for it to run.
+    Callbacks such as `on_lost`, and log handlers, run in background threads: in order, but a slow
+    one does not hold up the next. To run them elsewhere, such as in a GUI's main thread, pass
+    `call`: a function that receives each callback and arranges for it to run.
 
     Invalid `urls` raise InvalidRequest immediately. Other invalid arguments raise it at the latest
     when the client starts.
@@ -211,9 +211,9 @@ class Client(OfflineMethods, SeatReleaseMethods):
           more seats, and the first `checkin()` then ends it for all callers. Another client that
           uses the ID is denied.
         * `grace`: how many seconds to keep trying to reacquire expired seats before they are lost.
-          `seat.valid` is False meanwhile. With 0, each server is tried once, and only if the seats
-          expired because this process or its machine was paused.
-        * `shared`: share one checkout among all identical requests in this process that also set
+          `seat.valid` is False meanwhile. With 0, each server is tried once, and only if this
+          process or its machine was paused, or the seats were offline or local.
+        * `shared`: share one checkout among all identical requests of this client that also set
           `shared`. The seats are returned when the last caller checks in.
 
         These callbacks are optional:
@@ -226,13 +226,13 @@ class Client(OfflineMethods, SeatReleaseMethods):
         * `on_asked(seat, by, note)` is called once when another user asks for the seat, which stays
           valid. The client also logs a warning. The other user enters `by` and `note`, so display
           them as plain text.
-        * `on_ending(seat, seconds_left)` is called once before a time limit in the pool's policy
-          ends the checkout. If it is not set, `on_asked` is called instead.
-        * `on_waiting(place, usual_s)` is called while the request is queued, whenever its position
-          or its reason for waiting changes. `place` is the position, an `int` starting at 1; with
-          `alternatives`, it is the best one. `place.reason` is what the request waits for, such as
-          "seats" or "limit", and `place.ahead` is the number of requests ahead of it that compete
-          for seats. `usual_s` is how many seconds recent requests had to wait, or None.
+        * `on_ending(seat, seconds_left)` is called once before `Seat.ends_in` runs out, for example
+          at a time limit. If it is not set, `on_asked` is called instead.
+        * `on_waiting(place, usual_s)` is called when a queued request has a new position or reason
+          for waiting, which is polled every 10 s. `place` is the position, an `int` starting at 1;
+          with `alternatives`, it is the best one. `place.reason` is what the request waits for,
+          such as "seats" or "limit", and `place.ahead` is the number of requests ahead of it that
+          compete for seats. `usual_s` is how many seconds recent requests had to wait, or None.
 
         Raises NoSeatsAvailable, UnknownFeature, NotLicensed, LimitReached, NotAuthorized, NotProved
         or InvalidRequest, or PoolUnavailable if no server could handle the request. One client can
@@ -266,8 +266,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         """Start a checkout without blocking, and return a future for the seat.
 
         The arguments are the same as for `checkout`. This is meant for GUI applications, which can
-        call `add_done_callback` or `cancel` on the future. Done callbacks run in the same thread as
-        `on_lost`.
+        call `add_done_callback` or `cancel` on the future. Done callbacks run like `on_lost`.
 
         Canceling the future withdraws the request, and leaves no seat checked out.
         """
@@ -318,7 +317,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         """Atomically check out seats of several features, such as {"cad": 1, "sim": 2}.
 
         No seats are held while the request waits. The result maps each feature to its seat. The
-        other arguments and the errors are the same as for `checkout`; callbacks are called once for
+        other arguments and the errors are the same as for `checkout`; seat callbacks are called for
         each seat. Raises Denied if the servers are too old to support multi-feature checkouts.
 
         This machine's offline seats are used first, and the pool grants the rest. The request waits
@@ -419,8 +418,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         Also waits for running callbacks such as `on_lost`, because they may be saving the user's
         work. That wait ends after 30 s.
 
-        Afterward, `checkin()` returns False, and all other calls
-        raise ClientError with the code `closed`.
+        Afterward, `checkin()` returns False, and requests raise ClientError with the code `closed`.
         """
         _reset_clients_if_forked()
         self._closed = True

@@ -251,14 +251,16 @@ def make_code(
     `replaces`.
 
     `max_ttl` limits the time to live of a seat with a license proof, in seconds. `no_write_off`
-    forbids writing off offline seats. `grace_days` is how long running applications keep their
-    seats after `expires`. Servers before state version 4 reject a code that has any of the three.
+    forbids writing off offline and site seats. `grace_days` is how long running applications that
+    verify the license may keep their seats after `expires`. Servers before state version 4 reject a
+    code that has any of the three.
 
     With `paid_with` and `price`, the result is a price code: each seat of `feature` costs `price`
-    seats (units) of the feature `paid_with`. The price may also be a table, such as "1:5,4:8", and
-    `count` is then an optional cap. Programs that agree in the client attributes `level` pay only
-    the highest of their prices. With `add_up`, their seats are added before the price is looked up.
-    Of a feature's price codes, the one with the lowest `order` (default 1) is tried first.
+    seats (units) of the feature `paid_with`. The price may also be a table, such as "1:5,4:8". In a
+    price code, `count` is an optional cap. Programs that agree in the client attributes `level` pay
+    only the highest of their prices. With `add_up`, their seats are added before the price is
+    looked up. Of a feature's price codes, the one with the lowest `order` (default 1) is tried
+    first.
 
     `uncounted` sets no limit on seats. `named_users` limits how many different people may use the
     feature, and `reassign_after` is how many seconds after its first use a place may go to someone
@@ -342,8 +344,8 @@ def sign_payload(key: VendorPrivateKey, payload: str | bytes) -> str:
 
     `feature` is required, and `count` unless `make_code` does without it. Dates are "YYYY-MM-DD".
     `expires` may also be a duration such as "30d", which means 30 whole days from `starts` or from
-    tomorrow. If `renews` holds an old code, the new code starts when the old one ends and inherits
-    any terms that are not given. Raises LicenseError.
+    tomorrow. If `renews` holds an old code, the new code inherits any terms that are not given and,
+    for a pool, starts when the old one ends. Raises LicenseError.
     """
     return sign_order(key, read_order(payload), datetime.now(UTC).date())
 

@@ -52,8 +52,8 @@ class Register:
 
     Safe for concurrent use by processes and threads.
 
-    Methods return a new license code only after it has been written to the file. All methods raise
-    LicenseError.
+    Methods return a new license code only after it has been written to the file. Any method may
+    raise LicenseError.
 
     A crash does not corrupt the file. Replacing a code issues a LicenseWarning if you omit a term
     and thereby widen it.
@@ -66,7 +66,7 @@ class Register:
         """Create a license code for a customer, and record the sale.
 
         `terms` are arguments of `make_code`, the customer's `email`, and `pool_history` from the
-        customer's license request. Repeating an order returns the same code.
+        customer's license request. Repeating an order with the same `id` returns the same code.
         """
         return self._record_new_sales(
             lambda sales: [sales.sell(key, {**terms, "customer": customer})], terms

@@ -55,7 +55,7 @@ class FakeClient(Client):
     """A `Client` that grants seats from memory, without a server.
 
     By default every request is granted. If `seats` is given, it limits the seats of each feature.
-    A feature whose count is None is uncounted.
+    A feature whose count is None is uncounted::
 
         client = FakeClient({"cad": 1})
         seat = client.checkout("cad")
@@ -265,7 +265,7 @@ class FakeClient(Client):
     def suspend(self, left_s: float = 40.0) -> None:
         """Simulate a server outage: suspend all seats, which stay valid for `left_s` seconds.
 
-        This calls `on_suspended`.
+        `left_s` is capped at their TTL of 60 s. This calls `on_suspended`.
         """
         self._outage_error = PoolUnavailable("no license server could answer", "no_quorum")
         passed_s = min((seat.remaining for seat in self.held), default=0.0) - left_s

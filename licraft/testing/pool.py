@@ -479,7 +479,8 @@ class InProcessPool:
     def join(self, name: str, generation: int = 1) -> InProcessServer:
         """Start a new server with an empty disk. It joins once it has been added to the pool.
 
-        To reuse the name of a forgotten server, pass the `generation` that the pool has assigned.
+        Requires `raft`. To reuse the name of a forgotten server, pass the `generation` that the
+        pool has assigned.
         """
         assert self._loop is not None, "the pool is not entered yet"
         if not self._raft:
@@ -498,7 +499,7 @@ class InProcessPool:
         return self.start(name)
 
     def forget(self, name: str) -> None:
-        """Kill and discard a server that has been removed from the pool."""
+        """Kill and discard a server that has been removed from the pool. Requires `raft`."""
         if name in self._servers:
             self.crash(name)
         self.names = tuple(other for other in self.names if other != name)
@@ -509,7 +510,7 @@ class InProcessPool:
         self.engine(name).pause()
 
     def suspend(self, name: str) -> None:
-        """Simulate putting a server's machine to sleep.
+        """Simulate putting a server's machine to sleep. Requires `raft`.
 
         The clock that times leases keeps running, but the clock that the Raft library (PySyncObj)
         reads stops.

@@ -47,7 +47,7 @@ ROUTES: tuple[Route, ...] = (
         summary="Create a personal access token for an administrator or a reader",
         details="Returns 409 if the name already has a token, or if 200 people have one. Names "
         "are case-insensitive and have at most 64 characters. They may contain spaces, "
-        "but no slashes or parentheses.",
+        "but no slashes, parentheses or leading period.",
         handler=lambda server, body, _: server.admin.administrators.add(body),
         request=AdministratorRequest,
         responses={201: AdministratorToken},

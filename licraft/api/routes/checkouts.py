@@ -109,7 +109,7 @@ CLIENT_ROUTES: tuple[Route, ...] = (
         problems={
             403: (DenialCode.NOT_LICENSED, DenialCode.LIMIT_REACHED, DenialCode.EXCLUDED),
             404: (DenialCode.UNKNOWN_FEATURE,),
-            409: (DenialCode.NO_SEATS,),
+            409: (DenialCode.NO_SEATS, DenialCode.SUPERSEDED),
             **UNAVAILABLE,
         },
     ),
@@ -119,8 +119,8 @@ CLIENT_ROUTES: tuple[Route, ...] = (
         path="/v1/checkouts",
         access=AccessLevel.ANY,
         summary="Check out seats of several features, all or nothing",
-        details="Takes 1 to 100 features. `version` and `options` apply to every feature, and an "
-        "error refers to the first feature that is denied. Each checkout has its own "
+        details="Takes 1 to 100 features, in order of name. `version` and `options` apply to all "
+        "of them, and an error refers to the first that is denied. Each checkout has its own "
         "token, and its ID is the request's `id` followed by .1, .2 and so on.",
         handler=_check_out_all,
         parameters=(_PREFER,),
@@ -129,7 +129,7 @@ CLIENT_ROUTES: tuple[Route, ...] = (
         problems={
             403: (DenialCode.NOT_LICENSED, DenialCode.LIMIT_REACHED, DenialCode.EXCLUDED),
             404: (DenialCode.UNKNOWN_FEATURE,),
-            409: (DenialCode.NO_SEATS,),
+            409: (DenialCode.NO_SEATS, DenialCode.SUPERSEDED),
             **UNAVAILABLE,
         },
     ),
@@ -139,7 +139,7 @@ CLIENT_ROUTES: tuple[Route, ...] = (
         path="/v1/heartbeats",
         access=AccessLevel.ANY,
         summary="Renew a client's checkouts",
-        details="After an error, nothing was renewed: send the same tokens to the next server.",
+        details="After an error, assume no renewal: send the same tokens to the next server.",
         handler=lambda server, body, _: server.heartbeat(body),
         request=HeartbeatRequest,
         responses={200: HeartbeatAnswer},
@@ -166,7 +166,7 @@ ROUTES: tuple[Route, ...] = (
         method="GET",
         path="/v1/authorizations",
         access=AccessLevel.ANY,
-        summary="List the checkouts of the whole pool",
+        summary="List the online checkouts of the whole pool",
         details="At most 10,000 checkouts are listed. The next page repeats the last entries of "
         "the previous one, so remove duplicates by `id`. The charge of a leveled group is "
         "split among its checkouts. With `sites=true`, a row from a site has an ID of the "

@@ -81,7 +81,7 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.ANY,
         summary="List the features that have changed since an earlier response",
         details="The first response, and the first from another server, has all features. The "
-        "data is at most 0.5 s old.",
+        "data is cached for up to 0.5 s.",
         handler=wrap_with_site_refresh(
             lambda server, _, parameters: server.admin.feature_changes.changes_since(
                 parameters.get("since", ""), int(parameters.get("index", "0"))

@@ -70,7 +70,7 @@ ROUTES: tuple[Route, ...] = (
         method="POST",
         path="/v1/features/{name}/named-users/remove",
         access=AccessLevel.ADMIN,
-        summary="Remove a named user, and end the user's checkouts",
+        summary="Remove a named user, and end the user's online checkouts",
         details="Returns 404 if the user is not listed, and 409 if the feature has no named users.",
         handler=lambda server, body, parameters: server.admin.named_users.remove(
             parameters["name"], body

@@ -55,6 +55,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/leader",
         access=AccessLevel.ADMIN,
         summary="Transfer leadership to another server",
+        details="Returns 409 for a witness.",
         handler=lambda server, body, _: server.admin.change_handlers.set_leader(body.server),
         request=LeaderRequest,
         responses={200: LeaderAnswer},

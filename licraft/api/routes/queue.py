@@ -34,7 +34,7 @@ ROUTES: tuple[Route, ...] = (
         method="GET",
         path="/v1/queue",
         access=AccessLevel.ANY,
-        summary="List the whole pool's waiting requests in the order in which they are served",
+        summary="List the whole pool's waiting requests in the order of each feature's queue",
         details="`id` is either a client.id or the `id` shown in this list, and leaves sites "
         "out. Requests that wait for `seats`, a `reservation` or a `version` compete for "
         "seats. Those that wait for a `limit`, for `hours` or for their `booking` do not: "

@@ -34,7 +34,7 @@ ROUTES: tuple[Route, ...] = (
         "The server does not verify `by`. In 10 minutes, or one `ttl` if that is longer, "
         "each checkout can receive one request, each server accepts 10 per client "
         "address, and the pool accepts 1,000. Further requests get 409 with "
-        "`retry_after`. A checkout at a site is handled as when it is revoked.",
+        "`retry_after`. For a checkout at a site, the ID and errors are as for revoking it.",
         handler=lambda server, body, _: (
             server.admin.company.ask_at_site(body)
             if is_at_site(body.checkout)
@@ -53,7 +53,7 @@ ROUTES: tuple[Route, ...] = (
         method="GET",
         path="/v1/asks",
         access=AccessLevel.ANY,
-        summary="List the release requests of the last 10 minutes",
+        summary="List the release requests of the last 10 minutes, or one `ttl` if that is longer",
         details="A server forgets its release requests when it restarts. With `sites=true`, a row "
         "from a site has an ID of the form `ID~SITE` and a `server` of the form "
         "SITE/SERVER.",

@@ -141,6 +141,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/sites/{name}/write-off",
         access=AccessLevel.ADMIN,
         summary="Free the seats of a lost site, which could use them until its lease ends",
+        details="Seats whose vendor forbids write-offs are not freed.",
         handler=lambda server, body, parameters: server.admin.sites.write_off(
             parameters["name"], body
         ),

@@ -30,7 +30,7 @@ _Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
 _Features = Annotated[str, Meta(min_length=1, max_length=4096)]
 _SiteOrOwn = Annotated[str, Meta(pattern=r"^(-|[A-Za-z0-9][A-Za-z0-9._-]{0,62})$(?!\n)")]
 
-_SITE = Parameter("site", "query", SiteName, "The log that this site has uploaded instead", "lyon")
+_SITE = Parameter("site", "query", SiteName, "Read this site's uploaded log instead", "lyon")
 
 
 def _read_usage_log(

@@ -86,7 +86,7 @@ class LicenseCode:
     max_ttl: int | None = field(default=None, metadata=added_in_version(4))
     """The longest time to live, in seconds, that a seat with a license proof may get."""
     no_write_off: bool = field(default=False, metadata=added_in_version(4))
-    """Whether administrators are forbidden to write off offline seats that have a proof."""
+    """Whether administrators are forbidden to write off site seats and proved offline seats."""
     grace_days: int | None = field(default=None, metadata=added_in_version(4))
     """For how many days after `expires` a client keeps a seat. None stands for the default."""
     price: Price | None = field(default=None, metadata=added_in_version(4))
@@ -136,7 +136,7 @@ class LicenseCode:
     def program_options(self) -> dict[str, str]:
         """The license code's options that are meant for the licensed application.
 
-        Options that affect seat counts are excluded.
+        `replaces` and `overdraft` are excluded.
         """
         ours = () if self.replaces is None else (REPLACES, OVERDRAFT)
         return {name: value for name, value in self.options if name not in ours}
@@ -166,7 +166,7 @@ _fields_after_text = attrgetter(*(each.name for each in fields(LicenseCode)[1:])
 
 @dataclass(frozen=True, slots=True)
 class LicenseFile:
-    """A license file. Of two files for the same pool, the one with the higher `sequence` wins.
+    """A license file. Of a vendor's files for a pool, the one with the highest `sequence` wins.
 
     It has the attributes `pool`, `sequence`, `text` and `codes`.
     """
