@@ -56,8 +56,8 @@ def _parse_package_options(
 def policy() -> None:
     """Control who may use which features.
 
-    A policy is a YAML file with rules that allow or deny features. The first rule that matches a
-    user applies. A pool has one policy, and every server stores a copy.
+    A policy is a YAML file with access rules, limits and reservations. The first `allow` or `deny`
+    rule that matches decides. A pool has one policy, and every server stores a copy.
     """
 
 
@@ -171,9 +171,9 @@ def diff(pool_options: PoolOptions, file: str) -> None:
 def groups(pool_options: PoolOptions, members: bool) -> int:
     """List the policy's LDAP groups, with their sizes and last synchronization.
 
-    The exit status is 1 if a group is not up to date.
+    Without --members, the exit status is 1 if a group is not up to date.
 
-    JSON fields: `groups` and `error`.
+    JSON fields: `groups` and `error`, or with --members only `members`.
 
     \b
     licraft policy groups
@@ -203,7 +203,7 @@ def groups(pool_options: PoolOptions, members: bool) -> int:
 @click.option(
     "--retry-password",
     is_flag=True,
-    help="Send a password that the directory has rejected once more. This can lock the account.",
+    help="Retry a password that the directory has rejected. This can lock the account.",
 )
 @with_pool_options
 def sync(pool_options: PoolOptions, accept: tuple[str, ...], retry_password: bool) -> int:

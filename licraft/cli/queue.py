@@ -52,10 +52,10 @@ _COLUMNS: Columns[QueuedView] = {
 def queue(pool_options: PoolOptions, feature: str | None, first: str | None) -> None:
     """Show the requests that are waiting for seats.
 
-    The whole pool shares one queue. Requests with a lower PRIORITY value, which the policy sets,
-    are served first. Among equal priorities, the oldest request is served first. REASON shows why a
-    request is waiting. A request that is waiting for a limit, for opening hours or for its booking
-    does not block other requests. A parent pool also lists the requests at its sites.
+    Each feature has one queue for the whole pool. It is ordered by PRIORITY, which the policy sets
+    (lowest first; default: 100), and then by time waited. REASON shows why a request is waiting. A
+    request that is waiting for a limit, a version, opening hours or its booking does not block
+    other requests. A parent pool also lists the requests at its sites.
 
     \b
     licraft queue cad --watch

@@ -28,7 +28,7 @@ _MAX_CHECKOUTS_SHOWN = 10
 
 @click.command()
 @feature_parameter(required=True)
-@click.option("--host", metavar="HOST", help="Release all your seats of FEATURE on this machine.")
+@click.option("--host", metavar="HOST", help="Release all your checkouts of FEATURE on HOST.")
 @click.option("--id", metavar="ID", help="Release this checkout; `licraft holders` lists the IDs.")
 @click.option("--no-wait", is_flag=True, help="Do not wait until the seats are free.")
 @with_pool_options

@@ -44,7 +44,8 @@ def renew(
 
     Each server receives new peer and HTTPS certificates if the pool's certificate authority (CA)
     signed the old ones. Certificates from another CA are left as they are. The CA certificate is
-    also renewed if it expires within 820 days. No server is restarted, and no client loses a seat.
+    also renewed if it expires within 820 days. A server is restarted only if its configuration has
+    changed, and no client loses a seat.
 
     If clients need a new CA file, the command prints the file name and the deadline. The pool
     raises an alert 30 days before the deadline.

@@ -65,8 +65,9 @@ def revoke(
 
     `licraft holders` lists the IDs. With the same --host, --user and --feature, it shows what would
     be revoked. If you give both --host and --user, a checkout must match both. The seats are freed
-    immediately, and the holder finds out at its next heartbeat. At a parent pool, this includes the
-    checkouts at its sites, and the exit status is 3 if one of them cannot be reached.
+    immediately or return to their booking, and the holder finds out at its next heartbeat. Offline
+    seats are not revoked. A parent pool also revokes checkouts at its sites, and the exit status is
+    3 if one of them cannot be reached.
 
     JSON field: `removed`, with the ID, or with all revoked IDs for --host or --user.
 

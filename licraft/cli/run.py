@@ -69,7 +69,7 @@ _SERVING_STATES = ("serving", "recovering", "draining", "witness")
     "--processes",
     type=CountParam(1, MAX_SERVERS),
     default=1,
-    help="Run this many server processes behind one port, one per CPU core; default: 1.",
+    help="Run this many server processes behind one port, to use more CPU cores; default: 1.",
 )
 @click.option(
     "--check",
@@ -80,15 +80,16 @@ def run(config: Path, processes: int, check: bool) -> None:
     """Run one license server in the foreground.
 
     Ctrl-C or SIGTERM stops the server gracefully: it first hands over its unused seats and the
-    leadership, and it can grant seats immediately after its next start.
+    leadership, and it needs no recovery period after its next start.
 
     Licenses, access tokens, certificates and vendor keys are reloaded a few seconds after their
-    files change. SIGHUP reloads them immediately, including keys newly added to `vendor_keys`.
+    files change, or after a minute if a file may be incomplete. SIGHUP reloads them immediately,
+    including keys newly added to `vendor_keys`.
 
     SIGUSR2 restarts the server in the same process, unless a problem in its files would prevent it
     from starting.
 
-    With --processes, SIGUSR2 does not restart the server.
+    With several --processes, SIGUSR2 is ignored.
 
     \b
     licraft run --config pool/alpha.yaml

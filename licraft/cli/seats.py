@@ -57,7 +57,7 @@ _parse_seat_limit = _make_borrowing_limit_parser(
     "--on/--off",
     "enabled",
     default=None,
-    help="Enable or disable borrowing for FEATURE; initially on.",
+    help="Enable or disable borrowing and lending for FEATURE; initially on.",
 )
 @click.option(
     "--borrowing",
@@ -107,7 +107,7 @@ def borrowing(
     limits in effect.
 
     Limits that you do not give are unchanged, and `default` resets a limit. A limit for one server
-    (--at) overrides the limit for all servers. If no threshold is set here, the license code's
+    (--at) overrides the limit for all servers. If no threshold is set here, the license file's
     threshold applies, or else the one in the server's configuration.
 
     --json prints the feature object of the HTTP API.
@@ -209,7 +209,7 @@ def distribute(pool_options: PoolOptions, feature: str, criteria: str) -> None:
     CRITERIA has the form SERVER:SEATS^SERVER:SEATS, such as alpha:10^beta:20. Unused seats move
     immediately, and seats in use move when they are checked in. Any remaining seats go to the free
     pool. If CRITERIA is `none`, the seats stay where they are. The exit status is 1 if CRITERIA
-    assigns more seats than exist.
+    assigns more seats than are in service.
 
     --json prints the feature object of the HTTP API.
 
@@ -250,14 +250,17 @@ def retire(pool_options: PoolOptions, feature: str, count: int, server: str | No
 @click.argument("feature", metavar="FEATURE")
 @click.argument("count", metavar="COUNT", type=int)
 @click.option(
-    "--at", "server", metavar="SERVER", help=("The server to allocate the seats to; default: any.")
+    "--at",
+    "server",
+    metavar="SERVER",
+    help="The server to allocate the seats to; default: the free pool.",
 )
 @with_pool_options
 def add(pool_options: PoolOptions, feature: str, count: int, server: str | None) -> None:
     """Return COUNT retired seats of FEATURE to service (administrator).
 
-    The exit status is 1 if not enough seats are licensed. To license more, use `licraft license
-    install`.
+    The exit status is 1 if fewer than COUNT seats are retired. To license more, use `licraft
+    license install`.
 
     --json prints the feature object of the HTTP API.
 

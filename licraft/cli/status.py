@@ -59,11 +59,11 @@ def status(pool_options: PoolOptions) -> None:
     """Show the pool's servers, seats and alerts.
 
     The first server that responds reports for the whole pool. Lines that begin with `!` are alerts.
-    Lines that begin with `*` show planned maintenance, such as a drain, or recommendations about
-    seat shortages.
+    Lines that begin with `*` are information, such as a planned drain or advice about a seat
+    shortage.
 
-    Up to 20 features and 20 products are shown, starting with those that need attention. The exit
-    status is 0 whenever a server responds, so use `licraft check` for health checks.
+    Of more than 20 features or products, the 20 that most need attention are shown. Alerts do not
+    change the exit status, so use `licraft check` for health checks.
 
     --json prints the response of /v1/pool plus `features`. With sites, `site_status` has the
     response of /v1/sites or /v1/parent.

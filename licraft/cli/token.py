@@ -130,8 +130,9 @@ def users(directory: Path, ca: Path | None, as_json: bool) -> int:
 def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
     """Revoke all access tokens except the newest.
 
-    Clients that use an old token lose their seats. If an old token was used in the last 7 days, or
-    the servers cannot rule that out, the command prints a warning and asks for confirmation.
+    Clients that use an old token lose their seats. Personal access tokens stay valid. The command
+    asks for confirmation if the list of `licraft token users` has a use in the last 7 days, may be
+    incomplete, or covers less than one ttl.
 
     If a confirmation is needed and there is no terminal, the exit status is 1.
 

@@ -96,9 +96,9 @@ def why(
 ) -> int:
     """Check whether seats are available, and explain why not.
 
-    This lists the current holders, oldest checkout first, and suggests what you can do. SILENT is
-    the time since an application's last heartbeat; a healthy application sends about three per
-    minute. No seat is checked out.
+    If seats are short, this lists the ten oldest checkouts and suggests what you can do. SILENT is
+    the time since an application's last heartbeat; with the default ttl, a healthy application
+    sends about three per minute. No seat is checked out.
 
     For a product that is paid with units, this states the price. If there are several ways to pay,
     they are listed in the order in which they are tried. TO PAY differs from PRICE if the checkout

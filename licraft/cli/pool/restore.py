@@ -292,8 +292,8 @@ def restore(
 
     First run this command with --into to recreate the pool's directory. Start all servers from that
     directory, with empty data directories. Then run the command again without --into. It restores
-    the pool's state, waits until no client can still be using a seat from the lost servers, and
-    installs the license. If it is interrupted, run it again.
+    the pool's state, waits one ttl for the lost servers' checkouts to expire, and installs the
+    license. If it is interrupted, run it again.
 
     The directory for --into must be empty or not exist yet. A pool that already has a license is
     refused, unless an interrupted restore has yet to upload the usage log. JSON fields: `pool` and

@@ -57,7 +57,8 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
 
     The backup contains the pool's directory with its keys and tokens, every file that a
     configuration refers to, the license, the policy, all settings, offline and booked seats, and
-    the usage log. Anyone who has the backup can run and administer the pool, so keep it secret.
+    the usage log. It has no personal access tokens. Anyone who has the backup can run and
+    administer the pool, so keep it secret.
 
     The new backup is verified before it replaces FILE, and the old backup is kept as FILE.previous.
     An existing backup is not overwritten with the backup of an empty, older or different pool.

@@ -105,7 +105,7 @@ report.add_command(statement)
     "first",
     type=DayParam(),
     metavar="DAY",
-    help="The first day. Default: 30 days before the last; with --by month, 12 months.",
+    help="The first day. Default: 30 days before the end; with --by month, 12 months.",
 )
 @click.option("--to", "last", type=DayParam(), metavar="DAY", help="The last day. Default: today.")
 @feature_parameter("Only this feature or product, in more detail.")
@@ -140,9 +140,10 @@ def usage(
 
     SEATS is the number of seats in service today. IDLE is the number that were never used during
     the period. FOR 95% is the number of seats with which at least 95% of the requests would have
-    been granted immediately, including requests that were denied or had to wait. A recommendation
-    below the table says how many seats to buy for the busiest month. If products are paid with
-    units, a second table shows which products used them, and which need more.
+    been granted immediately, including requests that were denied or had to wait. If seats were
+    short, a recommendation below the table says how many seats to buy for the busiest month. If
+    products are paid with units, a second table shows which products used them, and which need
+    more.
 
     In the --groups file, `design: {ldap: NAME}` stands for the members of one of the policy's LDAP
     groups.
@@ -247,8 +248,8 @@ def checkouts(
 ) -> None:
     """List past checkouts with their start and end times (administrator).
 
-    This lists every checkout that was held at any time during the period, even if it began earlier
-    or is still open. Times are in this machine's time zone.
+    This lists the logged checkouts that were held at any time during the period, even if they began
+    earlier or are still open. Times are in this machine's time zone.
 
     \b
     licraft report checkouts --at 14:05 --feature cad

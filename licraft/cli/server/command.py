@@ -256,8 +256,8 @@ def drain(pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | N
     """Drain the server NAME without interrupting its users (administrator).
 
     The server stops granting new seats. Its unused seats return to the pool immediately, and its
-    clients move to other servers without losing their seats. When the command returns, you can stop
-    the server. It stays drained, even after a restart, until you run `licraft server undrain`.
+    clients move to other servers without losing their seats. Once it is empty, you can stop the
+    server. It stays drained, even after a restart, until you run `licraft server undrain`.
 
     If the server still has seats when the wait ends, the command lists their holders and exits with
     status 1.
@@ -295,7 +295,7 @@ def drain(pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | N
 def undrain(pool_options: PoolOptions, name: str) -> None:
     """Let the drained server NAME grant seats again (administrator).
 
-    The server borrows seats from the other servers as clients request them.
+    The server gets its target allocation back, and borrows seats as clients need them.
 
     JSON fields: `name`, `state` and `index`.
 
@@ -313,8 +313,9 @@ def undrain(pool_options: PoolOptions, name: str) -> None:
 def lead(pool_options: PoolOptions, name: str) -> None:
     """Make the server NAME the leader (administrator).
 
-    The server remains the leader until it goes down. After that, the priority list applies again.
-    The exit status is 3 if NAME could not become the leader.
+    The server remains the preferred leader until it goes down, or is drained or removed. After
+    that, the configured order applies again. The exit status is 3 if NAME could not become the
+    leader, or 2 if it is a witness.
 
     JSON fields: `leader`, `term` and `index`.
 

@@ -33,7 +33,7 @@ def list_servers(pool_options: PoolOptions) -> None:
     responding server may keep granting seats without contact with a majority. STARTS is the number
     of times that a server has started or rejoined the pool.
 
-    Leases are renewed every second. JSON fields: `priority` and `servers`.
+    By default, leases are renewed every second. JSON fields: `priority` and `servers`.
 
     \b
     licraft server list

@@ -61,8 +61,8 @@ def site() -> None:
     them. Run `join` and `leave` against the site's pool, `show` against either, and the other
     commands against the parent.
 
-    A site refuses the commands that would request, compare or change a license or policy, and
-    `licraft seats retire` and `licraft seats add`.
+    A site refuses to request, compare or change a license, to check or install a policy, and to
+    retire or add seats.
 
     \b
     licraft site add lyon --lease 72h > lyon.site
@@ -167,7 +167,8 @@ def revoke(pool_options: PoolOptions, name: str) -> None:
     """Revoke a site's credential (administrator).
 
     The site gets no more seats and no renewals. It can use the seats that it has until their lease
-    ends, and only then do they come back. `licraft site add` gives the site a new credential.
+    ends. They come back then, or with a write-off. `licraft site add` gives the site a new
+    credential.
 
     JSON fields: `site`, `index`, `freed` and `protected`.
 
@@ -194,8 +195,8 @@ def write_off(pool_options: PoolOptions, name: str, earlier: bool, yes: bool) ->
 
     Do this only if the site's servers are destroyed, or will stay off. If they are only cut off,
     they keep granting the seats until the lease ends, and more seats can be in use than are
-    licensed. So can seats that the site gave out for offline use. Without a write-off, the seats
-    come back by themselves at the end of the lease.
+    licensed. Seats that the site gave out for offline use also keep working. Without a write-off,
+    the seats come back by themselves at the end of the lease.
 
     A write-off is recorded in the audit log and in usage statements. The seats of a code whose
     vendor forbids write-offs stay with the site.

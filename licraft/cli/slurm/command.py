@@ -345,8 +345,8 @@ def slurm(
     """Update Slurm's license counts from the pool.
 
     Prints the sacctmgr commands that set the total seats and the seats in use in Slurm. If a value
-    is uncertain, Slurm keeps the previous one and the exit status is 1. The bookings of `licraft
-    booking slurm-job` are made, changed or ended to match the jobs that Slurm has now.
+    is uncertain, Slurm keeps the previous one and the exit status is 1. Further commands make,
+    change or end the bookings of `licraft booking slurm-job` to match the jobs that Slurm has now.
 
     \b
     licraft slurm

@@ -18,8 +18,9 @@ from licraft.cli.status import print_status
 def top(pool_options: PoolOptions) -> int:
     """Watch the pool live.
 
-    The fullest features are listed first. Press Enter to show a feature's holders, `?` to list all
-    keys, and `q` to quit. Without a terminal, this prints the output of `licraft status` once.
+    Features with waiting requests come first, then the fullest. Press Enter to show a feature's
+    holders, `?` to list all keys, and `q` to quit. Without a terminal, this prints the output of
+    `licraft status` once.
 
     Waiting requests, denials and events are shown too. A feature that pays for products lists their
     units; open it to see their prices.
