@@ -30,8 +30,8 @@ data_dir: /var/lib/licraft/alpha
 api:
   listen: 0.0.0.0:7700
   tls: {cert: /etc/licraft/api.crt, key: /etc/licraft/api.key}
-  # Addresses or networks of trusted reverse proxies. The audit log records the client address that
-  # they forward.
+  # Addresses or networks of trusted reverse proxies. The audit log and the policy use the client
+  # address that they forward.
   proxies: [10.0.0.5, 10.1.0.0/16]
 
 # The one URL at which clients and administrators reach the pool, through a load balancer. It may have
@@ -62,9 +62,9 @@ peer_tls:
 # it up so that a lost pool can be restored.
 pool_secret: /etc/licraft/pool.secret
 
-# A license file to install on the pool, read at startup and when it changes. The file with the
-# highest sequence number takes precedence. It need not exist: `licraft license install FILE`
-# installs a license on the whole pool.
+# A license file to install on the pool, read at startup and when it changes. Of a vendor's files,
+# the one with the highest sequence number takes precedence. It need not exist:
+# `licraft license install FILE` installs a license on the whole pool.
 license_file: /etc/licraft/acme.lic
 
 # The public keys of the vendors whose license codes are trusted, reread when they change.
@@ -92,7 +92,7 @@ drift: 0.01
 borrowing:
   threshold: 0.8
 
-# Whether leadership returns to the first server in `servers` once it has been up for 10 s.
+# Whether leadership returns to the preferred leader once it has been healthy for 10 s.
 leader_handback: true
 
 # How long clients keep their seats after a feature's last license code has expired: 0s to 90d. New
@@ -111,7 +111,7 @@ notify:
     from: licraft@example.com
     # Default: localhost:25.
     server: smtp.example.com:587
-    # none, starttls or tls. Default: tls on port 465, none for this machine, otherwise starttls.
+    # none, starttls or tls. Default: tls on port 465, none for localhost, otherwise starttls.
     security: starttls
     user: licraft
     password_file: /etc/licraft/mail.password
@@ -159,8 +159,8 @@ log:
   format: json
   level: info
 
-# The retention period of the usage log in `data_dir`, at least 1d. By default, the oldest events
-# are deleted when the log reaches 1 GB. With `usage_names: false`, the log omits user and host
-# names, so reports cannot be broken down by user or host.
+# The retention period of the usage log in `data_dir`, at least 1d. With or without it, the oldest
+# events are deleted when the log reaches 1 GB. With `usage_names: false`, the log omits user and
+# host names, so reports cannot be broken down by user or host.
 usage_keep: 400d
 usage_names: true

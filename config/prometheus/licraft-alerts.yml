@@ -15,7 +15,7 @@ groups:
         annotations:
           summary: No server in the pool {{ $labels.pool }} can grant seats.
           description: >-
-            Clients keep their seats for a minute after their last successful heartbeat. Restore the
+            Clients keep their seats for `ttl` after their last successful heartbeat. Restore the
             quorum first: more than half of the servers must be running and able to reach each
             other. Investigate the cause afterward.
 
@@ -54,7 +54,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} more seats of {{ $labels.feature }} are in use than are licensed."
+          summary: "{{ $value }} more seats of {{ $labels.feature }} are in use or booked than are licensed."
           description: The license allows an overdraft. Your vendor may ask how much of it was used.
 
       - alert: LicraftSeatsExpire

@@ -58,7 +58,7 @@ tests:
             exp_annotations:
               summary: No server in the pool acme can grant seats.
               description: >-
-                Clients keep their seats for a minute after their last successful heartbeat. Restore
+                Clients keep their seats for `ttl` after their last successful heartbeat. Restore
                 the quorum first: more than half of the servers must be running and able to reach
                 each other. Investigate the cause afterward.
       - {eval_time: 30m, alertname: LicraftPoolStopped, exp_alerts: *stopped}
@@ -95,7 +95,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, pool: acme, feature: cad}
             exp_annotations:
-              summary: 2 more seats of cad are in use than are licensed.
+              summary: 2 more seats of cad are in use or booked than are licensed.
               description: The license allows an overdraft. Your vendor may ask how much of it was used.
 
   - name: LicraftSeatsExpire fires 14 days before the expiry, and also after it.

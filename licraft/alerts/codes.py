@@ -14,7 +14,7 @@ class AlertType:
     topic: Topic
     severity: Severity
     fix: str = ""
-    """The command that resolves the alert; `{about}` and `{PARAMETER}` are filled in."""
+    """A command that resolves or diagnoses the alert; `{about}` and `{PARAMETER}` are filled in."""
     identity: tuple[str, ...] = ()
     """The parameters that distinguish two alerts with the same code and subject."""
     local: bool = False
@@ -50,9 +50,9 @@ CODES: dict[str, AlertType] = {
             "other servers can now use its seats",
         ),
         description="A server is down, and its clients have failed over to the other servers. The "
-        "pool holds the failed server's seats for `ttl`, and then lets the other "
-        "servers use them. The alert also gives the likely cause. Run `systemctl "
-        "status licraft` on the failed server.",
+        "pool holds the failed server's seats for a little more than `ttl`, and then "
+        "lets the other servers use them. The alert gives the likely cause, if it is "
+        "known. Run `systemctl status licraft` on the failed server.",
     ),
     "server_no_quorum": AlertType(
         "servers",
@@ -117,7 +117,7 @@ CODES: dict[str, AlertType] = {
         "licraft server undrain {about}",
         local=True,
         messages=("is being drained",),
-        description="The server grants no seats. It stays drained until you undrain it.",
+        description="The server grants no new seats. It stays drained until you undrain it.",
     ),
     "server_stopping": AlertType(
         "servers",
@@ -157,15 +157,15 @@ CODES: dict[str, AlertType] = {
         "systemctl start licraft",
         local=True,
         messages=("cannot reach a majority of the pool",),
-        description="The pool has lost its quorum. A surviving server sends this alert. Too few "
-        "servers are running, or they cannot reach each other.",
+        description="A server that cannot reach a quorum sends this notification. Too few servers "
+        "are running, or it is cut off from the others.",
     ),
     "no_leader": AlertType(
         "servers",
         "critical",
         messages=("no leader: seats cannot move between servers until one is elected",),
-        description="The pool has no leader and no quorum. Start the missing servers, or check "
-        "the network.",
+        description="The server that responded knows of no leader, and has no quorum. Start the "
+        "missing servers, or check the network.",
     ),
     "leader_changing": AlertType(
         "servers",
@@ -196,10 +196,10 @@ CODES: dict[str, AlertType] = {
         local=True,
         messages=("is configured with the URL ..., but the pool directs clients to",),
         description="The server's URL was changed in its configuration file, but the pool still "
-        "gives clients the old URL. The pool accepts a new URL only if its port "
-        "matches the port in `api.listen`. The old URL may still be correct, for "
-        "example if clients connect through a proxy or a forwarded port. In that "
-        "case, restore the old URL in the configuration file.",
+        "gives clients the old URL. Usually, the new URL's port does not match the "
+        "port in `api.listen`. The old URL may still be correct, for example if "
+        "clients connect through a proxy or a forwarded port. In that case, restore "
+        "the old URL in the configuration file.",
     ),
     "public_url_differs": AlertType(
         "files",
@@ -229,7 +229,7 @@ CODES: dict[str, AlertType] = {
         "files",
         "warning",
         local=True,
-        description="The port in the server's URL is not the port that the server listens on. "
+        description="The server's URL has port 80, the default, but the server listens on another. "
         "Unless a proxy forwards that port, add the right port to the URL.",
     ),
     "expiry_grace_short": AlertType(
@@ -314,18 +314,19 @@ CODES: dict[str, AlertType] = {
         "warning",
         local=True,
         messages=("has a slow disk",),
-        description="Syncing the Raft log to disk takes 0.25 s or more (the median of five "
-        "syncs), or a sync is hanging. The alert names the `device` and the "
-        "`directory`. Fix the disk, or move `data_dir` to another one. Until then, "
-        "the server does not act as leader and is not counted as healthy.",
+        description="Syncing the Raft log to disk takes 0.25 s or more (the median of five syncs), "
+        "or a sync is hanging. The alert names the `device` and the `directory`. Fix "
+        "the disk, or move `data_dir` to another one. Until then, the server is not "
+        "counted as healthy, and gives up leadership if the others have a quorum with "
+        "fast disks.",
     ),
     "audit_unwritable": AlertType(
         "files",
         "warning",
         local=True,
         messages=("cannot write the audit log",),
-        description="The server's disk is full or read-only. The server keeps running, and writes "
-        "the audit log as soon as it can.",
+        description="The alert quotes the error, such as a full disk. The server keeps running, "
+        "and writes the audit log as soon as it can.",
     ),
     "audit_unreadable": AlertType(
         "files",
@@ -374,8 +375,8 @@ CODES: dict[str, AlertType] = {
         "warning",
         local=True,
         messages=("the license copy cannot be written",),
-        description="The server's disk is full or read-only. The server keeps running, and writes "
-        "its copy of the license file as soon as it can.",
+        description="The alert quotes the error, such as a full disk. The server keeps running, "
+        "and writes its copy of the license file as soon as it can.",
     ),
     "license_file_rejected": AlertType(
         "files",
@@ -488,10 +489,10 @@ CODES: dict[str, AlertType] = {
         ("day",),
         pool_wide=True,
         messages=("expires on ..., at the end of the day (UTC)", "ask the vendor for a new code"),
-        description="License codes are about to expire. Install the new codes before the date "
-        "shown. A renewal from `licraft vendor renew` replaces the old code. The "
-        "seats of a code that replaces nothing are added to the old ones while both "
-        "are valid.",
+        description="License codes have expired or expire within 30 days. Install the new codes "
+        "before the date shown. A renewal from `licraft vendor renew` replaces the old "
+        "code. The seats of a code that replaces nothing are added to the old ones "
+        "while both are valid.",
     ),
     "license_invalid": AlertType(
         "licenses",
@@ -530,9 +531,9 @@ CODES: dict[str, AlertType] = {
         "warning",
         pool_wide=True,
         messages=("is retired as seats are checked in",),
-        description="More seats are in use than the license now allows. Current holders keep "
-        "their seats. No new seats are granted until enough seats have been checked "
-        "in.",
+        description="The license has shrunk, or an administrator has retired seats, but the seats "
+        "are still in use, booked or leased to sites. Current holders keep their "
+        "seats. The excess seats are not granted again.",
     ),
     "seats_written_off": AlertType(
         "seats",
@@ -583,14 +584,15 @@ CODES: dict[str, AlertType] = {
         "policy",
         "warning",
         "licraft policy sync",
-        description="The directory cannot be read, so LDAP groups keep their members (see "
-        ":doc:`/administer/ldap`).",
+        description="The directory cannot be read, or no running server is configured to read it, "
+        "so LDAP groups keep their members (see :doc:`/administer/ldap`).",
     ),
     "ldap_group_missing": AlertType(
         "policy",
         "warning",
         identity=("group",),
-        description="An LDAP group cannot be found, and keeps its members.",
+        description="An LDAP group cannot be found, or its name is ambiguous. It keeps its "
+        "members.",
     ),
     "ldap_group_shrank": AlertType(
         "policy",
@@ -612,10 +614,10 @@ CODES: dict[str, AlertType] = {
         "servers",
         "warning",
         messages=("and then its users lose their seats",),
-        description="A site has been without contact for two thirds of its lease. When the lease "
-        "ends, the alert becomes critical, the site's users lose their seats, and the "
-        "parent can grant them again. If the site is gone for good, run `licraft site "
-        "write-off` and `licraft site remove`.",
+        description="A site has been without contact for two thirds of its shortest lease. When "
+        "that lease ends, the alert becomes critical, the site's users lose those "
+        "seats, and the parent can grant them again. If the site is gone for good, run "
+        "`licraft site write-off` and `licraft site remove`.",
     ),
     "site_seats_withheld": AlertType(
         "seats",
@@ -677,8 +679,9 @@ CODES: dict[str, AlertType] = {
         "servers",
         "warning",
         messages=("so checkouts are denied",),
-        description="A third of this site's lease is left. When the lease ends, the alert becomes "
-        "critical and the site's users lose their seats. See `parent_no_contact`.",
+        description="A third of this site's shortest lease is left. When that lease ends, the "
+        "alert becomes critical and the site's users lose those seats. See "
+        "`parent_no_contact`.",
     ),
     "parent_refused": AlertType(
         "servers",
@@ -719,8 +722,8 @@ CODES: dict[str, AlertType] = {
         "info",
         advice=True,
         messages=("denials are rising",),
-        description="At least 20 requests were denied in the last hour, and the number of denials "
-        "was at least three times that of any earlier hour.",
+        description="At least 20 requests for one feature were denied in the last hour, and the "
+        "number of denials was at least three times that of any earlier hour.",
     ),
     "overdraft_used": AlertType(
         "overdraft",
@@ -735,8 +738,8 @@ CODES: dict[str, AlertType] = {
         "info",
         advice=True,
         messages=("seats are checked out offline during a shortage",),
-        description="A feature ran out of seats while at least half of its seats were checked out "
-        "for offline use. You can limit offline checkouts with a policy (see "
+        description="A feature ran out of seats, and at least half of its seats are now checked "
+        "out for offline use. You can limit offline checkouts with a policy (see "
         ":doc:`/administer/offline`).",
     ),
     "pool_restored": AlertType(

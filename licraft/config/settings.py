@@ -236,14 +236,14 @@ class ApiSettings(ConfigSection):
     listen: HostPortSetting
     """The `HOST:PORT` to which clients and administrators connect. `0.0.0.0:7700` listens on all
     IPv4 addresses of the machine, and `"[::]:7700"` on all addresses, or on IPv4 if the machine has
-    no IPv6. `licraft init` writes `[::]` for a server with a host name.
+    no IPv6. `licraft init` writes `[::]` for a server with a host name other than `localhost`.
     """
     tls: TlsSettings | None = None
     """The certificate with which the server offers HTTPS to clients."""
     proxies: Annotated[list[TrustedNetwork], Field(max_length=64)] = []
     """The addresses or networks of trusted reverse proxies, such as `[10.0.0.5, 10.1.0.0/16]`. For
-    requests from these proxies, the audit log records the client address in the `X-Forwarded-For`
-    header. The header is ignored in all other requests.
+    requests from these proxies, the audit log and the policy use the client address in the
+    `X-Forwarded-For` header. The header is ignored in all other requests.
     """
 
 
@@ -281,8 +281,8 @@ class MailSettings(ConfigSection):
     server: HostPortSetting = HostPort("localhost", 25)
     """The SMTP server."""
     security: Literal["none", "starttls", "tls"] | None = None
-    """`none`, `starttls` or `tls`. The default is `tls` on port 465, `none` for a mail server on
-    this machine, and otherwise `starttls`.
+    """`none`, `starttls` or `tls`. The default is `tls` on port 465, `none` for `localhost`,
+    `127.0.0.1` and `::1`, and otherwise `starttls`.
     """
     user: str = ""
     """The SMTP user name."""
@@ -454,7 +454,7 @@ class Settings(ConfigSection):
     servers: Annotated[list[ServerEntry], Field(min_length=1, max_length=MAX_SERVERS)]
     """A list of all servers (1 to 9), in order of preference as leader."""
     peer_listen: HostPortSetting | None = None
-    """The `HOST:PORT` to which the other servers connect. The port must differ from that of
+    """The `HOST:PORT` to which the other servers connect. It must not overlap with
     `api.listen`. The default is this server's `peer` address in `servers`.
     """
     peer_tls: PeerTlsSettings | None = None
@@ -464,16 +464,17 @@ class Settings(ConfigSection):
     pool_secret: FilePath | None = None
     """A file with the secret from which a new pool generates the pool key, to which vendors bind
     licenses. `licraft pool restore` needs a copy to restore a lost pool with the same key. Without
-    this setting, the pool key is random. It has no effect on an existing pool.
+    this setting or its file, the pool key is random. It has no effect on an existing pool.
     """
     license_file: FilePath | None = None
-    """A license file that this server installs on the pool at startup. If the pool already has a
-    file from the same vendor, the new one must have a higher sequence number. You do not need this
-    key if you use `licraft license install`.
+    """A license file that this server installs on the pool, at startup and when it changes. If the
+    pool already has a file from the same vendor, the new one must have a higher sequence number.
+    You do not need this key if you use `licraft license install`.
     """
     vendor_keys: Annotated[list[FilePath], Field(max_length=64)] = []
     """A list of up to 64 files with vendors' public keys. A license code is valid only if one of
-    these vendors signed it. If a file is missing, the server reports that and starts anyway.
+    these vendors signed it. If a file is missing, the server reports that and starts anyway. A site
+    also gets its parent's keys.
     """
     tokens: Annotated[TokenFiles | None, BeforeValidator(_validate_tokens_section)]
     """The access token files, each with one token per line and nothing else. The server accepts
@@ -487,19 +488,22 @@ class Settings(ConfigSection):
     ttl_s: Annotated[float, _make_duration_validator(0.2, 7 * 86400), Field(alias="ttl")] = 60.0
     """How long a client keeps its seats without a response from any server, from 4 times `lease` to
     `7d`. A longer `ttl` lets clients survive longer outages. A shorter one frees the seats of a
-    crashed application sooner. To change it in an existing pool, run `licraft pool set --ttl`.
+    crashed application sooner. To change it in an existing pool, run `licraft pool set --ttl`. A
+    license code's `max_ttl` can shorten it.
     """
     drift: Annotated[float, BeforeValidator(_validate_clock_drift)] = 0.01
     """How much faster one machine's clock may run than another's, as a fraction from 0 to 0.2."""
     borrowing: BorrowingDefaults = BorrowingDefaults()
     """When a server borrows unallocated seats, or seats from other servers."""
     leader_handback: bool = True
-    """Whether leadership returns to the first server in `servers` once it has been up for 10 s."""
+    """Whether leadership returns to the preferred leader once it has been healthy for 10 s. That is
+    the first server in `servers`, unless an administrator has chosen another.
+    """
     expiry_grace_s: Annotated[
         float, _make_duration_validator(0, 90 * 86400), Field(alias="expiry_grace")
     ] = 7 * 86400.0
     """How long clients keep their seats after a feature's last license code has expired, from `0s`
-    to `90d`. New checkouts are denied as soon as the code expires.
+    to `90d`. New checkouts are denied as soon as the code expires. A site uses its parent's value.
     """
     notify: NotifySettings = NotifySettings()
     """The notification channels. Slack, Teams, Mattermost and PagerDuty require the package extra
@@ -514,8 +518,8 @@ class Settings(ConfigSection):
     usage_keep_s: Annotated[
         float | None, _make_duration_validator(86400, 100 * 365 * 86400), Field(alias="usage_keep")
     ] = None
-    """The retention period of the usage log, at least `1d`, such as `400d`. By default, the oldest
-    events are deleted when the log reaches 1 GB.
+    """The retention period of the usage log, at least `1d`, such as `400d`. With or without it, the
+    oldest events are deleted when the log reaches 1 GB.
     """
     usage_names: bool = True
     """Whether the usage log has user and host names. Without them, reports cannot be broken down by

@@ -163,7 +163,7 @@ def _collect_alert_metrics(server: LicenseServer) -> Iterator[Metric]:
     yield by_code
     yield GaugeMetricFamily(
         "licraft_trouble_lines",
-        "Number of alerts that licraft status marks with ! for this server",
+        "Number of the pool's alerts that licraft status marks with !, as this server sees them",
         sum(map(alerts.needs_attention, found)),
     )
     by_text = GaugeMetricFamily(
@@ -196,7 +196,8 @@ def _collect_membership_metrics(server: LicenseServer) -> Iterator[Metric]:
     spare_seat_servers = sum(not member.witness for member in healthy) - 1
     yield GaugeMetricFamily(
         "licraft_pool_failures_tolerated",
-        "How many more servers may fail before the pool stops granting seats",
+        "How many more servers may fail before the pool stops granting seats, not relying on "
+        "servers that are flapping or have a slow disk",
         max(0, min(len(healthy) - majority, spare_seat_servers)),
     )
 
@@ -283,7 +284,10 @@ class _FeatureMetrics:
 
     def _collect_local_metrics(self, features: Sequence[str]) -> Iterator[Metric]:
         """Yield this server's own metrics for the features."""
-        in_use = _feature_gauge("licraft_seats_in_use", "Seats checked out from this server")
+        in_use = _feature_gauge(
+            "licraft_seats_in_use",
+            "Seats checked out from this server, including lingering but not offline seats",
+        )
         allocated = _feature_gauge(
             "licraft_seats_allocated",
             "Seats allocated to this server, which it may grant without borrowing",
@@ -334,9 +338,11 @@ class _FeatureMetrics:
         in_use = _feature_gauge(
             "licraft_pool_seats_in_use", "Seats in use in the whole pool, including offline seats"
         )
-        licensed = _feature_gauge("licraft_pool_seats_licensed", "Seats that the license grants")
+        licensed = _feature_gauge(
+            "licraft_pool_seats_licensed", "Seats that the license grants, without the overdraft"
+        )
         in_service = _feature_gauge(
-            "licraft_pool_seats_in_service", "Seats that all servers together may grant"
+            "licraft_pool_seats_in_service", "Seats in service, used or not, with the overdraft"
         )
         unallocated = _feature_gauge(
             "licraft_pool_seats_unallocated", "Seats in the free pool, which any server may borrow"
@@ -348,11 +354,13 @@ class _FeatureMetrics:
             "licraft_pool_seats_reserved", "Idle seats that the policy reserves"
         )
         overdrawn = _feature_gauge(
-            "licraft_pool_seats_overdrawn", "Overdraft seats in use, beyond the licensed seats"
+            "licraft_pool_seats_overdrawn",
+            "Seats in use or booked beyond the licensed seats, up to the overdraft",
         )
         uncounted = _feature_gauge(
             "licraft_pool_uncounted",
-            "1 if the license sets no limit; licensed, in-service and unallocated seats are absent",
+            "1 if the license sets no limit; licensed, in-service, available and unallocated "
+            "seats are absent",
         )
         places = _feature_gauge("licraft_pool_named_users_licensed", "Places for named users")
         assigned = _feature_gauge(
