@@ -19,11 +19,12 @@ const statement = (names, item, many) => `${formatList(names)} ${names.length > 
 
 const isHealthy = (server) => isUp(server) && server.healthy !== false;
 
-/** How many more servers can fail before the pool loses quorum or has only witnesses left. */
+/** How many more servers can fail before the pool loses quorum or has none left that grants seats. */
 function failureTolerance(servers) {
   const healthy = servers.filter(isHealthy);
   const quorum = Math.floor(servers.length / 2) + 1;
-  return Math.min(healthy.length - quorum, healthy.filter((server) => !server.witness).length - 1);
+  const granting = healthy.filter((server) => server.state === "up" && !server.witness);
+  return Math.min(healthy.length - quorum, granting.length - 1);
 }
 
 /** Whether the pool still has a quorum if the named server stops. */

@@ -192,8 +192,8 @@ def _collect_membership_metrics(server: LicenseServer) -> Iterator[Metric]:
     )
     majority = len(voters) // 2 + 1
     healthy = [member for member in voters if member.is_healthy]
-    # Witnesses can keep the quorum, but cannot grant seats.
-    spare_seat_servers = sum(not member.witness for member in healthy) - 1
+    # Witnesses and drained servers can keep the quorum, but cannot grant seats.
+    spare_seat_servers = sum(member.may_grant and not member.witness for member in healthy) - 1
     yield GaugeMetricFamily(
         "licraft_pool_failures_tolerated",
         "How many more servers may fail before the pool stops granting seats, not relying on "
