@@ -15,7 +15,8 @@ class SeatCounts:
     """Where a feature's seats are, in the whole pool.
 
     While the license is valid and covers all seats in service, `total` is the sum of `taken`,
-    `reserved`, `held_for_down`, `held_for_queue` and `available`.
+    `reserved`, `held_for_down`, `held_for_queue` and `available`. A product without seats of its
+    own counts all its use as `online`, and its `total` adds what the unused units could pay for.
     """
 
     kind: str = "seats"
@@ -33,7 +34,7 @@ class SeatCounts:
     offline: int = 0
     """The seats that are checked out for offline use."""
     booked: int = 0
-    """The booked seats that no job step is using."""
+    """The seats that are held for bookings, and that no job step is using."""
     at_sites: int = 0
     """The seats that are leased to sites."""
     in_use_at_sites: int = 0
@@ -54,7 +55,9 @@ class SeatCounts:
     taken: int = 0
     """The sum of `online`, `leveled`, `offline`, `booked` and `at_sites`."""
     available: int | None = 0
-    """The seats that anyone could get now; null if there is no limit."""
+    """The seats that anyone could get now; null if there is no limit. A site may be able to lease
+    more.
+    """
     is_full: bool = False
     """Whether the license is valid, but no seat or no place is available."""
 

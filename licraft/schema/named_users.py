@@ -10,12 +10,12 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 class NamedUserCounts(Struct):
     """The places of a feature that is licensed to named users.
 
-    `assigned` includes removed users whose places are not free yet. It exceeds `limit` if the
+    `assigned` includes removed users whose places are not free yet. It can exceed `limit` if the
     license has shrunk.
     """
 
     limit: int
-    """How many different people the license allows."""
+    """The licensed places. A user may need several if the license codes differ."""
     assigned: int
     """The places that are taken, including those of removed users until they are free."""
 
@@ -52,7 +52,7 @@ class NamedUsersView(Struct):
     feature: str
     """The feature's name."""
     limit: int
-    """How many different people the license allows."""
+    """The licensed places. A user may need several if the license codes differ."""
     assigned: int
     """The places that are taken, including those of removed users until they are free."""
     reassign_after: int
@@ -85,7 +85,7 @@ class NamedUserChange(Struct):
     free_at: str | None
     """When a removed user's place becomes free, otherwise null."""
     limit: int
-    """How many different people the license allows."""
+    """The licensed places. A user may need several if the license codes differ."""
     assigned: int
     """The places that are taken, including those of removed users until they are free."""
     index: int

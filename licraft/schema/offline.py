@@ -30,7 +30,7 @@ class OfflineRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     count: Annotated[int, Meta(ge=1, le=MAX_SEATS)] = 1
     """The requested number of seats."""
     seconds: Annotated[float, Meta(gt=0, le=MAX_TIME_S)] | None = None
-    """The duration of the checkout; if omitted, the default duration."""
+    """The requested duration; if omitted, the default duration."""
     version: ShortText | None = None
     """The application's version, which the license must cover."""
     client: ClientInfo | None = None
@@ -54,7 +54,9 @@ class OfflineRenewal(Struct, forbid_unknown_fields=True, omit_defaults=True):
     machine: Traits
     """The machine's hardware hashes; over half must still match when the seats are used."""
     seconds: Annotated[float, Meta(gt=0, le=MAX_TIME_S)] | None = None
-    """The new duration, counted from now; if omitted, the default duration."""
+    """The requested duration from now; if omitted, the default. The seats never end sooner than
+    before, but may get less time than requested.
+    """
 
 
 class OfflineReturn(Struct, forbid_unknown_fields=True):
@@ -87,7 +89,7 @@ class OfflineView(Struct, omit_defaults=True):
     id: str
     """The id of the offline checkout."""
     feature: str
-    """The feature's name."""
+    """The feature's name; for a product, the feature that pays for it."""
     count: int
     """The number of seats."""
     client: ClientInfo

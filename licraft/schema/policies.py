@@ -26,7 +26,9 @@ class RuleEffect(Struct):
     rule: str
     """A one-line description of the rule."""
     refused: list[str]
-    """The users or hosts that hold seats now and that the rule would deny."""
+    """The users or hosts whose checkouts the rule would deny or end. Offline seats, idle booked
+    seats and checkouts at sites are not checked.
+    """
 
 
 class PolicyPreview(Struct, omit_defaults=True):
@@ -41,7 +43,7 @@ class PolicyPreview(Struct, omit_defaults=True):
     rules: list[RuleEffect]
     """All rules, in policy order."""
     sites: list[str] = []
-    """A line for each rule that works differently at the pool's sites."""
+    """Notes on the rules that work differently at the pool's sites; at most 20 are named."""
 
 
 class RuleView(Struct, omit_defaults=True):
@@ -54,7 +56,7 @@ class RuleView(Struct, omit_defaults=True):
     people: str
     """Whom the rule applies to, as written in the policy."""
     held: int | None = None
-    """The seats in use that count toward a limit or reservation; null for other rules."""
+    """The seats that count toward a reservation or a limit that people share; otherwise omitted."""
     idle: int = 0
     """The reserved seats that are not in use."""
 

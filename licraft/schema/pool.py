@@ -71,7 +71,7 @@ class Concern(Struct, frozen=True):
     topic: str
     """The alert's topic, as used in `muted`; later releases may add topics."""
     about: str = ""
-    """The server or feature that the alert is about; may be empty."""
+    """What the alert is about, such as a server, feature or site; may be empty."""
     code: str = ""
     """The kind of alert; may be empty."""
     severity: Severity = "warning"
@@ -79,14 +79,17 @@ class Concern(Struct, frozen=True):
     params: dict[str, str | int | float] = {}
     """The values that the text mentions, by name."""
     fix: str = ""
-    """The command that resolves the alert, if there is one."""
+    """A command that resolves or diagnoses the alert; may be empty."""
 
 
 class HealthVerdict(Struct, frozen=True):
-    """The pool's health, according to the most severe alert that the caller may see."""
+    """The pool's health, according to its most severe alert.
+
+    An alert that is only for administrators counts as a warning for other callers.
+    """
 
     severity: Literal["ok", "warning", "critical"]
-    """The severity of the most severe alert, or ok if there is none."""
+    """The severity of the most severe alert; ok if none is a warning or critical."""
     summary: str
     """The verdict in a few words."""
     code: str = ""
@@ -139,7 +142,7 @@ class PoolView(Struct):
     leader: str | None
     """The leader's name, or null."""
     term: int
-    """The Raft term in which the leader was elected."""
+    """The responding server's Raft term."""
     applied_index: int
     """The last log index that the server has applied."""
     priority: list[str]
@@ -161,7 +164,7 @@ class PoolView(Struct):
     shown_as: str = ""
     """The pool's display name; empty to show the pool's own name."""
     advice: list[str] = []
-    """Seat shortages of the last day, one sentence per topic."""
+    """Advice about recent seat shortages, overdraft use, full named-user lists and restores."""
     contact: str = ""
     """Whom users should contact, unless `contacts` has an entry for the feature."""
     contacts: dict[str, str] = {}
@@ -171,11 +174,11 @@ class PoolView(Struct):
     public_names: bool = False
     """Whether guests may also see user and host names."""
     concerns: list[Concern] = []
-    """The lines of `trouble` and `advice` as structured alerts."""
+    """The lines of `trouble` and `advice` as structured alerts; empty for guests."""
     former_ttl: float = 0.0
     """The previous, longer ttl while clients may still rely on it; otherwise 0."""
     instances: list[PoolInstanceView] = []
-    """The instances that the pool was restored from, and then its own; empty for guests."""
+    """Up to 20 instances that the pool was restored from, and then its own; empty for guests."""
     removed: dict[str, int] = {}
     """For each name of a removed server, the last generation that was removed."""
     public_url: str = ""
@@ -183,7 +186,7 @@ class PoolView(Struct):
     clients have it for every server, while `servers` here keeps their own.
     """
     sites: int | UnsetType = UNSET
-    """The number of sites that lease seats from this pool; omitted if there are none."""
+    """The number of this pool's sites, in any state; omitted if there are none."""
     site: str | UnsetType = UNSET
     """This pool's name as a site; omitted unless it is one."""
     parent: str | UnsetType = UNSET
@@ -193,11 +196,11 @@ class PoolView(Struct):
 
 
 class SavedPool(Struct, forbid_unknown_fields=True):
-    """`GET /v1/saved`: a backup of the feature settings and of the offline and booked seats.
+    """`GET /v1/saved`: a backup of the settings, named users, sites, and offline and booked seats.
 
     `time` is when the backup was made. `state` is opaque to everything but licraft. It contains no
-    access tokens or keys, but it does contain the secret client IDs and machine fingerprints of
-    offline and booked seats.
+    access tokens or private keys, but it does contain the secret client IDs and machine
+    fingerprints of offline and booked seats, and any password in a site's proxy URL.
     """
 
     pool: str

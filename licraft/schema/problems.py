@@ -54,13 +54,17 @@ class Problem(Struct, omit_defaults=True):
     field: str | None = None
     """The invalid field or parameter."""
     in_use: int | None = None
-    """The seats that are taken: checked out, offline, booked or leased to sites."""
+    """The seats that are taken: checked out, offline, booked or leased to sites. Like `deployed`,
+    it may count only some of the feature's seats.
+    """
     deployed: int | None = None
-    """The seats in service."""
+    """The seats in service, or only those that the request could use, such as the seats of a
+    version, of a job's booking or within a product's cap.
+    """
     entitled: int | None = None
-    """The licensed seats."""
+    """The licensed seats; in a site's `no_seats` denial, the most that it may lease."""
     waiting: int | None = None
-    """The number of requests that are waiting for seats."""
+    """The number of requests that are waiting for the feature at the responding server."""
     sequence: int | None = None
     """The sequence number of the installed license file, if a file or code is rejected."""
     retry_after: float | None = None
@@ -72,7 +76,7 @@ class Problem(Struct, omit_defaults=True):
     say: str | None = None
     """The message of the policy rule that denies the checkout."""
     summary: str | None = None
-    """The reason for a denial without the feature's name, which may be reworded."""
+    """The reason for a denial, usually without the feature's name; it may be reworded."""
     cause: str | None = None
     """A stable, more specific reason than the code; new causes may be added."""
     unit: str | None = None

@@ -18,7 +18,7 @@ class WaitReason(str, Enum):
     SEATS = "seats"
     """The request needs free seats, which go to earlier requests first."""
     LIMIT = "limit"
-    """A limit in the policy has been reached."""
+    """A limit in the policy, or a product's cap, has been reached."""
     RESERVATION = "reservation"
     """The free seats are reserved for others."""
     HOURS = "hours"
@@ -57,11 +57,11 @@ class QueuedView(Struct, omit_defaults=True):
     """A request that is waiting for `count` seats, at position `place` in the feature's queue."""
 
     place: int
-    """The position in the feature's queue; 1 is served next."""
+    """The position in the feature's queue, starting at 1."""
     id: str
-    """The client's id, or else the request's; it does not change during the wait."""
+    """A hash of the client's id, or else of the request's; it does not change during the wait."""
     feature: str
-    """The requested feature."""
+    """The requested feature; for a product, the feature that pays for it."""
     count: int
     """The requested number of seats."""
     client: ClientInfo
@@ -71,7 +71,9 @@ class QueuedView(Struct, omit_defaults=True):
     since: str
     """When the client began to wait, by the server's wall clock."""
     priority: int = 100
-    """The priority from the policy; lower values are served first. Omitted if it is 100."""
+    """The priority from the policy, or 0 if the request was moved to the front; lower values are
+    served first. Omitted if it is 100.
+    """
     reason: str = ""
     """What the request is waiting for: seats, limit, reservation, hours, booking or version."""
     ahead: int | None = None
@@ -98,7 +100,7 @@ class QueueList(Struct):
     were granted or the queue is stalled.
     """
     held: list[float] = []
-    """With `feature`: the durations of its last 50 checkouts, in seconds."""
+    """With `feature`: the seconds that its last 50 returned or expired checkouts lasted."""
     deadlocks: list[str] | UnsetType = UNSET
     """The groups that wait for each other's units, one sentence per feature."""
     unreached: list[UnreachedSite] | UnsetType = UNSET

@@ -25,7 +25,7 @@ class OwnSeat(Struct, frozen=True):
     checkout: str
     """The id of the checkout."""
     feature: str
-    """The feature's name."""
+    """The feature's name; for a product, the feature that pays for it."""
     count: int
     """The number of seats."""
     client: ClientInfo

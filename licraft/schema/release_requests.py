@@ -31,7 +31,7 @@ class Ask(Struct, frozen=True):
     checkout: str
     """The id of the checkout."""
     feature: str
-    """The feature's name."""
+    """The feature's name; for a product, the feature that pays for it."""
     client: ClientInfo
     """The holder."""
     by: str
@@ -45,7 +45,10 @@ class Ask(Struct, frozen=True):
 
 
 class AskList(Struct):
-    """Response of `GET /v1/asks`: the release requests of the last 10 minutes, newest first."""
+    """Response of `GET /v1/asks`: the recent release requests.
+
+    A request is listed for 10 minutes, or for one TTL if that is longer.
+    """
 
     asks: list[Ask]
     """The release requests, newest first."""

@@ -42,10 +42,10 @@ class ServerEntry(Struct, frozen=True):
 
 
 class ServerList(Struct, frozen=True):
-    """The pool's servers, in the order in which clients try them."""
+    """The pool's servers for clients, without witnesses and servers that are still joining."""
 
     version: int
-    """Increases whenever the list changes."""
+    """The version of the list; of two lists, clients use the one with the higher version."""
     list: builtins.list[ServerEntry]
     """The servers, in the order in which clients try them."""
 
@@ -80,9 +80,9 @@ class ServerView(Struct, omit_defaults=True):
     generation: int = 1
     """How many servers of the pool have had this name, including this one."""
     witness: bool = False
-    """Whether the server only votes; its `state` is then up, and it is not in `priority`."""
+    """Whether the server only votes; it is then not in `priority`."""
     uncounted: bool = False
-    """Whether the server grants seats of an uncounted feature."""
+    """Whether the pool has an uncounted feature and the server is not drained."""
     version: str = ""
     """The licraft version that the server last ran; omitted if it is not known."""
 
@@ -116,7 +116,7 @@ class ServerRequest(Struct, forbid_unknown_fields=True):
     name: ServerName
     """The server's name."""
     api: Annotated[str, Meta(max_length=300, pattern=r"^https?://[^\s/@]+$(?!\n)")]
-    """The address at which clients reach the server, as http://host:port."""
+    """The URL at which clients reach the server, such as https://host:port."""
     peer: Annotated[str, Meta(max_length=300, pattern=r"^[^\s/@]+:[0-9]{1,5}$(?!\n)")]
     """The address at which other servers reach the server, as host:port."""
 

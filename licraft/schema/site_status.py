@@ -28,9 +28,9 @@ class SiteFeatureView(Struct):
     feature: str
     """The feature's name."""
     leased: int
-    """The seats that are leased to the site."""
+    """The seats that are leased to the site; 0 for an uncounted feature."""
     in_use: int
-    """The leased seats that are in use; at the parent, as of the last contact."""
+    """The seats that are in use or booked at the site; at the parent, as of the last contact."""
     until: str | None
     """When the lease ends unless it is renewed; null without seats, or if unknown."""
     ends_in: int | None
@@ -97,7 +97,7 @@ class SiteList(Struct):
     sites: list[SiteView]
     """The sites, sorted by name."""
     restrictions: list[SiteRestriction] = []
-    """What cannot be used at sites, and why."""
+    """What cannot be used at sites, and why; at most 100 policy rules are listed."""
     withheld: dict[str, int] = {}
     """By feature, the seats that are out of service after a restore, as sites may hold them."""
     index: int = 0
@@ -130,8 +130,8 @@ class ParentView(Struct):
     limits: dict[str, SiteLimitsBody] = {}
     """The limits that are set for single features, by feature."""
     restrictions: list[SiteRestriction] = []
-    """What cannot be used at sites, and why."""
+    """What cannot be used at sites, and why; at most 100 policy rules are listed."""
     index: int = 0
     """The Raft log index of this state."""
     verified: bool = False
-    """Whether the parent has answered since the connection was last set."""
+    """Whether the parent has granted or renewed a lease since the connection was last set."""

@@ -22,14 +22,19 @@ _Seats = Annotated[int, Meta(ge=0, le=MAX_COUNT)]
 
 
 class SiteLimitsBody(Struct, forbid_unknown_fields=True):
-    """A site's limits for one feature, or its defaults. Null stands for the default."""
+    """A site's limits for one feature, or its defaults.
+
+    Null stands for the site's default, or else the built-in one.
+    """
 
     floor: _Seats | None = None
     """The seats that the site keeps even if they are unused; 0 by default."""
     cap: _Seats | None = None
     """The most seats that the site may lease; by default, there is no limit."""
     lease: Annotated[int, Meta(ge=10, le=30 * 86_400)] | None = None
-    """The seconds for which the site works without its parent; 72 hours by default."""
+    """The seconds for which the site works without its parent, unless the vendor's terms allow
+    less; 72 hours by default.
+    """
 
 
 class SiteSettings(Struct, forbid_unknown_fields=True):
@@ -51,7 +56,7 @@ class SiteFile(Struct, forbid_unknown_fields=True, omit_defaults=True):
     parent_key: _PublicKey
     """The parent pool's public key, which signs its answers."""
     credential: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
-    """The site's secret credential, which can only lease seats."""
+    """The secret with which a pool proves to the parent that it is this site."""
     urls: Annotated[list[_Url], Meta(min_length=1, max_length=16)]
     """The URLs at which the site reaches the parent's servers."""
     ca: Annotated[str, Meta(max_length=65_536)] = ""
@@ -77,7 +82,7 @@ class SiteChange(Struct):
     index: int
     """The Raft log index of the change."""
     freed: int = 0
-    """The seats that a write-off has freed."""
+    """The leased seats that a write-off has freed."""
     protected: list[str] = []
     """The features of which a write-off left seats, because the vendor forbids it."""
 

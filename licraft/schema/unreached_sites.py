@@ -18,7 +18,7 @@ class UnreachedSite(Struct, frozen=True):
     """A site that its parent could not query."""
 
     site: str
-    """The site's name."""
+    """The site's name; empty for guests who may not see names."""
     reason: str
     """One of no_contact, no_response, old_release, or busy if callers have exceeded this server's
     limit of 100 calls to sites per second (30 for guests).

@@ -28,8 +28,8 @@ class ProductUsage(Struct):
     capped: int
     """The requests that waited or were denied because of the product's cap."""
     unmet: int
-    """The units waited for or denied for lack of units, without retries (in the busiest month, if
-    the period is over 31 days).
+    """The units waited for or denied for lack of units, without retries, in the time on which the
+    feature's `enough` is based.
     """
     advice: str
     """What to do about the product's cap; empty if it held up no request."""
@@ -66,25 +66,29 @@ class FeatureNeed(Struct):
     feature: str
     """The feature's name."""
     licensed: int | None
-    """The seats licensed today; null if the feature has been removed."""
+    """The seats licensed today; null if uncounted or unknown, or with `is_partial`."""
     peak: int
     """The most seats in use at one time."""
     wanted: int
-    """Peak demand: the most seats in use, queued for or denied at one time."""
+    """Peak demand: the most seats in use, queued for or denied for lack of seats at one time."""
     enough: int
-    """Seats needed for 99% of requests (busiest month, if over 31 days)."""
+    """Seats needed for 99% of requests. If the period is over 31 days, this is for the busiest
+    month with at least 100 requests, if there is one.
+    """
     requests: int
     """The number of granted requests."""
     denied: int
     """The number of denied requests."""
     buy: int | None
-    """Additional seats needed to reach `enough`; null if data is insufficient."""
+    """Additional seats needed to reach `enough`; null without `licensed` or enough data."""
     idle: int | None
-    """Seats in service that nobody used; null if in service under a week."""
+    """Today's seats in service beyond `peak`; null without `licensed`, or if the report covers less
+    than a week of today's license size.
+    """
     advice: str
-    """A one-sentence summary of the figures."""
+    """A short summary of the figures."""
     licensed_steps: list[int | None]
-    """The licensed seats in each step; null if the log does not say."""
+    """The seats licensed for most of each step; null if uncounted or unknown."""
     wanted_steps: list[int]
     """The peak demand in each step."""
     enough_steps: list[int]
@@ -92,13 +96,13 @@ class FeatureNeed(Struct):
     growth: int = 0
     """The yearly growth of demand, in seats; 0 unless the growth is steady."""
     products: list[ProductUsage] | UnsetType = UNSET
-    """The usage by product, which adds up to the feature's; omitted if none."""
+    """The usage by product, with a row for any direct checkouts; omitted if none."""
     needed_for: list[str] | UnsetType = UNSET
     """The products that need more units, the neediest first; else omitted."""
     uncounted: bool | UnsetType = UNSET
     """True if the feature is uncounted today; `licensed` is then null."""
     named_users: NamedUsage | UnsetType = UNSET
-    """The use of named-user places; omitted unless the feature is licensed to named users."""
+    """The use of named-user places; omitted unless the feature has places or denied one."""
     in_units: bool | UnsetType = UNSET
     """True if the figures are units, which pay for products."""
 
@@ -107,13 +111,13 @@ class DeniedAsker(Struct):
     """The denied requests of one user on one machine, for one feature, product and reason."""
 
     feature: str
-    """The requested feature."""
+    """The requested feature; for a product, the feature that pays for it."""
     user: str
     """The user whose requests were denied."""
     host: str
     """The host from which the requests came."""
     reason: str
-    """The error code of the denial."""
+    """The error code of the denial, or cap_reached at a product's cap."""
     times: int
     """The number of denials that this entry represents."""
     first: str
@@ -178,7 +182,7 @@ class UseSheet(Struct):
     last: str
     """The last day of the requested period."""
     notes: list[str]
-    """Gaps in the usage log, one sentence each."""
+    """Gaps in the usage log and other caveats, one sentence each."""
     steps: list[str] = []
     """The days covered by the log, or the months if over 70 days; may be empty."""
     features: list[FeatureNeed] = []
@@ -194,13 +198,13 @@ class UseSheet(Struct):
     sites_csv: str | UnsetType = UNSET
     """The `sites` as CSV."""
     is_partial: bool | UnsetType = UNSET
-    """True for one site's usage, which is not compared with the license."""
+    """True for one site's or the parent's own usage, which is not compared with the license."""
 
 
 class Counting(Struct):
-    """The response while a usage report is still being computed.
+    """The response while a usage report or statement is still being computed.
 
-    Repeat the request to get the report.
+    Repeat the request to get the result.
     """
 
     done: float
@@ -234,6 +238,6 @@ class SiteUsageLog(Struct):
     is_late: bool = False
     """Whether the site is out of contact, or over 15 minutes behind."""
     leased: dict[str, int] | None = None
-    """The site's seats by feature; null if it is out of contact."""
+    """The site's seats by feature, 1,000,000,000 if uncounted; null if it is out of contact."""
     checkouts: bytes = b""
     """The open checkouts in an internal format, in Base64; may be empty."""

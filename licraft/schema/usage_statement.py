@@ -114,9 +114,9 @@ class UsageStatement(Struct):
     created: str
     """When the statement was computed, in UTC."""
     previous: str
-    """The hash of the previous month's statement; empty for the first."""
+    """The hash of the previous month's statement, as given in the request; may be empty."""
     features: list[StatementFeature]
-    """The features that were licensed or used in the month."""
+    """The features that were licensed or used in the month, unless left out on request."""
     gaps: list[StatementGap]
     """The reasons why the figures may be incomplete."""
 
