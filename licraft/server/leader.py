@@ -114,7 +114,7 @@ class LeaderDuties:
                     self._fit_to_lead_since.pop(server, None)
                 case ServerDown(server=server):
                     self._down[server] = (applied.index, now)
-                case CheckoutMoved(count=count) if count:
+                case CheckoutMoved(has_moved=True):
                     self._moved.append((applied.index, now))
                 case _:
                     pass
