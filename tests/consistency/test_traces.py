@@ -89,6 +89,18 @@ TRACES = {
         v.Checkout(0, "r2", ANN, {"cad": 3}, proof=VENDOR, waits=True),
         v.Checkout(0, "r3", FARM, {"cad": 1}, waits=True),
     ),
+    "an exchange for a free product takes over the seat that lingers at a peer": (
+        3,
+        install(
+            Code("a", "cad", 2),
+            Code("b", "sim", 2),
+            Code("c", "mesh", 3, linger_s=15, paid_with="cad"),
+        ),
+        v.Checkout(1, "r1", ANN, {"mesh": 1}),
+        v.Checkin(1, "r1"),
+        v.Checkout(0, "r2", ANN, {"sim": 1}),
+        v.Checkout(0, "r3", ANN, {"mesh": 1}, instead_of="r2"),
+    ),
     "a reseller's copy of an old price does not let offline seats renew beyond the new cap": (
         1,
         install(Code("a", "cad", 9), Code("b", "flow", 2, paid_with="cad", price=2)),
@@ -360,3 +372,19 @@ async def test_why_counts_the_uncounted_units_of_several_borrows():
         await play(driver, request)
         assert driver.sessions["large"].status == "running"
         assert (check.granted, check.unused) == (True, 1_000_000)
+
+
+async def test_the_move_of_a_checkout_without_units_is_forgotten():
+    async with make_pool(3, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(Code("a", "cad", 2), Code("b", "mesh", 3, paid_with="cad")),
+            v.Checkout(1, "r1", ANN, {"mesh": 1}),
+            v.Drain(1),
+            v.Checkin(0, "r1"),
+        )
+        assert any(each.moved_checkouts for each in driver.server("alpha").state.servers.values())
+        await pool.advance(600.0)
+        assert not any(
+            each.moved_checkouts for each in driver.server("alpha").state.servers.values()
+        )

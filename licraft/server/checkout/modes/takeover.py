@@ -94,7 +94,9 @@ class TakeoverPlanner:
         for chosen in singles:
             if self._is_enough(need, chosen, 0):
                 is_here = all(self._grants.ledger.get(seat.id) for seat in (old, *chosen) if seat)
-                return replace(self._build(need, chosen), is_settled=is_here)
+                # A free product fits anyway, but must still look for its lingering seat at peers.
+                has_seats = bool(chosen) or (old is not None and old.feature == request.feature)
+                return replace(self._build(need, chosen), is_settled=is_here and has_seats)
         unused = self._count_unused(request.feature, scope)
         if not self._is_enough(need, own, unused):
             return self._build(need, own)
