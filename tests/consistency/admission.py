@@ -802,7 +802,8 @@ def check_standing(state, holding):
     claim, found = replace(holding.claim, proof=None), []
     rest = state.without([holding, *state.steps_of(holding)])
     if not claim.price:
-        return find_obstacles(rest, holding.request, Route(claim))
+        found = find_obstacles(rest, holding.request, Route(claim))
+        return found + obstacle_if("terms", claim.feature, possible=_are_heirs_full(rest, holding))
     for price in state.prices(claim.feature):
         if holding.is_booking:  # It keeps its units, and its steps pay the current price.
             price = claim.price if claim.price in state.codes else price
@@ -816,3 +817,13 @@ def check_standing(state, holding):
     if best is None:
         return [Obstacle("license", claim.feature)]
     return best + obstacle_if("license", claim.feature, possible=holding.is_outdated)
+
+
+def _are_heirs_full(state, holding):
+    """Offline seats whose code is gone keep its version, and its options if sold (offline.rst)."""
+    pairs = [(new, old) for new in state.seat_codes(holding.claim.feature) for old in holding.codes]
+    alike = [(new, old) for new, old in pairs if new.options == old.options]
+    oldest = holding.assumed_version
+    heirs = {new for new, old in alike or pairs if new.version >= max(old.version, oldest)}
+    is_moving = holding.is_outdated and not holding.is_booking
+    return is_moving and not _has_room(state, Route(holding.claim), heirs)

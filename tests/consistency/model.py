@@ -53,6 +53,11 @@ def _explain(state, events, end_s, were_blocked, is_final=True):
     """Return the settled states that some order of the events and the due timers leads to."""
     settled, failures, seen = [], [], set()
     todo, held = [(state, tuple(events))], len(state.holdings)
+    were_blocked = were_blocked | {
+        request
+        for request, holding in product(state.pending, state.holdings)
+        if admission.may_free_first(state, request, holding)
+    }
     while todo:
         if (node := todo.pop()) in seen:
             continue
@@ -231,7 +236,13 @@ def _note_new_codes(before, state):
             is_shareable = any(code.share for code in state.seat_codes(holding.claim.feature))
             if is_shareable and not all(code.share for code in holding.codes):
                 holders = tuple(_restart_timeout(state, each) for each in holders)
-            state = state.swap(holding, replace(holding, holders=holders, is_outdated=True))
+            was, now = (
+                min((code.version for code in each.seat_codes(holding.claim.counted)), default=0)
+                for each in (before, state)
+            )
+            version = max(holding.assumed_version, was if now < was else 0)
+            new = replace(holding, holders=holders, is_outdated=True, assumed_version=version)
+            state = state.swap(holding, new)
     for user in state.named_users:
         if user.feature in changed:
             state = state.swap_user(user, replace(user, uses=frozenset()))

@@ -62,6 +62,8 @@ class Holding(Terse):
     lingers: bool = False
     is_outdated: bool = False
     """Whether the feature's valid codes have changed since the grant."""
+    assumed_version: float = 0
+    """The version that it counts against since a code for an older one was added (licenses.rst)."""
     may_have_moved: bool = False
     """Whether it has been through a failover."""
     predates_policy: bool = False

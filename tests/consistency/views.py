@@ -109,7 +109,9 @@ class Reading:
             require(self.units[feature] == (feature in units), "wrong unit", feature)
         for feature, seats in self.free.items():
             request = v.Checkout(0, "free", STRANGER, {feature: 1})
-            counts.check_free(state, request, seats, "free", self.stranded.get(feature, 0))
+            paying = {feature, *(price.paid_with for price in state.prices(feature))}
+            stranded = max(self.stranded.get(each, 0) for each in paying)
+            counts.check_free(state, request, seats, "free", stranded)
         for rule, users in self.over_limit.items():
             counts.check_over_limit(state, rule, users)
         return [state]
