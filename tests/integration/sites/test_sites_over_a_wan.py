@@ -25,6 +25,7 @@ class Offices(Wan):
         super().__init__(["hq", "lyon", "pune"])
         self._directory = directory
         self._pools: dict[str, ServerPool] = {}
+        self._seats = []  # A seat that is dropped before its client closes gives a warning.
 
     def start_pools(self, **servers):
         """Start a pool with the given number of servers at each office, and return the pools."""
@@ -52,7 +53,8 @@ class Offices(Wan):
         """Check out seats with a client of their own, which renews them until the test ends."""
         pool = self._pools[office]
         client = self.enter_context(Client(list(pool.urls.values()), pool.client))
-        return client.checkout("cad", count, wait=wait)
+        self._seats.append(client.checkout("cad", count, wait=wait))
+        return self._seats[-1]
 
 
 @pytest.fixture
