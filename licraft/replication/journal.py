@@ -11,8 +11,8 @@ bytes can never be mistaken for a frame. A payload is a sequence of records, eac
 entry (index, term, length, command), a term and vote, a commit index, or a truncation.
 
 A frame is written only after the previous frame is synced, so a crash can leave only the last frame
-incomplete. Nothing in that frame was acknowledged, and it is discarded. Corruption anywhere else is
-an error.
+incomplete. Nothing in that frame was acknowledged, and it is discarded. Damage that reaches the
+end of the file looks the same. Corruption that is followed by a valid frame is an error.
 
 The file is never overwritten in place. Compaction writes a new file, syncs and renames it, and
 syncs the directory. Every startup does the same with the log that it has read, because an earlier

@@ -4,7 +4,7 @@ A *holding* is anything that uses up part of a license, such as a checkout, a li
 seat, a booking, a job step or a lease. To get or change one, a server builds a `TakeRight` with the
 holding's claim and the limits that the license and the policy set for it. `find_shortage` compares
 it with the other claims. The state machine is the authority, and the wait queue, `licraft why` and
-denials call the same function, so they cannot disagree with it.
+denials compare the same quotas, so they cannot disagree with it.
 
 `core.counting.hold_periods` applies the rule to later days, for holdings that have an end, and
 `core.counting.lease_admission` applies it to the leases of sites.
