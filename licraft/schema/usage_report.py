@@ -28,8 +28,8 @@ class ProductUsage(Struct):
     capped: int
     """The requests that waited or were denied because of the product's cap."""
     unmet: int
-    """The units waited for or denied for lack of units, without retries, in the time on which the
-    feature's `enough` is based.
+    """The units of the requests that waited for any reason but the cap, or were denied for lack of
+    units, without retries, in the time on which the feature's `enough` is based.
     """
     advice: str
     """What to do about the product's cap; empty if it held up no request."""
