@@ -565,7 +565,7 @@ def set_clock(pool_options: PoolOptions) -> None:
     """Reset a pool clock that has jumped ahead (administrator).
 
     Licenses expire according to the pool clock. If a server's clock was wrong for hours, the pool
-    clock may stay ahead permanently, and `licraft status` warns about it. This command sets the
+    clock may stay ahead for a long time, and `licraft status` warns about it. This command sets the
     pool clock back to the responding server's clock. It can undo only forward jumps from the last 7
     days. The change is recorded in the audit log.
 
