@@ -54,7 +54,7 @@ def differences(folder: Path) -> Iterator[str]:
     changed: dict[bytes, bytes] = {}
     with data.served(folder / "data") as (url, _):
         for call in calls:
-            request = _with(call.request, changed)
+            request = _correct_length(_with(call.request, changed))
             status, answer = _send_request(url, request)
             told = request.partition(b"\r\n")[0].decode()
             if status != call.status:
@@ -70,6 +70,14 @@ def _with(text: bytes, changed: dict[bytes, bytes]) -> bytes:
     return text
 
 
+def _correct_length(request: bytes) -> bytes:
+    """Update `Content-Length`, because a current token can be longer than the recorded one."""
+    head, separator, body = request.partition(b"\r\n\r\n")
+    return (
+        re.sub(rb"(?im)^(content-length: *)\d+", rb"\g<1>%d" % len(body), head) + separator + body
+    )
+
+
 def _map_generated_values(
     before: Any, now: Any, changed: dict[bytes, bytes], name: str = ""
 ) -> None:
@@ -80,8 +88,10 @@ def _map_generated_values(
     elif isinstance(before, list) and isinstance(now, list):
         for old, new in zip(before, now, strict=False):
             _map_generated_values(old, new, changed, name)
-    elif name in SECRET and isinstance(before, str) and len(str(now)) == len(before) > 7:
-        changed[before.encode()] = str(now).encode()
+    elif name in SECRET and isinstance(before, str) and isinstance(now, str) and len(before) > 7:
+        has_grown = name == "token" and len(now) > len(before)
+        if len(now) == len(before) or has_grown:
+            changed[before.encode()] = now.encode()
 
 
 def _send_request(url: str, request: bytes) -> tuple[int, Any]:
