@@ -55,8 +55,8 @@ class SeatCounts:
     taken: int = 0
     """The sum of `online`, `leveled`, `offline`, `booked` and `at_sites`."""
     available: int | None = 0
-    """The seats that anyone could get now; null if there is no limit. A site may be able to lease
-    more.
+    """The free seats that are not reserved or held back; null if there is no limit. Named places
+    and the policy can still deny a checkout. A site may be able to lease more.
     """
     is_full: bool = False
     """Whether the license is valid, but no seat or no place is available."""

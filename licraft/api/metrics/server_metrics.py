@@ -378,7 +378,7 @@ class _FeatureMetrics:
             "The most seats that this site could lease, given its cap and the license",
         )
         available = _feature_gauge(
-            "licraft_pool_seats_available", "Seats that anyone could get now"
+            "licraft_pool_seats_available", "Free seats that are not reserved or held back"
         )
         seat_counter, state = self._server.admin.seat_counter, self._server.state
         expiries = self._server.license_manager.expiry

@@ -110,7 +110,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/offline/{id}",
         access=AccessLevel.ADMIN,
         summary="Free a lost machine's offline seats, although it can use them until expiry",
-        details="Returns 403 if the license forbids write-offs.",
+        details="Returns 403 if the seats have a proof from a code that forbids write-offs.",
         handler=lambda server, _, parameters: server.admin.change_handlers.write_off_offline_seats(
             parameters["id"]
         ),
