@@ -101,6 +101,15 @@ TRACES = {
         v.Checkout(0, "r2", ANN, {"sim": 1}),
         v.Checkout(0, "r3", ANN, {"mesh": 1}, instead_of="r2"),
     ),
+    "an offline checkout that prefers the lasting code does not overtake a waiter": (
+        1,
+        install(
+            Code("a", "cad", 1, edition="pro"), Code("b", "cad", 2, edition="basic", expires=0)
+        ),
+        v.Checkout(0, "r1", ANN, {"cad": 1}),
+        v.Book(0, "r2", BOB, {"cad": 3}, waits=True, hours=98),
+        v.TakeOffline(0, "r3", BOB, {"cad": 1}, hours=26),
+    ),
     "a reseller's copy of an old price does not let offline seats renew beyond the new cap": (
         1,
         install(Code("a", "cad", 9), Code("b", "flow", 2, paid_with="cad", price=2)),

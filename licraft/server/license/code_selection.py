@@ -191,10 +191,13 @@ class CodeSelector:
         keys = tuple(group.key for group in groups)
         proved = () if provable is None else tuple((k, group.seats) for k, group in offered.items())
         # Requests that compete for the same seats have the same name, and so wait in one order.
-        has_all = self._replicated.state.version >= admission.SINCE and dict(proved) == seats
-        name = hashlib.sha256(repr((keys, () if has_all else proved)).encode()).hexdigest()[:16]
+        # An offline checkout prefers the same codes in another order.
+        is_current = self._replicated.state.version >= admission.SINCE
+        named = tuple(key for key in offered if key in keys) if is_current else keys
+        has_all = is_current and dict(proved) == seats
+        name = hashlib.sha256(repr((named, () if has_all else proved)).encode()).hexdigest()[:16]
         demand = TermsDemand(keys, tuple(seats.items()), proved, name)
-        if provable is not None and self._replicated.state.version >= admission.SINCE:
+        if provable is not None and is_current:
             # A client that names no key may be shown the codes of another one by the next server.
             signer = (
                 provable.signers[0] if code_filter.vendors and len(provable.signers) == 1 else ""
