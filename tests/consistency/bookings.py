@@ -1,5 +1,7 @@
 """Bookings that start later or change their size (bookings.rst)."""
 
+from math import inf
+
 from consistency import admission, responses, sold
 from consistency.responses import require
 from consistency.state import Plan
@@ -63,7 +65,8 @@ def merge_added_seats(state, request):
         if old := state.find_booked(request.booking, added.claim.feature):
             claims = old.claim, added.claim
             claim = _resize(added.claim, sum(c.count for c in claims), sum(c.units for c in claims))
-            whole = replace(old, claim=claim, codes=old.codes | added.codes)
+            first = old.first_price or old.claim.price
+            whole = replace(old, claim=claim, codes=old.codes | added.codes, first_price=first)
         state = state.swap(added, None).swap(old, whole)
     return state
 
@@ -83,6 +86,8 @@ def reduce(state, operation, response, is_done):
         return state.swap(old, None)
     (units,) = (each.units for each in response.seats if each.feature == claim.feature)
     if claim.price:
+        if old.first_price in state.codes and old.first_price.cost(seats) < inf:
+            claim = replace(claim, price=old.first_price, paid=claim.units)
         price = admission.find_booked_price(state, claim, seats)
         due = min(claim.units, max(price.cost(seats), sold.charge(steps))) if price else claim.units
         require(units == due or may_time_out, "wrong price", f"{response}, not {due}")
