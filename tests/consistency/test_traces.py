@@ -110,6 +110,23 @@ TRACES = {
         v.Book(0, "r2", BOB, {"cad": 3}, waits=True, hours=98),
         v.TakeOffline(0, "r3", BOB, {"cad": 1}, hours=26),
     ),
+    "a renewal leaves room for the booked seat that a step is using": (
+        1,
+        install(Code("a", "cad", 2, expires=2), Code("b", "cad", 3, edition="basic")),
+        v.TakeOffline(0, "r1", BOB, {"cad": 1}, hours=10),
+        v.Book(0, "job", BOB, {"cad": 3}, hours=98),
+        v.Checkout(0, "r2", BOB, {"cad": 1}, job="job"),
+        v.Renew(0, "r1", 98),
+    ),
+    "an offline limit for an address does not count the seats of another": (
+        1,
+        install(Code("a", "cad", 3)),
+        v.InstallPolicy(
+            0, (v.Rule("offline", "cad", ("address 10.0.0.1",), together=1, time_s=108_000),)
+        ),
+        v.TakeOffline(0, "r1", v.replace(BOB, address="10.0.0.2"), {"cad": 1}, hours=26),
+        v.TakeOffline(0, "r2", FARM, {"cad": 1}, hours=10),
+    ),
     "a reseller's copy of an old price does not let offline seats renew beyond the new cap": (
         1,
         install(Code("a", "cad", 9), Code("b", "flow", 2, paid_with="cad", price=2)),

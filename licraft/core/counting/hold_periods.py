@@ -341,11 +341,23 @@ class _Holding:
             maximum, running = seats.desired_seats_in_service, seats.deployed - held
             running -= stored.count - stored.idle_count if stored else 0
         else:
-            running = 0
+            running = self._count_lent_seats(since_s)
         used = running + held - (stored.idle_count if stored else 0)
         if used + count > maximum >= count:
             used = running + sum(each.idle_count for _, each in self._iter_lasting(since_s))
         return make_quota(QuotaKind.SEATS, "", maximum, used, count)
+
+    def _count_lent_seats(self, since_s: int) -> int:
+        """Count the seats of job steps that stay with their bookings after `since_s`."""
+        state = self._state
+        booked = (
+            state.pool_held.get(booked_seats_id(job, name))
+            for job, booking in state.bookings.items()
+            if booking.until_s > since_s
+            for name in booking.features
+        )
+        feature = self._holding.feature
+        return sum(k.count - k.idle_count for k in booked if k and k.feature == feature)
 
     def _fits_beside_all(self, claim: TakeRight, seats: FeatureSeats, supply: _Supply) -> bool:
         product, stored = claim.product, self._state.pool_held.get(self._id)
