@@ -55,6 +55,7 @@ from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator
 from licraft.server.checkout.checkout_handler import CheckoutResult
 from licraft.server.checkout.eligibility.client_origin import (
+    act_as_holder,
     capture_origin,
     describe_holder,
 )
@@ -690,10 +691,10 @@ class OfflineCheckoutHandler:
                 and other.purpose is HoldPurpose.OFFLINE
                 and not other.written_off
                 and other.until_s > holding.until_s
-                and self._policy_evaluator.find_rule("offline", name, describe_holder(other))
-                is rule
             ):
-                total += other.requested_count if counts_product else other.count
+                with act_as_holder(other) as client:
+                    if self._policy_evaluator.find_rule("offline", name, client) is rule:
+                        total += other.requested_count if counts_product else other.count
         return total
 
     def _add_license_limits(
