@@ -46,7 +46,7 @@ from licraft.server.lifecycle import RunningServer, start_server
 from licraft.server.sites.uplink.parent_client import ParentTransport
 from licraft.system.file_limit import raise_file_limit
 from licraft.system.startup_retry import retry_until_available
-from licraft.system.task_error_logging import log_task_failure
+from licraft.system.task_error_logging import log_loop_exception, log_task_failure
 
 log = logging.getLogger("licraft")
 
@@ -129,6 +129,7 @@ async def serve(config: Path, settings: Settings, sibling: WorkerProcess | None 
     caller.
     """
     loop = asyncio.get_running_loop()
+    loop.set_exception_handler(log_loop_exception)
     stop = asyncio.Event()
     signals: set[int] = set()
 

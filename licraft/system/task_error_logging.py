@@ -22,3 +22,15 @@ def _log_error(task: asyncio.Task[Any]) -> None:
     if not task.cancelled() and (error := task.exception()) is not None:
         context = {"message": "a background task failed", "exception": error, "task": task}
         task.get_loop().call_exception_handler(context)
+
+
+def log_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log an exception that reaches the event loop, unless it is from an abandoned connection.
+
+    If `create_connection` times out just as its TLS handshake fails, uvloop never reads the
+    handshake's future. The caller has already handled the timeout.
+    """
+    future = context.get("future")
+    is_bare_future = future is not None and not isinstance(future, asyncio.Task)
+    if not (is_bare_future and isinstance(context.get("exception"), ConnectionError)):
+        loop.default_exception_handler(context)
