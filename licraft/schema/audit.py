@@ -29,7 +29,8 @@ class AuditChange(Struct, frozen=True, omit_defaults=True):
     params: dict[str, str] = {}
     """The arguments of the command, by name."""
     user: str = ""
-    """The name of the token's owner, the name sent with a shared token, or else `who`."""
+    """The name of the token's owner, or any name sent with a shared token; without a token, `who`.
+    """
     role: str = ""
     """Either admin or client, if a shared token was used."""
     effect: str = ""

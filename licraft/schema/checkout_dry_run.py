@@ -52,7 +52,7 @@ class Check(Struct):
     unused: int
     """The most seats that a single checkout could get now."""
     waiting: int
-    """The number of requests that are waiting for seats."""
+    """The number of requests that are waiting for seats; 0 if the checkout needs no new seats."""
     reason: str = ""
     """The error code of the denial."""
     detail: str = ""
@@ -62,13 +62,17 @@ class Check(Struct):
     holders: list[AuthorizationView] = []
     """Up to 100 current checkouts, longest held first."""
     in_use: int = 0
-    """The seats that are checked out, not counting those offline or at sites."""
+    """The seats that are checked out, not counting those offline or at sites. In some denials,
+    such as for a version or a product's cap, it equals `taken`.
+    """
     in_service: int = 0
-    """The seats in service, including those that are taken."""
+    """The seats in service, including those that are taken. In a denial, this and `taken` may
+    count only the seats that the request could use.
+    """
     place: int = 0
     """The queue position that a new request would get; 1 is served next."""
     usual: float | None = None
-    """The recent typical wait in seconds; null if nobody has waited."""
+    """The recent typical wait for free seats, in seconds; null if there has been none."""
     contact: str = ""
     """Whom users should contact, as entered by an administrator; may be empty."""
     say: str = ""

@@ -291,7 +291,8 @@ class CheckinAnswer(Struct):
     """The response to a checkin."""
 
     released: list[str]
-    """The ids of the checkouts that this request ended."""
+    """The ids of the checkouts that this request checked in. Shared or lingering seats stay taken.
+    """
     unknown: list[str]
     """The ids of the checkouts that had already ended, or whose server has not confirmed the
     checkin yet; an empty string for an invalid token.

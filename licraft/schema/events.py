@@ -122,7 +122,9 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     seconds: float = 0.0
     """How long the seats were held or the request waited; for waiting, how long it may wait."""
     place: int = 0
-    """The queue position of a request that starts to wait; 1 is served next."""
+    """The queue position of a request that starts to wait; 1 is served next. For summed, how many
+    fewer seats were in use at each grant than at `time`.
+    """
     times: int = 1
     """The number of denials or summed checkouts that this entry represents."""
     licensed: dict[str, SeatChange] | None = None

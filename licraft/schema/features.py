@@ -106,7 +106,9 @@ class VersionView(Struct):
     seats: int
     """The seats of the codes for this version, including overdraft seats."""
     free: int
-    """The unused seats that cover this version, including reserved ones."""
+    """The unused seats that cover this version, including reserved ones, but not those that are
+    held for the clients of down servers.
+    """
     uncounted: bool | UnsetType = UNSET
     """True if an uncounted code covers this version, otherwise omitted."""
 
@@ -171,6 +173,8 @@ class FeatureView(Struct):
     program which does not know the flag still finds free seats. Do not show those numbers.
 
     For a product without seats of its own, the numbers are the seats that its units can pay for.
+    Its `in_use` includes offline and booked seats, and its waiting and denied requests are counted
+    under the feature that pays.
     """
 
     feature: str

@@ -63,7 +63,7 @@ class QueuedView(Struct, omit_defaults=True):
     feature: str
     """The requested feature; for a product, the feature that pays for it."""
     count: int
-    """The requested number of seats."""
+    """The requested number of seats; for a product, the units that it needs."""
     client: ClientInfo
     """The waiting client."""
     server: str
@@ -92,7 +92,7 @@ class QueueList(Struct):
     total: int
     """The number of waiting requests."""
     usual: dict[str, float]
-    """The median of the recent waits in seconds, for each feature that has had any."""
+    """The median of the recent waits for free seats, in seconds, for each feature that had any."""
     silent: list[str]
     """The servers that did not respond; the requests that wait there are missing."""
     pace: float | None = None

@@ -76,7 +76,7 @@ class ServerView(Struct, omit_defaults=True):
     heard: bool = True
     """False if the responding server has no connection to this server."""
     healthy: bool = True
-    """Whether the server is up, its disk is fast enough, and it is not flapping."""
+    """Whether the server is up or draining, its disk is fast enough, and it is not flapping."""
     generation: int = 1
     """How many servers of the pool have had this name, including this one."""
     witness: bool = False
