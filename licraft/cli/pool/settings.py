@@ -61,8 +61,8 @@ def set_pool(
 
     Clients receive a new ttl with their next heartbeat and keep their seats. A long ttl lets
     clients survive a reboot of all servers. However, a crashed application then keeps its seats for
-    that long, and after a power failure no new seats are granted for that long. Back up the pool
-    after changing the ttl, because a restore waits for the ttl in the backup.
+    that long, and a server that has lost power grants no new seats for up to that long. Back up the
+    pool after changing the ttl, because a restore waits for the ttl in the backup.
 
     The display name does not affect license codes, which stay bound to the pool's real name.
 
