@@ -335,7 +335,7 @@ class NotifySettings(ConfigSection):
     after_s: Annotated[float, _make_duration_validator(0, 86400), Field(alias="after")] = 120.0
     """How long an alert must be active before a notification is sent, up to `1d`."""
     advice: bool = True
-    """Whether to also send advice on seat shortages."""
+    """Whether to also send advice on seat shortages, and a reminder after a restore."""
     mail: MailSettings | None = None
     """Email notifications."""
     slack: WebhookUrlSettings | None = None
