@@ -155,7 +155,7 @@ def _collect_alert_metrics(server: LicenseServer) -> Iterator[Metric]:
     counts = Counter((alert.code, alert.about, alert.severity) for alert in found)
     by_code = GaugeMetricFamily(
         "licraft_alerts",
-        "Open alerts of the pool; severity info means planned work",
+        "Open alerts of the pool; severity info means planned work or a reminder",
         labels=["code", "subject", "severity"],
     )
     for labels, count in counts.items():
@@ -163,7 +163,7 @@ def _collect_alert_metrics(server: LicenseServer) -> Iterator[Metric]:
     yield by_code
     yield GaugeMetricFamily(
         "licraft_trouble_lines",
-        "Number of the pool's alerts that licraft status marks with !, as this server sees them",
+        "Number of warning and critical alerts in licraft_alerts",
         sum(map(alerts.needs_attention, found)),
     )
     by_text = GaugeMetricFamily(
@@ -260,12 +260,12 @@ class _FeatureMetrics:
         )
         units = GaugeMetricFamily(
             "licraft_pool_product_units",
-            "Units that a product takes, including offline and booked ones",
+            "Units that a product takes, including offline and booked ones, but not at sites",
             labels=["feature", "product"],
         )
         seats = GaugeMetricFamily(
             "licraft_pool_product_seats",
-            "Seats of a product in use or booked",
+            "Seats of a product in use or booked, but not at sites",
             labels=["feature", "product"],
         )
         leveled = _feature_gauge("licraft_pool_seats_leveled", "Units in use by leveled products")
@@ -345,7 +345,7 @@ class _FeatureMetrics:
             "licraft_pool_seats_in_service", "Seats in service, used or not, with the overdraft"
         )
         unallocated = _feature_gauge(
-            "licraft_pool_seats_unallocated", "Seats in the free pool, which any server may borrow"
+            "licraft_pool_seats_unallocated", "Seats in the free pool, from which servers borrow"
         )
         expiry = _expiry_gauge()
         offline = _feature_gauge("licraft_pool_seats_offline", "Seats checked out for offline use")
@@ -359,8 +359,8 @@ class _FeatureMetrics:
         )
         uncounted = _feature_gauge(
             "licraft_pool_uncounted",
-            "1 if the license sets no limit; licensed, in-service, available and unallocated "
-            "seats are absent",
+            "1 if the license sets no limit on seats; licensed, in-service, available and "
+            "unallocated seats are absent",
         )
         places = _feature_gauge("licraft_pool_named_users_licensed", "Places for named users")
         assigned = _feature_gauge(
@@ -425,7 +425,7 @@ def _feature_gauge(name: str, help: str) -> GaugeMetricFamily:
 def _expiry_gauge() -> GaugeMetricFamily:
     return _feature_gauge(
         "licraft_pool_expiry_timestamp_seconds",
-        "Unix time at which seats of the feature next expire; absent if none do",
+        "Unix time at which seats of the feature next expire, or have expired; absent if none do",
     )
 
 
@@ -436,6 +436,6 @@ def _end_of_day_s(day: date) -> int:
 def _denials_counter() -> CounterMetricFamily:
     return CounterMetricFamily(
         "licraft_denials",
-        "Requests that no server granted, by reason; each is counted on one server only",
+        "Requests that no server granted, by reason; one with a client field is counted only once",
         labels=["feature", "reason"],
     )
