@@ -152,7 +152,7 @@ class Denied(ClientError):
     """The number of seats that were requested."""
     in_use: int | None = None
     deployed: int | None = None
-    """The number of seats in service in the whole pool."""
+    """The number of seats in service, or only of those that the request could use."""
     waiting: int | None = None
     """The number of requests that are waiting for the feature at the responding server."""
     opens: str | None = None

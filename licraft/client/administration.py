@@ -182,7 +182,7 @@ class AsyncAdminMethods(ABC):
         display: str | None = None,
         options: Mapping[str, str] | None = None,
     ) -> Check:
-        """Test whether `checkout` would succeed now, without checking out a seat.
+        """Test whether the pool would grant a checkout now, without checking out a seat.
 
         If the checkout would be denied, the result's `reason`, `detail` and `holders` explain why.
         `user` and `host` default to this client's values. `display` defaults to this client's value
@@ -411,8 +411,8 @@ class AsyncAdminMethods(ABC):
         """Add a license code to the pool's license file.
 
         `distribution` gives the number of seats for each server, as "alpha:10^beta:20" or as a
-        mapping; by default the seats are split evenly. Idempotent. Raises LicenseError with code
-        `invalid_license`.
+        mapping; by default the seats are split evenly, unless `distribute` has set targets.
+        Idempotent. Raises LicenseError with code `invalid_license`.
 
         `threshold` is the feature's borrowing threshold, above 0 and at most 1.
         """
@@ -681,8 +681,9 @@ class AsyncAdminMethods(ABC):
         """Reserve seats in advance for a batch job, such as {"cad": 2, "sim": 1}.
 
         Either all the seats are booked or none. The job's processes use the booked seats if
-        LICRAFT_BOOKING is set to `job`. The booking expires after `seconds`. Pass `user` if the job
-        runs as a different user than this client. Idempotent. Raises the same errors as `checkout`.
+        LICRAFT_BOOKING is set to `job`. The booking lasts for `seconds` from `begins`. Pass `user`
+        if the job runs as a different user than this client. Idempotent. Raises the same errors as
+        `checkout`.
 
         `begins` is a `datetime`, and defaults to now. If the call is interrupted, the seats may
         still have been booked, so either retry or call `end_booking`.

@@ -62,9 +62,10 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         """Check out seats for offline use on this machine, for `days` or for the default duration.
 
         The result has the checkout's `id` and its expiry time `until`. From then on, this user's
-        checkouts on this machine try these seats first, and renew them when a server is reachable.
-        If the machine already has the seats, they are renewed. Raises the same errors as
-        `checkout`, and Denied if offline use is not allowed.
+        checkouts on this machine try these seats before the pool, unless LICRAFT_BOOKING is set,
+        and renew them when a server is reachable. If the machine already has the seats, they are
+        renewed, by default for the same duration. Raises the same errors as `checkout`, and Denied
+        if offline use is not allowed.
 
         The default duration is normally 7 days. For a product, the result also has `paid`. If the
         call is interrupted before the application receives the seats, they are returned like those

@@ -320,8 +320,9 @@ class Client(OfflineMethods, SeatReleaseMethods):
         other arguments and the errors are the same as for `checkout`; seat callbacks are called for
         each seat. Raises Denied if the servers are too old to support multi-feature checkouts.
 
-        This machine's offline seats are used first, and the pool grants the rest. The request waits
-        for one missing feature at a time, and `on_waiting` receives its position in that queue.
+        This machine's local licenses and offline seats are used first, and the pool grants the
+        rest. The request waits for one missing feature at a time, and `on_waiting` receives its
+        position in that queue.
         """
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         check_sync_callbacks(on_waiting=on_waiting, **callbacks)

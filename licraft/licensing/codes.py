@@ -251,9 +251,9 @@ def make_code(
     `replaces`.
 
     `max_ttl` limits the time to live of a seat with a license proof, in seconds. `no_write_off`
-    forbids writing off offline and site seats. `grace_days` is how long running applications that
-    verify the license may keep their seats after `expires`. Servers before state version 4 reject a
-    code that has any of the three.
+    forbids writing off site seats, and offline seats with a proof. `grace_days` is how long running
+    applications that verify the license may keep their seats after `expires`. Servers before state
+    version 4 reject a code that has any of the three.
 
     With `paid_with` and `price`, the result is a price code: each seat of `feature` costs `price`
     seats (units) of the feature `paid_with`. The price may also be a table, such as "1:5,4:8". In a
