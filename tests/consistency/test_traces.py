@@ -59,6 +59,16 @@ TRACES = {
         v.Checkin(1, "r1"),
         install(Code("a", "cad", 1), Code("b", "sim", 1)),
     ),
+    "a user without a place for an edition does not share its seat after a renewal": (
+        1,
+        install(
+            basic := Code("basic", "cad", 2, edition="basic", named_users=1),
+            pro := Code("pro", "cad", 4, edition="pro", share=("host",), named_users=1),
+        ),
+        v.Checkout(0, "r1", ANN, {"cad": 1}, edition="pro"),
+        install(basic, v.replace(pro, id="renewal", expires=30, replaces=("pro",))),
+        v.Checkout(0, "r2", v.Client("cy", "ws1"), {"cad": 1}),
+    ),
     "a named place with a reseller's proof is not one of the vendor's": (
         1,
         install(

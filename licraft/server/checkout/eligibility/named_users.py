@@ -49,7 +49,8 @@ def find_place(
     if selection is None or not (names.classes and selection.groups):
         return PlaceRequest(feature, user_key(user, state.version))
     claim = state.quotas.claims.get(id)
-    keys = [key for key, _ in (claim.terms if claim else terms) if key in selection.by_key]
+    held = claim.terms if claim else terms
+    keys = [current for key, _ in held if (current := _find_current_terms(selection, key))]
     keys = keys or _list_usable_terms(names, feature, user, selection)[:1]
     request = _build_request(feature, user, selection, keys)
     if keys and named_places.has_room(names, request):
@@ -119,6 +120,18 @@ def build_place_commands(
                 403, DenialCode.NOT_LICENSED, each.feature, summary, cause=NAMED_USERS
             )
     return [TakePlaces(tuple(merged.values()))] if merged else []
+
+
+def _find_current_terms(selection: CodeSelection, key: str) -> str:
+    """Return the selected terms under which a seat with the terms `key` needs its place, or "".
+
+    A seat keeps its options even if its own code has been replaced.
+    """
+    if key in selection.by_key:
+        return key
+    alike = [each for each in selection.groups if each.terms.options == parse_terms(key).options]
+    alike.sort(key=lambda each: version_coverage_sort_key(each.terms.version))
+    return alike[0].key if alike else ""
 
 
 def _list_usable_terms(
