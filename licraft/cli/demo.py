@@ -216,7 +216,8 @@ def demo(
             for member in everyone:
                 servers.append(_start_demo_server(pool_dir, member, ttl))
             _wait_until_ready(everyone, servers, stopped)
-            _install_license(pool_dir, members, licensed, prices)
+            if installed := _install_license(pool_dir, members, licensed, prices):
+                licensed, prices = installed, {}
             with DemoSites(sites, partial(click.echo, err=as_json)) as demo_sites:
                 if sites:
                     demo_sites.connect([m.settings for m in members], int(lease) if lease else None)
@@ -493,16 +494,19 @@ def _install_license(
     members: Sequence[_DemoServer],
     licensed: Mapping[str, int],
     prices: Mapping[str, Price],
-) -> None:
-    """Install the demo's license, unless the pool already has one from an earlier run."""
+) -> dict[str, int]:
+    """Install the demo's license. If the pool already has one, return its features' seats."""
     with Client([members[0].settings.own_server_entry.api], proxy="") as client:
-        if client.license().sequence:
-            return
+        if (found := client.license()).sequence:
+            own = {code.feature for code in found.codes if not code.paid_with}
+            counted = (view for view in client.features() if not view.uncounted)
+            return {view.feature: view.entitled for view in counted if view.feature in own}
         path = directory / LICENSE_NAME
         if not path.exists():
             pool_key = client.pool().pool_key
             create_file(path, _create_license_file(directory, pool_key, licensed, prices))
         client.install_license(path.read_text(encoding="utf-8"))
+    return {}
 
 
 def _monitor_servers(

@@ -74,6 +74,14 @@ def test_simulated_users_are_warned_and_the_sites_restart_from_the_directory(tmp
         assert pune.checkout("cad", 30, wait=READY_S).valid
 
 
+@pytest.mark.gate
+def test_a_restarted_demo_announces_the_features_of_its_license(tmp_path):
+    options = "--servers=1", "--feature=x=3", "--product=y=1", f"--port={free_demo_port()}"
+    for each in (options, ()):
+        with run_demo(tmp_path, "--json", *each) as read_output:
+            assert json.loads(read_output().splitlines()[0])["features"] == {"x": 3}
+
+
 def test_a_lease_needs_sites():
     refused = CliRunner().invoke(cli, ["demo", "--lease", "1m"])
     assert (refused.exit_code, "add --sites" in refused.output) == (2, True)
