@@ -34,17 +34,17 @@ _COMPLETED_PARAMETERS = {
 _build_pool_options = with_pool_options(lambda pool: pool)
 
 
-def enable_name_completion(command: click.Command) -> None:
+def enable_name_completion(command: click.Command, group: str | None = None) -> None:
     """Enable completion of feature and server names for `command` and its subcommands."""
     if isinstance(command, click.Group):
         for below in command.commands.values():
-            enable_name_completion(below)
+            enable_name_completion(below, command.name)
     asks_a_pool = any(param.name == "token_file" for param in command.params)
     if not asks_a_pool:
         return
+    names_a_member = group == "server" and command.name != "add"
     for param in command.params:
-        to_be_named = param.name == "name" and command.name == "add"
-        if param.name in _COMPLETED_PARAMETERS and not to_be_named:
+        if param.name in _COMPLETED_PARAMETERS and (param.name != "name" or names_a_member):
             param.type = CompletableNameParam(_COMPLETED_PARAMETERS[param.name])
 
 

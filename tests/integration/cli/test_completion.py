@@ -52,6 +52,8 @@ def completed(line: str, **environ: str) -> list[str]:
         ("licraft server drain ", ["alpha", "beta", "gamma"]),
         ("licraft holders --at b", ["beta"]),
         ("licraft server add ", []),
+        ("licraft site remove ", []),
+        ("licraft admin remove ", []),
         ("licraft vendor code --feature ", []),
     ],
 )
