@@ -123,9 +123,10 @@ class InProcessPool:
 
         The servers in `witnesses` only vote. A change to that attribute applies at the next start.
         """
+        count = servers if isinstance(servers, int) else len(servers)
+        if not 1 <= count <= len(NAMES):
+            raise ValueError(f"a pool has 1 to {len(NAMES)} servers, not {count}")
         self.names = NAMES[:servers] if isinstance(servers, int) else tuple(servers)
-        if not 1 <= len(self.names) <= len(NAMES):
-            raise ValueError(f"a pool has 1 to {len(NAMES)} servers, not {len(self.names)}")
         self.random = random.Random(seed)
         self._raft = raft
         self._channels, self._notify_after_s = tuple(channels), notify_after_s

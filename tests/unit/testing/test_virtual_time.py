@@ -227,3 +227,9 @@ async def test_repeated_calls_end_when_canceled_or_on_an_exception():
     with pytest.raises(ZeroDivisionError):
         await loop.repeat(1.0, lambda: 1 / 0, until=lambda: False)
     assert calls == [1.0, 2.0]
+
+
+@pytest.mark.parametrize("servers", [-1, 0, 10])
+def test_a_pool_has_one_to_nine_servers(servers):
+    with pytest.raises(ValueError, match=f"1 to 9 servers, not {servers}"):
+        InProcessPool(servers)
