@@ -75,7 +75,7 @@ public class Hold {
                 case RENEWED, ADOPTED, CONVERTED -> {
                     if (result.getToken() != null) tokens = List.of(result.getToken());
                     validUntil = sent + result.getTtl();
-                    pause = seat.getHeartbeat();
+                    pause = seat.getHeartbeat() * result.getTtl() / seat.getTtl();
                 }
                 case CONFIRM -> {
                     confirm = Map.of(result.getId(), result.getDownIndex());
