@@ -104,7 +104,8 @@ expiry_grace: 7d
 # so use the same section on all servers. `licraft notify` sends a test notification.
 notify:
   after: 2m
-  # Also send advice on seat shortages, at most once a week for each topic.
+  # Also send advice on seat shortages, at most once a week for each topic, and a
+  # reminder after a restore.
   advice: true
   mail:
     to: [admin@example.com]
