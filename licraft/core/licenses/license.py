@@ -136,7 +136,7 @@ class LicenseCode:
     def program_options(self) -> dict[str, str]:
         """The license code's options that are meant for the licensed application.
 
-        `replaces` and `overdraft` are excluded.
+        If the code has the option `replaces`, that and `overdraft` are excluded.
         """
         ours = () if self.replaces is None else (REPLACES, OVERDRAFT)
         return {name: value for name, value in self.options if name not in ours}
