@@ -109,6 +109,8 @@ class Run(logging.Handler):
         result = await driver.perform(operation)
         try:
             await self._settle(MOMENT_S if self._is_immediate(operation) else SETTLE_S)
+            while self._may_tie_with_next_request(operation, start_index):
+                await self._settle(SETTLE_S)
             states = await self._explain(operation, result)
             gone = set(self._list_timers(before)) - set(self._list_timers(states))
             if states[0].policy and any(each.earliest_s <= pool.now() for each in gone):
@@ -189,6 +191,13 @@ class Run(logging.Handler):
             if (each.lingers and each.claim.client.user == request.client.user)
             or (each.claim.is_shared and any(code.share_limit < inf for code in state.codes))
         )
+
+    def _may_tie_with_next_request(self, operation, start_index):
+        """Requests at different servers are simultaneous until the next lease renewal or commit."""
+        waiting = (each.request.id for each in self.driver.list_sessions("waiting"))
+        applied = (self.driver.server(name).state.index for name in self.pool.running)
+        is_waiting = isinstance(operation, v.Request) and operation.id in waiting
+        return is_waiting and len(self.pool.names) > 1 and min(applied) <= start_index
 
     def _is_immediate(self, operation):
         """Return whether all servers must know of an operation right after its response."""
