@@ -33,6 +33,15 @@ TRACES = {
         ),
         v.Checkout(0, "r1", ANN, {"flow": 1}, proof=VENDOR),
     ),
+    "only a capped price has a proof for a job": (
+        install(
+            Code("a", "cad", 4),
+            Code("b", "flow", inf, signer=RESELLER, paid_with="cad", price=1),
+            Code("c", "flow", 1, paid_with="cad", price=2),
+        ),
+        v.Book(0, "job", ANN, {"cad": 2}, hours=10),
+        v.Checkout(0, "r1", ANN, {"flow": 1}, proof=VENDOR, job="job"),
+    ),
     "one price has a capped and an uncapped code": (
         install(
             Code("a", "cad", 2),

@@ -116,9 +116,7 @@ class AdmissionController:
             return site.closed_site_error(client_request.feature)
         if site is not None and isinstance(plan, GrantPlan):
             # The client would reject a seat without a proof, which the parent may be able to give.
-            may_refer = client_request.nonce and not (
-                options.is_reacquiring or client_request.booking
-            )
+            may_refer = client_request.nonce and not options.is_reacquiring
             referral = site.explain_missing_feature(client_request.feature) if may_refer else None
             if referral is not None and not self.pricing.can_prove(client_request):
                 return referral
