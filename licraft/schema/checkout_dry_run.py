@@ -70,7 +70,7 @@ class Check(Struct):
     count only the seats that the request could use.
     """
     place: int = 0
-    """The queue position that a new request would get; 1 is served next."""
+    """The queue position that a new request would get, if it had to wait; 1 is served next."""
     usual: float | None = None
     """The recent typical wait for free seats, in seconds; null if there has been none."""
     contact: str = ""
