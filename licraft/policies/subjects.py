@@ -70,18 +70,21 @@ class PolicyClient:
         name = fold_name(getattr(self, kind))
         if name:
             yield name
-        if kind == "user" and normalize_user(name) != name:
-            yield normalize_user(name)
+        if kind == "user" and (short := normalize_user(name)) != name:
+            yield short
 
     def _generate_lookup_keys(self) -> Iterator[str]:
         for kind in SUBJECT_TYPES:
-            name = normalize_nfc(getattr(self, kind))
-            yield f"={kind} {name}" if name else f"without {kind}"
+            if not (name := getattr(self, kind)):
+                yield f"without {kind}"
+                continue
+            yield f"={kind} {normalize_nfc(name)}"
             for called in self.name_variants(kind):
                 yield f"{kind} {called}"
-        for part in host_prefixes(fold_name(self.host)):
+        host = fold_name(self.host)
+        for part in host_prefixes(host):
             yield f"host {part}"
-        yield f"within {fold_name(self.host)}"
+        yield f"within {host}"
         yield from map(ldap_group_key, self.ldap_groups)
 
 
@@ -110,7 +113,8 @@ class SubjectSet:
         """Return whether a client is among these users and hosts, without looking into groups."""
         return (
             self.everyone
-            or not self.keys.isdisjoint(client.keys)
+            # Most rules have no `except`, and a client's keys are costly to compute.
+            or (bool(self.keys) and not self.keys.isdisjoint(client.keys))
             or any(
                 pattern.fullmatch(name)
                 for kind, pattern in self.patterns
