@@ -42,6 +42,17 @@ TRACES = {
         v.Book(0, "job", ANN, {"cad": 2}, hours=10),
         v.Checkout(0, "r1", ANN, {"flow": 1}, proof=VENDOR, job="job"),
     ),
+    "a booking pays with the units whose lease is long enough": (
+        install(
+            Code("a", "cad", 1, offline_hours=0),
+            Code("b", "sim", 1),
+            Code("c", "mesh", inf, paid_with="cad", price=1),
+            Code("d", "mesh", inf, paid_with="sim", price=1),
+        ),
+        v.Checkout(0, "r1", ANN, {"cad": 1}),
+        v.Checkin(0, "r1"),
+        v.Book(0, "job", ANN, {"mesh": 1}, hours=10),
+    ),
     "one price has a capped and an uncapped code": (
         install(
             Code("a", "cad", 2),

@@ -49,6 +49,7 @@ from licraft.server.checkout.eligibility.client_origin import act_as_holder, cap
 from licraft.server.checkout.eligibility.named_users import check_named_user
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.model.responses import ResponseBuilder
+from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
 from licraft.server.consensus.admin_identity import wrap_with_requester
@@ -122,7 +123,7 @@ class BookingManager:
         if (known := await self._respond_if_already_booked(request, client, from_s)) is not None:
             return known
         until_s = (from_s or self._state.time_s) + round(request.seconds)
-        if (denial := self._check_site_lease(request.features, until_s)) is not None:
+        if (denial := self._check_site_lease(request.id, request.features, until_s)) is not None:
             return denial.status, denial
         checkout_request = CheckoutsRequest(
             request.features, request.wait, client=request.client, waited=request.waited
@@ -213,22 +214,23 @@ class BookingManager:
     ) -> CommandOutcome | Problem:
         """Check out a booking's seats, then commit `command` to transfer them to the pool.
 
-        Seats that the pool holds belong to no single server. `duration_s` is the duration of a new
-        booking, which begins only once it has its seats.
+        Seats that the pool holds belong to no single server. `duration_s` is the requested
+        duration, which for a new booking begins only once it has its seats.
         """
+        known = self._state.bookings.get(job)
+        until_s = known.until_s if known and not duration_s else self._state.time_s + duration_s
         _, response = await self._multi_feature.checkout_for_booking(
-            job, checkout_request, since, booked
+            job, checkout_request, since, booked, lambda way: not self._check_lease_of(way, until_s)
         )
         if isinstance(response, Problem):
             return response
         ids = [each.id for each in response.authorizations]
-        if denial := self._check_site_lease(
-            checkout_request.features, self._state.time_s + duration_s
-        ):
-            for id in ids:
-                self._grants.checkin(id)
-            return denial
-        held = [known for id in ids if (known := self._grants.ledger.get(id))]
+        held = [each for id in ids if (each := self._grants.ledger.get(id))]
+        for checkout in held:
+            if denial := self._check_lease_of(checkout, self._state.time_s + duration_s):
+                for id in ids:
+                    self._grants.checkin(id)
+                return denial
         checkouts = tuple((each.id, each.feature, each.count) for each in held)
         products = {each.id: each.product for each in held if each.product is not None}
         future = transfer_checkouts(
@@ -257,23 +259,29 @@ class BookingManager:
             ):
                 self._events.record_checkout_end(checkout, EventKind.RETURNED)
 
-    def _check_site_lease(self, features: Iterable[str], until_s: int) -> Problem | None:
-        """Return a denial if this pool is a site, and the booking would outlast its lease."""
-        site = self._responses.site
-        if site is None:
-            return None
-        for feature in features:
-            for seat_request in self._pricing.list_alternatives(
-                CheckoutRequest(feature), may_level=False
-            ):
-                left_s = site.seconds_left_for(seat_request.feature, seat_request.product)
-                if left_s and self._state.time_s + left_s < until_s:
-                    detail = (
-                        f"{feature}: a booking at this site must end with its lease, within "
-                        f"{format_duration(int(left_s))}: book less time, or use the parent pool"
-                    )
-                    return Problem(403, DenialCode.LIMIT_REACHED, detail, cause=SITE_LEASE)
+    def _check_site_lease(self, job: str, features: Iterable[str], until_s: int) -> Problem | None:
+        """Return a denial if at this site, every way to pay for a feature would end too soon."""
+        for feature in features if self._responses.site is not None else ():
+            held = self._state.pool_held.get(booked_seats_id(job, feature))
+            ways = self._pricing.list_alternatives(CheckoutRequest(feature), may_level=False)
+            denials = [self._check_lease_of(each, until_s) for each in ([held] if held else ways)]
+            if all(denials):
+                return denials[0]
         return None
+
+    def _check_lease_of(
+        self, seats: SeatRequest | LedgerCheckout | PoolHeldSeats, until_s: int
+    ) -> Problem | None:
+        """Return a denial if this pool is a site, and its lease of the seats ends too soon."""
+        site = self._responses.site
+        left_s = None if site is None else site.seconds_left_for(seats.feature, seats.product)
+        if not left_s or self._state.time_s + left_s >= until_s:
+            return None
+        detail = (
+            f"{(seats.product or seats).feature}: a booking at this site must end with its lease, "
+            f"within {format_duration(int(left_s))}: book less time, or use the parent pool"
+        )
+        return Problem(403, DenialCode.LIMIT_REACHED, detail, cause=SITE_LEASE)
 
     def _commit_failed_error(self) -> Problem:
         return self._responses.failover_error(
@@ -350,7 +358,7 @@ class BookingManager:
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="id")
         is_more = any(count > booking.features.get(name, 0) for name, count in features.items())
         if (is_more or (until_s or 0) > booking.until_s) and (
-            denial := self._check_site_lease(features, until_s or booking.until_s)
+            denial := self._check_site_lease(job, features, until_s or booking.until_s)
         ):
             return denial
         for feature in booking.features:
@@ -404,8 +412,9 @@ class BookingManager:
                 checkout_request = CheckoutsRequest(
                     missing, request.wait, client=client, waited=request.waited
                 )
+                duration_s = until_s - self._state.time_s if until_s else 0
                 done = await self._check_out_and_transfer_to_pool(
-                    job, checkout_request, command, booked
+                    job, checkout_request, command, booked, duration_s=duration_s
                 )
         else:
             done = await self._await_commit(self._context.proposer.submit(command((), {})))

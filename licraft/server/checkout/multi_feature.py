@@ -6,7 +6,7 @@ failover need no special handling. `SeatAcquirer` does the waiting.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
@@ -81,19 +81,26 @@ class MultiFeatureHandler:
         return self._acquire_all_features(AcquireRequest(own, client, request.wait), choices)
 
     async def checkout_for_booking(
-        self, job: str, request: CheckoutsRequest, since: int, booked: Mapping[str, PoolHeldSeats]
+        self,
+        job: str,
+        request: CheckoutsRequest,
+        since: int,
+        booked: Mapping[str, PoolHeldSeats],
+        lasts: Callable[[SeatRequest], bool],
     ) -> CheckoutsResult:
         """Grant unshared seats that are about to be transferred to a booking.
 
         If `since` is set, the request is queued as if it had arrived at that Raft log index.
         `booked` has the seats that the booking already holds, which decide how more are paid.
+        `lasts` returns whether a way to pay is available until the booking ends.
         """
         client = self._id_generator.ensure_client_id(client_fields(request.client))
         choices, pricing = [], self._admission.pricing
         for part in self._split_by_feature(request):
             part.id = f"{BOOKING_PREFIX}{job}/{part.id}"
             if part.feature not in booked:
-                choices.append(pricing.list_alternatives(part, may_level=False))
+                ways = pricing.list_alternatives(part, may_level=False)
+                choices.append(list(filter(lasts, ways)) or ways)
             elif isinstance(more := pricing.enlarge_booking(booked[part.feature], part), Problem):
                 return more.status, more
             else:
