@@ -108,7 +108,7 @@ BY_SCENARIO = {
         ),
         mutant(
             "6-booking-outlasts-the-lease",
-            {(BookingManager, "_check_site_lease"): lambda self, features, until_s: None},
+            {(BookingManager, "_check_lease_of"): lambda self, seats, until_s: None},
             2,
         ),
     ],
