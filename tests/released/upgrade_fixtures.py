@@ -18,7 +18,13 @@ SEATS, HELD = 30, 12
 """Half of the held seats belong to programs of the release, half to today's."""
 PATIENCE_S = 60.0
 
-RELEASES = {"8784bca": "0.1", "1d774c8": "0.2", "94bd2dce": "0.3", "5a956fb1": "0.4"}
+RELEASES = {
+    "8784bca": "0.1",
+    "1d774c8": "0.2",
+    "94bd2dce": "0.3",
+    "5a956fb1": "0.4",
+    "de368df9": "0.5.0",
+}
 """The version that `licraft status` shows for each released commit."""
 
 DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*", "sniffio==1.3.*"))
