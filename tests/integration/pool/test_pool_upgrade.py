@@ -44,6 +44,7 @@ def test_a_pool_is_upgraded_server_by_server(make_pool):
     wait_for(lambda: not pool.running("beta"), 20, "the old release ends")
     end = (pool.directory / "beta.log").read_text().splitlines()[-40:]
     assert any(f"version {NEXT}" in line and "upgrade this server" in line for line in end), end
-    assert pool.checkout("gamma", "cad").status == 201
+    # If beta was the leader, gamma's lease may lapse until the others have elected a new one.
+    wait_for(lambda: pool.checkout("gamma", "cad").status == 201, 20, "the others grant")
     pool.start("beta", changed="support.patches.next_release")
     pool.wait_ready("beta")
