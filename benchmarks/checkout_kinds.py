@@ -21,8 +21,15 @@ control of a baseline is a second pool of the same kind.
 
 `--only` selects other rows. With *sticky* users, each user always uses the same server, as
 licraft's clients do. *Roaming* users reach a random server each time, and *new* users have never
-been seen before. `--against DIR` compares plain and limited checkouts with those of another build,
-such as an earlier commit's `build/installed`. So does `make bench BENCH_AGAINST=DIR`.
+been seen before.
+
+`--against DIR` compares plain and limited checkouts with those of another build, such as an earlier
+commit's `build/installed`. So does `make bench BENCH_AGAINST=DIR`. Builds differ by a few percent,
+whereas consecutive runs of one build can differ by half. These rows therefore load three pools at
+the same time on the same core: this build, the other build, and its control. Each pool gets about a
+third of the core, so only the ratios are meaningful. It also has a third of the users, so that each
+user returns as soon as in the other rows, before the cached claim expires. Runs with a warm-up are
+three times as long. Every round starts new pools.
 
 Usage: python -m benchmarks.checkout_kinds [--only proof leveled] [--https] [--seconds 1] [--runs 7]
        [--against DIR] [--json FILE]
@@ -33,14 +40,17 @@ from __future__ import annotations
 import argparse
 import math
 import os
+import random
 import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
+from threading import Barrier
 
 from benchmarks.support.controls import Ratio, compare, control_name, run_interleaved
 from benchmarks.support.full_pool import SHARED_FEATURE, hold_every_kind_of_seat, install_everything
@@ -75,8 +85,8 @@ _COOL_DOWN_S = 4.0
 """Until the servers have returned their cached claims on the limits."""
 _unlimited = partial(Workload, users=_USERS)
 _limited = partial(Workload, LIMITED_FEATURE, _USERS)
-_OTHER_BUILD = "other build"
-_COMPARED_WITH_OTHER_BUILD = ("plain", "limit-cold", "limit-leader")
+_COMPARED_WITH_OTHER_BUILD = ("plain", "limit-cold", "limit-leader", "limit-new")
+_WARM_UP_TIMEOUT_S = 120.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +143,7 @@ Results = dict[str, list[LoadResult]]
 class _Testbed:
     """Starts the pools and proxies that the kinds need, and runs loads on them."""
 
-    def __init__(self, running: ExitStack, https: bool, against: Path | None) -> None:
+    def __init__(self, running: ExitStack, https: bool, against: Path | None = None) -> None:
         self._running, self._https, self._against = running, https, against
         self._endpoints: dict[tuple[str, bool, bool], Endpoint] = {}
         self._used_at: dict[Endpoint, float] = {}
@@ -158,13 +168,31 @@ class _Testbed:
             )
         )
 
-    def _run(self, kind: CheckoutKind, served: Endpoint, seconds: float) -> LoadResult:
+    def run_together(
+        self, kinds: Mapping[str, CheckoutKind], seconds: float
+    ) -> dict[str, LoadResult]:
+        """Measure one run of each kind at the same time."""
+        pools = [self._start_pool(kind) for kind in kinds.values()]
+        start = Barrier(len(kinds), timeout=_WARM_UP_TIMEOUT_S)
+        run = partial(self._run, seconds=seconds, start=start)
+        with ThreadPoolExecutor(len(kinds)) as threads:
+            return dict(zip(kinds, threads.map(run, kinds.values(), pools), strict=True))
+
+    def _run(
+        self, kind: CheckoutKind, served: Endpoint, seconds: float, start: Barrier | None = None
+    ) -> LoadResult:
         if kind.is_cold:
             seconds, used_at = 2 * seconds, self._used_at.get(served, -math.inf)
             # A cold run must find no cached claims from an earlier run.
             time.sleep(max(0.0, used_at + _COOL_DOWN_S - time.monotonic()))
         load = run_load(
-            "licraft", served, _CLIENTS, seconds, workload=kind.workload, warm_up=not kind.is_cold
+            "licraft",
+            served,
+            _CLIENTS,
+            seconds,
+            workload=kind.workload,
+            warm_up=not kind.is_cold,
+            start=start,
         )
         self._used_at[served] = time.monotonic()
         return load
@@ -196,17 +224,9 @@ class _Testbed:
             yield served
 
 
-def _other_build_name(name: str) -> str:
-    return f"{name}, {_OTHER_BUILD}"
-
-
-def plan_trials(names: Sequence[str], *, has_other_build: bool) -> dict[str, CheckoutKind]:
+def plan_trials(names: Sequence[str]) -> dict[str, CheckoutKind]:
     """Return the kinds with these names, their baselines, and a control for each baseline."""
-    names = [*names, "plain"] if has_other_build else names
     baselines = {base: KINDS[base] for name in names if (base := KINDS[name].baseline)}
-    for name in _COMPARED_WITH_OTHER_BUILD:
-        if has_other_build and name in names:
-            baselines[_other_build_name(name)] = replace(KINDS[name], is_other_build=True)
     trials = {name: KINDS[name] for name in names} | baselines
     for name, kind in baselines.items():
         # Two pools of the same build can differ, so a comparison of pools needs a second pool.
@@ -214,23 +234,46 @@ def plan_trials(names: Sequence[str], *, has_other_build: bool) -> dict[str, Che
     return trials
 
 
-def measure(
-    names: Sequence[str],
-    seconds: float,
-    runs: int,
-    *,
-    https: bool = False,
-    against: Path | None = None,
-) -> Results:
+def plan_build_comparison(name: str) -> dict[str, CheckoutKind]:
+    """Return the trials that run at the same time: this build, the other one, and its control."""
+    kind, baseline = KINDS[name], f"{name}, other build"
+    kind = replace(kind, workload=replace(kind.workload, users=_USERS // 3))
+    other = replace(kind, is_other_build=True)
+    label = f"{kind.label}, against the other build"
+    return {
+        f"{name}, this build": replace(kind, label=label, baseline=baseline, goal=None),
+        baseline: other,
+        control_name(baseline): replace(other, is_control=True),
+    }
+
+
+def measure(names: Sequence[str], seconds: float, runs: int, *, https: bool = False) -> Results:
     """Measure the kinds of checkout with these names in interleaved runs."""
-    trials = plan_trials(names, has_other_build=against is not None)
+    trials = plan_trials(names)
     results: Results = {}
     for is_proxied in (False, True):  # Idle pools and proxies take CPU time from the others.
         with ExitStack() as running:
-            testbed = _Testbed(running, https, against)
+            testbed = _Testbed(running, https)
             kinds = {name: kind for name, kind in trials.items() if bool(kind.proxy) == is_proxied}
             prepared = {name: testbed.prepare(kind, seconds) for name, kind in kinds.items()}
             results |= run_interleaved(prepared, runs) if prepared else {}
+    return results
+
+
+def compare_builds(against: Path, seconds: float, runs: int, *, https: bool = False) -> Results:
+    """Measure this build and another at the same time, on new pools in every round."""
+    results: Results = {}
+    shuffler = random.Random(0)
+    for number in range(1, runs + 1):
+        print(f"comparing builds, round {number} of {runs}", file=sys.stderr)
+        with ExitStack() as running:
+            testbed = _Testbed(running, https, against)
+            for name in _COMPARED_WITH_OTHER_BUILD:
+                trials = list(plan_build_comparison(name).items())
+                shuffler.shuffle(trials)
+                run_s = seconds if KINDS[name].is_cold else seconds * len(trials)
+                for trial, load in testbed.run_together(dict(trials), run_s).items():
+                    results.setdefault(trial, []).append(load)
     return results
 
 
@@ -240,10 +283,10 @@ def format_rows(results: Mapping[str, Sequence[LoadResult]]) -> list[list[str]]:
     rates = {name: [load.per_s for load in loads] for name, loads in results.items()}
     per_cpu = {name: [1 / load.server_us for load in loads] for name, loads in results.items()}
     kinds, rows = list(KINDS.items()), []
-    for name, kind in KINDS.items():
-        if (other := _other_build_name(name)) in results:
-            label = f"{kind.label}, against the {_OTHER_BUILD}"
-            kinds.append((name, replace(kind, label=label, baseline=other, goal=None)))
+    for name in _COMPARED_WITH_OTHER_BUILD:
+        kinds += (
+            each for each in plan_build_comparison(name).items() if not each[1].is_other_build
+        )
     for name, kind in kinds:
         if name in results:
             load, ratios = median_load(results[name]), []
@@ -295,13 +338,16 @@ def _parse_options() -> argparse.Namespace:
 def main() -> None:
     """Run the benchmark, print the table, and write the JSON results."""
     options = _parse_options()
-    results = measure(
-        options.only, options.seconds, options.runs, https=options.https, against=options.against
-    )
+    results = measure(options.only, options.seconds, options.runs, https=options.https)
+    if options.against:
+        results |= compare_builds(
+            options.against, options.seconds, options.runs, https=options.https
+        )
     what = (
         f"Pool of 3 over {'https' if options.https else 'http'}, {_CLIENTS} clients, {_USERS:,} "
         f"users, medians of {options.runs} interleaved runs of {options.seconds:g} s "
-        f"({2 * options.seconds:g} s without a warm-up):"
+        f"({2 * options.seconds:g} s without a warm-up"
+        f"{'; against the other build, three pools run at once' if options.against else ''}):"
     )
     heads = ["Checkout", "Cycles/s", "CPU µs", "Rate ratio", "CPU ratio", "Goal", "Clients busy"]
     found = {name: [asdict(load) for load in loads] for name, loads in results.items()}

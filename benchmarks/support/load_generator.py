@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
+from threading import Barrier
 from typing import Literal
 
 from benchmarks.support.systems import (
@@ -106,12 +107,16 @@ def run_load(
     renew: bool = False,
     workload: Workload = MINIMAL,
     warm_up: bool = False,
+    start: Barrier | None = None,
 ) -> LoadResult:
-    """Measure one run on new connections. See `connect_clients`."""
+    """Measure one run on new connections. See `connect_clients`.
+
+    After any warm-up, the run waits at the barrier `start`, so that several can begin together.
+    """
     with connect_clients(
         system, served, connections, seconds, renew=renew, workload=workload, warm_up=warm_up
     ) as run:
-        return run()
+        return run(start)
 
 
 @contextmanager
@@ -124,7 +129,7 @@ def connect_clients(
     renew: bool = False,
     workload: Workload = MINIMAL,
     warm_up: bool = False,
-) -> Iterator[Callable[[], LoadResult]]:
+) -> Iterator[Callable[..., LoadResult]]:
     """Yield a function that measures a run. The connections stay open between runs.
 
     Each client repeatedly checks a seat out and in, or with `renew`, renews one seat. Of a warm-up,
@@ -155,7 +160,9 @@ def connect_clients(
         yield partial(_measure_run, system, served, clients)
 
 
-def _measure_run(system: str, served: Endpoint, clients: subprocess.Popen[str]) -> LoadResult:
+def _measure_run(
+    system: str, served: Endpoint, clients: subprocess.Popen[str], start: Barrier | None = None
+) -> LoadResult:
     def request(step: str) -> str:
         assert clients.stdout is not None
         print(step, file=clients.stdin, flush=True)
@@ -163,6 +170,8 @@ def _measure_run(system: str, served: Endpoint, clients: subprocess.Popen[str]) 
         return line or sys.exit(f"{system}: the load generator exited without a result")
 
     request("warm up")
+    if start is not None:
+        start.wait()
     before_s = cpu_time_s(served.pids)
     line = request("begin")
     used_s = cpu_time_s(served.pids) - before_s

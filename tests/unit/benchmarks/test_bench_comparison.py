@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from benchmarks.checkout_kinds import format_rows, plan_trials
+from benchmarks.checkout_kinds import format_rows, plan_build_comparison, plan_trials
 from benchmarks.support.comparison_report import format_summary, render_report, result_rows
 from benchmarks.support.comparison_setups import COMPARISONS
 from benchmarks.support.controls import Ratio, compare, run_interleaved
@@ -112,8 +112,8 @@ def test_another_system_is_compared_with_licraft_and_its_control():
 
 
 def test_each_baseline_has_a_control_and_that_of_a_pool_is_a_second_pool():
-    trials = plan_trials(["limit-nginx", "limit-cold"], has_other_build=True)
-    baselines = ("plain", "plain-nginx", "plain, other build", "limit-cold, other build")
+    trials = plan_trials(["limit-nginx", "limit-cold"]) | plan_build_comparison("limit-cold")
+    baselines = ("plain", "plain-nginx", "limit-cold, other build")
     assert {name: kind for name, kind in trials.items() if kind.is_control} == {
         f"{name}, control": replace(trials[name], is_control=True) for name in baselines
     }
@@ -141,11 +141,10 @@ def test_a_failed_control_leaves_a_goal_unknown():
 
 
 def test_a_limit_is_compared_with_the_same_limit_in_the_other_build():
-    results = {name: [_load(1000)] for name in plan_trials(["limit-cold"], has_other_build=True)}
-    results["limit-cold"] = [_load(300)]
-    for name in ("limit-cold, other build", "limit-cold, other build, control"):
-        results[name] = [_load(200)]
-    assert [row[3][:4] for row in format_rows(results)] == ["", "0.30", "1.00", "1.50"]
+    results = {name: [_load(1000)] for name in plan_trials(["limit-cold"])}
+    results |= {name: [_load(80)] for name in plan_build_comparison("limit-cold")}
+    results |= {"limit-cold": [_load(300)], "limit-cold, this build": [_load(120)]}
+    assert [row[3][:4] for row in format_rows(results)] == ["", "0.30", "1.50"]
 
 
 def test_a_median_keeps_the_errors_of_all_runs():
