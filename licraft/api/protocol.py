@@ -54,7 +54,7 @@ _PARSED_REQUEST_BYTES: Final = 1024
 """About what a small parsed request takes."""
 _STREAM_BYTES: Final = 256 * 1024
 """About what the source of a streamed response takes, such as its compressor."""
-_set_client_address: Final = CLIENT_ADDRESS.set  # Saves two lookups in every request.
+_get_client_address: Final = CLIENT_ADDRESS.get  # Saves two lookups in every request.
 _SPARE_CONNECTIONS: Final = 64
 """How far the connection limit may be exceeded while evicted connections are still closing."""
 _WAITING_ROUTES: Final = ("checkout", "checkout_all")
@@ -103,6 +103,7 @@ class CachedRouting(NamedTuple):
 
     endpoint: Endpoint
     body_bytes: int
+    authorization: bytes | None
 
 
 class SharedConnectionState:
@@ -284,9 +285,6 @@ class HttpServerConnection:
         # Unanswered requests whose headers are complete, oldest first.
         self._requests: list[Request] = []
         self._routed: RoutedRequest | None = None  # the routing of the first request
-        self._started_response: PendingResponse | None = (
-            None  # its response, if the handler was already called
-        )
         # Exists while a task awaits or streams a response, and completes if the client disconnects.
         self._disconnected: asyncio.Future[None] | None = None
         # Whether earlier bytes, requests or responses are pending, which rules out the fast path.
@@ -409,16 +407,30 @@ class HttpServerConnection:
             end = data.find(_END_OF_HEADERS) + len(_END_OF_HEADERS)
             head = self._header_cache.get(data[:end])
             if head is not None and len(data) - end == head.body_bytes:
-                _set_client_address(self._address)
-                response = head.endpoint.handle(data[end:])
-                if type(response) is Response:
-                    self._shared.send(self.transport, self._shared.encode_response(response))
-                    return
-                self._started_response = response  # type: ignore[assignment]  # mypy does not narrow
+                self._handle_cached_request(head, data[end:])
+                return
         if not self._stopped_reading:
             self._shared.bytes_this_iteration += len(data)
             self._unread += data
             self._process_requests()
+
+    def _handle_cached_request(self, head: CachedRouting, body: bytes) -> None:
+        if _get_client_address() != self._address:  # Setting it is much slower.
+            CLIENT_ADDRESS.set(self._address)
+        response = head.endpoint.handle(body)
+        if isinstance(response, Response):
+            self._shared.send(self.transport, self._shared.encode_response(response))
+            return
+        # Later requests must wait for this one, and its body counts toward the memory budget.
+        request = Request("POST", b"/", {}, keep_alive=True)
+        request.body += body
+        request.is_complete = True
+        self._requests.append(request)
+        self._shared.bytes_this_iteration += len(body)
+        self._respond_from_task(
+            request, head.endpoint, head.authorization, response, contextvars.copy_context()
+        )
+        self._process_requests()
 
     # Sequential request processing
 
@@ -521,14 +533,9 @@ class HttpServerConnection:
 
     def _dispatch_request(self, request: Request, routed: RoutedRequest) -> None:
         """Call the handler of a complete request, and respond immediately or from a task."""
-        response: Response | PendingResponse | None = self._started_response
-        if response is not None:
-            self._started_response = None
-            context = contextvars.copy_context()
-        else:
-            self._cache_routing(request, routed)
-            context = self._shared.context.copy()
-            response = context.run(routed.handle, bytes(request.body))
+        self._cache_routing(request, routed)
+        context = self._shared.context.copy()
+        response = context.run(routed.handle, bytes(request.body))
         if isinstance(response, Response):
             if response.more is None or request.method == "HEAD":
                 self._send_response(request, response)
@@ -539,13 +546,26 @@ class HttpServerConnection:
             response = self._stream_response(request, response)
         elif routed.relay is not None:
             response = self._stream_if_needed(request, response)
+        self._respond_from_task(request, routed.endpoint, routed.authorization, response, context)
+
+    def _respond_from_task(
+        self,
+        request: Request,
+        endpoint: Endpoint,
+        authorization: bytes | None,
+        response: PendingResponse,
+        context: contextvars.Context,
+    ) -> None:
+        """Run a handler that has to wait, and send its response when it has finished."""
         work = self._loop.create_task(response, context=context)
         self._disconnected = self._loop.create_future()
         may_wait = not (
-            self._shared.has_too_many_waiting() and routed.endpoint.route.name in _WAITING_ROUTES
+            self._shared.has_too_many_waiting() and endpoint.route.name in _WAITING_ROUTES
         )
         task = self._loop.create_task(
-            self._await_and_send_response(request, routed, work, self._disconnected, may_wait)
+            self._await_and_send_response(
+                request, endpoint, authorization, work, self._disconnected, may_wait
+            )
         )
         self._shared.tasks.add(task)
         task.add_done_callback(self._on_response_task_done)
@@ -558,9 +578,8 @@ class HttpServerConnection:
         if routed.is_cacheable and request.keep_alive and b"expect" not in request.headers:
             end = self._current_chunk.find(_END_OF_HEADERS) + len(_END_OF_HEADERS)
             if len(self._current_chunk) - end == len(request.body):
-                self._shared.cache_routing(
-                    self._current_chunk[:end], CachedRouting(routed.endpoint, len(request.body))
-                )
+                head = CachedRouting(routed.endpoint, len(request.body), routed.authorization)
+                self._shared.cache_routing(self._current_chunk[:end], head)
 
     def _send_response(self, request: Request, response: Response) -> None:
         """Send the response to the oldest request, and remove that request from the queue."""
@@ -589,7 +608,8 @@ class HttpServerConnection:
     async def _await_and_send_response(
         self,
         request: Request,
-        routed: RoutedRequest,
+        endpoint: Endpoint,
+        authorization: bytes | None,
         pending_response: asyncio.Future[Response],
         disconnected: asyncio.Future[None],
         may_wait: bool,
@@ -598,7 +618,7 @@ class HttpServerConnection:
 
         Cancel the handler if the client disconnects, its token is revoked, or it may not wait.
         """
-        refusal = routed.endpoint.watch_for_token_revocation(routed.authorization)
+        refusal = endpoint.watch_for_token_revocation(authorization)
         if not (may_wait or refusal.done()):
             refusal.set_result(_build_overloaded_response())
         try:

@@ -77,7 +77,8 @@ class BodyDecoder(Generic[T]):
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise to_request_error(error) from None
         # msgspec silently keeps the last of two duplicate keys.
-        if body.count(b":") > 1 and (name := _find_duplicate_key(body)) is not None:
+        may_have_two_keys = body.find(b":") != body.rfind(b":")  # Much faster than `count`.
+        if may_have_two_keys and (name := _find_duplicate_key(body)) is not None:
             raise InvalidRequestError(
                 f"the name `{name[:_MAX_FIELD_CHARS]}` occurs twice", name[:_MAX_FIELD_CHARS]
             )

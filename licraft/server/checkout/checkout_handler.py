@@ -151,7 +151,7 @@ class CheckoutHandler:
             else self._build_options(request, instead_of, code_filter)
         )
         term = self._inherit_time_limit(request, instead_of) if instead_of else None
-        if isinstance(term, Problem):
+        if term is not None and isinstance(term, Problem):  # `isinstance` is slow if it fails.
             return self._deny(request_own_seats(request), term)
         if seat_request is None and (
             request.feature in self._license_manager.terms.prices

@@ -13,10 +13,13 @@ from integration.helpers.api_fakes import (
     request,
     run,
     serving,
+    until,
 )
 
 from licraft.api.protocol import HttpServerConnection
+from licraft.api.routes import CLIENT_ROUTES
 from licraft.schema.fields import MAX_BODY_BYTES
+from licraft.schema.problems import Problem
 
 A, H, C = "/v1/authorizations", "/v1/heartbeats", "/v1/checkins"
 
@@ -171,6 +174,37 @@ def test_repeated_headers_are_parsed_once(parsed):
         plain.append(request("POST", C, b'{"tokens":[]}', token=CLIENT, headers=(header,)))
     _compare_cached_and_parsed(plain)
     assert parsed == plain
+
+
+def test_only_post_requests_are_cached():
+    """A cached request's method is not stored."""
+    assert {route.method for route in CLIENT_ROUTES} == {"POST"}
+
+
+@pytest.mark.real_time
+async def test_a_cached_request_waits_without_parsing_and_keeps_its_place(parsed):
+    # The bodies have the same length, so the headers are identical.
+    granted, waiting = (request("POST", A, b'{"feature":"%b"}' % f) for f in (b"cads", b"wait"))
+    service = FakeLicenseServer()
+    async with serving(service) as server:
+        wire = await RawConnection.to(server.port)
+        await wire.send(granted)
+        assert (await wire.answer()).status == 201
+        await wire.send(waiting)
+        await until(lambda: service.waiting)
+        assert parsed == [granted]
+
+        await wire.send(granted)
+        (connection,) = server._open_connections()
+        await until(lambda: connection._unread)
+        assert [each.feature for each in service.requests] == ["cads", "wait"]
+        service.waiting[0].set_result((404, Problem(404, "unknown_feature", "gone")))
+        assert [(await wire.answer()).status for _ in "12"] == [404, 201]
+
+        await wire.send(waiting)
+        await until(lambda: len(service.waiting) == 2)
+        wire.close()
+        await until(service.waiting[1].cancelled)
 
 
 @pytest.mark.parametrize("header", ["Expect: x", "Transfer-Encoding: chunked"])
