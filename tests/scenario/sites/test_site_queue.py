@@ -14,6 +14,7 @@ from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteLimitsBody, SiteSettings
 from licraft.server.checkout.acquisition import site_demand
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
+from licraft.server.sites.uplink.link import ParentLink
 
 pytestmark = pytest.mark.gate
 
@@ -206,6 +207,27 @@ async def test_a_small_floor_has_the_class_that_the_site_uses():
         await lyon.until(lambda: company.leased() == 1, within_s=130.0)
         lyon.parent_link.is_cut = True
         await company.hold(lyon, options=["edition=pro"])
+
+
+@pytest.mark.plain
+async def test_a_seat_that_is_claimed_while_it_is_returned_ties_up_no_other(monkeypatch):
+    async with Company({}, 1) as company:
+        await license(company, {"count": 2}, {"count": 1, "options": {"edition": "pro"}})
+        lyon, retire, holders = await company.add_site(floor=3), ParentLink._retire_seats, []
+
+        async def claim_the_seat_first(self, seats):
+            monkeypatch.undo()
+            holders.append(await company.hold(lyon, options=["edition=pro"]))
+            await retire(self, seats)
+
+        # After a shortage, a site does not ask for spare seats, which would hide the fault.
+        assert not isinstance(await ask(company.parent, wait=2.0), Authorization)
+        await lyon.advance(1.0)
+        monkeypatch.setattr(ParentLink, "_retire_seats", claim_the_seat_first)
+        await company.admin.sites.set_limits("lyon", SiteSettings(SiteLimitsBody(floor=1)))
+        await lyon.until(lambda: holders)
+        assert isinstance(await ask(company.parent, 2, wait=5.0), Authorization)
+        assert (company.leased(), holders[0].is_valid) == (1, True)
 
 
 @pytest.mark.plain

@@ -188,13 +188,14 @@ class ParentLink:
 
     async def _try_exchange(self, plan: LeasePlan) -> None:
         pause_s, is_connected = _PAUSE_S, self._answered > 0
-        self._answered = 0
+        self._answered, shrunk = 0, LeasePlan()
         try:
             if plan.shrink_to and is_connected and not self._turns.probe_if_needed():
                 await self._retire_seats(plan.shrink_to)
+                shrunk = plan
             elif lapsing := self._leased_seats.list_lapsing_classes():
                 await self._retire_seats(lapsing)
-            await self._exchange()
+            await self._exchange(shrunk)
         except ParentChanged:
             pass
         except ParentError as error:
@@ -228,7 +229,8 @@ class ParentLink:
 
         await self._context.wait_until(is_done, _RETIRE_S)
 
-    async def _exchange(self) -> None:
+    async def _exchange(self, shrunk: LeasePlan) -> None:
+        """Send one request. `shrunk` is the plan for which seats were just taken out of service."""
         self._forget_earlier_connection()
         serial = self._leased_seats.uplink.serial + 1
         if not await self._commit(BeginExchange(serial, self._error, self._error_code)):
@@ -238,6 +240,7 @@ class ParentLink:
             return
         # From here on, only the answer to this request can raise what the site holds.
         reports = self._planner.plan(self._short_features, self._turns.contested).reports
+        self._planner.keep_claimed_seats(reports, shrunk)
         request = self._build_request(serial, reports)
         # A slow link needs longer for a large catalog, but a dead one must not block every attempt.
         is_patient = not uplink.accepted or self._failures % 8 == 7

@@ -137,6 +137,18 @@ class LeasePlanner:
             )
         return plan
 
+    def keep_claimed_seats(self, reports: Mapping[str, FeatureReport], shrunk: LeasePlan) -> None:
+        """Ask to undo the shrinking of a lease if a checkout claimed one of those seats first.
+
+        Otherwise, the parent would keep that seat for its holder, and also another in its place.
+        """
+        state, features = self._context.state, self._leased_seats.features()
+        for name in shrunk.shrink_to.keys() & reports.keys() & features.keys():
+            report, before = reports[name], shrunk.reports[name].keeps
+            class_mix = ClassMix(state, state.table.features[name], features[name], before)
+            if class_mix.list_shortfalls(report.keeps) != class_mix.list_shortfalls(before):
+                report.keeps = dict(Counter(before) & Counter(report.holds))
+
     def _queue_for_excess(self, report: FeatureReport, name: str) -> None:
         """Wait at the head of the parent's queue for holders who would lose their seats."""
         if name not in self._leased_seats.list_overdrawn():
