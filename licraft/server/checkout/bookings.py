@@ -356,10 +356,11 @@ class BookingManager:
         if begins_s >= _START_LIMIT_S:  # An older release accepted this booking.
             detail = f"the booking of job {job} begins too far ahead: end it, and book again"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="id")
-        is_more = any(count > booking.features.get(name, 0) for name, count in features.items())
-        if (is_more or (until_s or 0) > booking.until_s) and (
-            denial := self._check_site_lease(job, features, until_s or booking.until_s)
-        ):
+        is_longer = (until_s or 0) > booking.until_s
+        grown = [
+            name for name, n in features.items() if is_longer or n > booking.features.get(name, 0)
+        ]
+        if denial := self._check_site_lease(job, grown, until_s or booking.until_s):
             return denial
         for feature in booking.features:
             used, left = self._seats_in_use(job, feature), features.get(feature, 0)

@@ -747,6 +747,23 @@ async def test_a_price_code_limits_offline_use(pool):
         assert seat.until.startswith(f"{today + timedelta(days=2)}T00:00")
 
 
+@pytest.mark.parametrize(("cap", "cause"), [(2, "cap"), (3, None)])
+async def test_a_booking_that_outgrows_its_price_table_must_fit_the_next_cap(pool, cap, cause):
+    owner = ClientInfo("prolog", "ann", "control")
+    small = PriceCode("mesh", "units", "2:1")
+    async with pool:
+        await pool.install(
+            {"units": 30}, prices=[small, PriceCode("mesh", "units", 2, count=cap, order=2)]
+        )
+        server = pool.server("beta")
+        await server.book(BookingRequest("4711", {"mesh": 2}, 3600.0, client=owner))
+        status, answer = await server.change_booking(
+            "4711", BookingChange({"mesh": 3}, client=owner)
+        )
+        assert (status, getattr(answer, "cause", None)) == (409 if cause else 200, cause)
+        assert await in_use(pool) == (1 if cause else 6)
+
+
 async def test_a_booking_holds_units_and_caps_for_its_steps(pool):
     owner = ClientInfo("prolog", "ann", "control")
 

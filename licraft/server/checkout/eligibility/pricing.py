@@ -22,7 +22,7 @@ from licraft.core.product_version import covers_version
 from licraft.core.seats.pool_held_seats import PoolHeldSeats, booked_seats_id
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints
-from licraft.schema.problems import Problem
+from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.responses import explain_code_status
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
@@ -447,6 +447,13 @@ class Pricing:
         whole = self._find_booked_price(holding, total)
         if whole is None or whole.price is None:
             return self.explain_denial(total)
+        cap = whole.price.price.cap
+        if cap is not None and total.count > cap and whole.price.key != holding.product.terms:
+            # The booked seats count at their own price, so this cap would see only the added ones.
+            summary = f"{total.count} requested, but the price for that many has a cap of {cap}"
+            return build_feature_denial(
+                409, DenialCode.NO_SEATS, added.feature, summary, cause=PRODUCT_CAP
+            )
         request = self._build_request(added, whole.price, False)
         request.count, request.is_fixed = max(0, whole.count - holding.count), True
         return request
