@@ -167,7 +167,9 @@ class Borrower:
         if cannot:
             queue.not_yet_borrowed_for.clear()
             return
-        if queue.borrow is not None and not queue.not_yet_borrowed_for:
+        # A request may have moved to the front while no borrow was possible.
+        has_moved_up = queue.borrow is not None and queue.first_queue_key < queue.borrow.queue_key
+        if queue.borrow is not None and not (queue.not_yet_borrowed_for or has_moved_up):
             return
         need = min(headroom, self._grants.seat_shortfall(queue))
         if now < (queue.request_backoff_until_s if need else queue.threshold_backoff_until_s):
@@ -182,7 +184,7 @@ class Borrower:
         queue.not_yet_borrowed_for.clear()
         self._borrow_counter += 1
         id = f"{self._context.name}:{self._grants.incarnation}:{self._borrow_counter}"
-        queue.borrow = LocalBorrow(id, for_requests=need > 0)
+        queue.borrow = LocalBorrow(id, for_requests=need > 0, queue_key=queue.first_queue_key)
         self._grants.wait_queue.busy[queue.feature] = queue
         command = Borrow(
             id,

@@ -27,6 +27,8 @@ class LocalBorrow:
     """Whether requests are waiting for the seats, as opposed to usage merely exceeding the
     threshold.
     """
+    queue_key: int = 0
+    """The place in the pool-wide queue that the `Borrow` command announced."""
     committed: bool = False
     """Whether the `Borrow` command has been committed."""
     searching: bool = True
