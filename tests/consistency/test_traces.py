@@ -25,16 +25,20 @@ def reserve_for_bob(version):
     return v.InstallPolicy(0, (v.Rule("reserve", "cad", ("bob",), seats=1, version=version),))
 
 
+MOVE_TO_FRONT_DURING_EXCESS = (
+    v.Checkout(1, "early", BOB, {"cad": 1}, waits=True),
+    v.Checkout(2, "late", FARM, {"cad": 1}, waits=True),
+    install(Code("b", "cad", 1)),
+    v.MoveToFront(2, "late"),
+)
+
 TRACES = {
     "a move to the front during an excess of seats holds after the checkins": (
         3,
         install(Code("a", "cad", 2)),
         v.Checkout(0, "r1", ANN, {"cad": 1}),
         v.Checkout(0, "r2", ANN, {"cad": 1}),
-        v.Checkout(1, "early", BOB, {"cad": 1}, waits=True),
-        v.Checkout(2, "late", FARM, {"cad": 1}, waits=True),
-        install(Code("b", "cad", 1)),
-        v.MoveToFront(2, "late"),
+        *MOVE_TO_FRONT_DURING_EXCESS,
         v.Checkin(0, "r1"),
         v.Checkin(0, "r2"),
     ),
@@ -42,20 +46,14 @@ TRACES = {
         3,
         install(Code("a", "cad", 2)),
         v.Checkout(0, "r1", ANN, {"cad": 2}),
-        v.Checkout(1, "early", BOB, {"cad": 1}, waits=True),
-        v.Checkout(2, "late", FARM, {"cad": 1}, waits=True),
-        install(Code("b", "cad", 1)),
-        v.MoveToFront(2, "late"),
+        *MOVE_TO_FRONT_DURING_EXCESS,
         install(Code("c", "cad", 3)),
     ),
     "a move to the front holds if one checkin ends the excess and frees a seat": (
         3,
         install(Code("a", "cad", 2)),
         v.Checkout(0, "r1", ANN, {"cad": 2}),
-        v.Checkout(1, "early", BOB, {"cad": 1}, waits=True),
-        v.Checkout(2, "late", FARM, {"cad": 1}, waits=True),
-        install(Code("b", "cad", 1)),
-        v.MoveToFront(2, "late"),
+        *MOVE_TO_FRONT_DURING_EXCESS,
         v.Checkin(0, "r1"),
     ),
     "a step pays in another way if its booked units are no longer licensed": (
