@@ -99,7 +99,7 @@ class ConnectionLimits:
 
 
 class CachedRouting(NamedTuple):
-    """The endpoint and body length that a previously parsed header block resolved to."""
+    """The endpoint, body length and Authorization header of a previously parsed header block."""
 
     endpoint: Endpoint
     body_bytes: int
