@@ -24,6 +24,7 @@ RELEASES = {
     "94bd2dce": "0.3",
     "5a956fb1": "0.4",
     "de368df9": "0.5.0",
+    "aa71ad0c": "0.5.1.dev0",
 }
 """The version that `licraft status` shows for each released commit."""
 
@@ -42,7 +43,13 @@ def install_release(commit, directory):
         subprocess.run([sys.executable, "-m", "pip", *install], check=True)
 
 
-@pytest.fixture(params=list(RELEASES))
+# 0.5.0 has the formats of 0.5.1, so the gate leaves it to the soak.
+@pytest.fixture(
+    params=[
+        pytest.param(commit, marks=[pytest.mark.soak] if commit == "de368df9" else [])
+        for commit in RELEASES
+    ]
+)
 def python(request, tmp_path_factory):
     """The command of a Python that has a release as its licraft."""
     base, commit = tmp_path_factory.getbasetemp(), request.param
