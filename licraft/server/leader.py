@@ -26,7 +26,6 @@ from licraft.core.log.commands import (
     EndBorrow,
     EndKept,
     ForgetMoves,
-    ForgetTtl,
     MembershipCommand,
     PromoteServer,
     Reclaim,
@@ -35,6 +34,7 @@ from licraft.core.log.commands import (
     Solicit,
 )
 from licraft.core.log.events import AppliedEntry, CheckoutMoved, ServerCameUp
+from licraft.core.log.settings_commands import ForgetTtl
 from licraft.core.pool.state import ServerState, ServerStatus
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import LendLevel

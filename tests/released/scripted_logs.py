@@ -27,7 +27,6 @@ from licraft.core.log.commands import (
     EndKept,
     EndRights,
     ExtendKept,
-    ForgetTtl,
     HandOver,
     InstallLicense,
     InstallPolicy,
@@ -56,10 +55,10 @@ from licraft.core.log.commands import (
     SetBorrowing,
     SetClock,
     SetDistribution,
-    SetPool,
     SignalServer,
     TakeRight,
 )
+from licraft.core.log.settings_commands import ForgetTtl, SetPool
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState

@@ -596,37 +596,6 @@ class RestorePart(Command):
 
 
 @dataclass(frozen=True, slots=True)
-class SetPool(Command):
-    """Change pool-wide settings.
-
-    A field that is None leaves its setting unchanged. An empty string in `contacts` removes that
-    contact.
-    """
-
-    SINCE: ClassVar[int] = 3
-
-    ttl_s: float | None = None
-    shown_as: str | None = None
-    contacts: tuple[tuple[str, str], ...] = ()
-    public: bool | None = None
-    public_names: bool | None = None
-    muted: tuple[str, ...] | None = None
-    mail_to: tuple[str, ...] | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class SetOldCa(Command):
-    """Record the expiration date of a replaced CA certificate that clients may still use.
-
-    An empty string clears the date.
-    """
-
-    SINCE: ClassVar[int] = 4
-
-    expires: str
-
-
-@dataclass(frozen=True, slots=True)
 class SignalServer(Command):
     """Record in the audit log that a server was told to reload, restart or stop (`to`).
 
@@ -657,18 +626,6 @@ class RemoveAdministrator(Command):
     SINCE: ClassVar[int] = 3
 
     name: str
-
-
-@dataclass(frozen=True, slots=True)
-class ForgetTtl(Command):
-    """Finish shortening the checkout TTL, once no client relies on the old, longer value.
-
-    `index` is the log index at which the TTL was changed.
-    """
-
-    SINCE: ClassVar[int] = 3
-
-    index: int
 
 
 @dataclass(frozen=True, slots=True)

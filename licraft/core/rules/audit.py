@@ -26,12 +26,12 @@ from licraft.core.log.commands import (
     RemoveAuthorization,
     RestorePool,
     SetClock,
-    SetPool,
     SignalServer,
     SyncLdapGroups,
 )
 from licraft.core.log.events import Event
 from licraft.core.log.named_user_commands import AssignUser, RemoveUser
+from licraft.core.log.settings_commands import SetPool
 from licraft.core.log.site_commands import JoinParent
 from licraft.core.pool.audit import MAX_RECENT_RECORDS, AuditRecord, AuditTail
 from licraft.core.pool.policy import PolicyFile

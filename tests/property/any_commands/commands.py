@@ -21,6 +21,7 @@ from licraft.core.log import commands as site
 from licraft.core.log.claim_commands import RekeyClaim, RenameClaim
 from licraft.core.log.ldap_commands import SetLdapLogin
 from licraft.core.log.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
+from licraft.core.log.settings_commands import ForgetTtl, SetOldCa, SetPool
 from licraft.core.pool.ldap_groups import LdapGroupStatus, LdapLogin, LdapSync
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState, ServerState
@@ -425,7 +426,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     site.RestorePart: lambda s: site.RestorePart(
         s.state.restore_index, s.state.restore_parts - 1, s.one_of(s.saved, PoolState())
     ),
-    site.SetPool: lambda s: site.SetPool(
+    SetPool: lambda s: SetPool(
         s.one_of(None, 1.0, 20.0, 600.0),
         s.one_of(None, s.new),
         s.one_of((), ((s.one_of("", "cad"), s.one_of("", s.new)),)),
@@ -444,8 +445,8 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     RecordFirstUse: lambda s: RecordFirstUse(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
     TakePlaces: lambda s: TakePlaces((_place(s),)),
     RemoveUser: lambda s: RemoveUser(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
-    site.SetOldCa: lambda s: site.SetOldCa(s.one_of("", "2027-01-18", "2027-02-30", "soon")),
-    site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
+    SetOldCa: lambda s: SetOldCa(s.one_of("", "2027-01-18", "2027-02-30", "soon")),
+    ForgetTtl: lambda s: ForgetTtl(s.state.ttl_index),
     site.NoteTrouble: lambda s: site.NoteTrouble(
         s.server.name,
         ((s.one_of("a", "b"), f"trouble {s.new}"),) if s.often else (),

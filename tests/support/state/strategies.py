@@ -33,7 +33,6 @@ from licraft.core.log.commands import (
     ExtendKept,
     FailLdapSync,
     ForgetMoves,
-    ForgetTtl,
     FormPool,
     HandOver,
     InstallLicense,
@@ -68,8 +67,6 @@ from licraft.core.log.commands import (
     SetBorrowing,
     SetClock,
     SetDistribution,
-    SetOldCa,
-    SetPool,
     SetPublicUrl,
     SetWitness,
     SignalServer,
@@ -80,6 +77,7 @@ from licraft.core.log.commands import (
 )
 from licraft.core.log.ldap_commands import SetLdapLogin
 from licraft.core.log.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
+from licraft.core.log.settings_commands import ForgetTtl, SetOldCa, SetPool
 from licraft.core.log.site_commands import AcceptLease
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState

@@ -3,19 +3,15 @@ command.
 """
 
 from dataclasses import is_dataclass
+from importlib import import_module
+from pkgutil import iter_modules
 from typing import get_type_hints
 
 import pytest
 from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
 
+from licraft.core import log
 from licraft.core.command_outcomes import NO_EFFECT, STALE, CommandEffect, CommandOutcome
-from licraft.core.log import (
-    claim_commands,
-    commands,
-    ldap_commands,
-    named_user_commands,
-    site_commands,
-)
 from licraft.core.log.commands import Audited, Borrow, Command, LogEntry, Release
 from licraft.core.rules import RULES
 from licraft.core.seats.borrow_types import BorrowReason, LendLevel
@@ -28,7 +24,9 @@ THIRDS = {ALPHA: 10, BETA: 10, GAMMA: 10}
 def test_every_command_has_a_rule():
     found = [
         kind
-        for module in (claim_commands, commands, ldap_commands, named_user_commands, site_commands)
+        for module in (
+            import_module(each.name) for each in iter_modules(log.__path__, "licraft.core.log.")
+        )
         for kind in vars(module).values()
         if isinstance(kind, type) and issubclass(kind, Command) and is_dataclass(kind)
     ]

@@ -5,6 +5,7 @@ from support.state.pools import ALPHA, BETA, CAD, GAMMA, licensed
 
 from licraft.core.log import commands as c
 from licraft.core.log import commands as s
+from licraft.core.log.settings_commands import SetPool
 from licraft.schema.audit import AuditValue, parse_audit_change
 
 
@@ -37,7 +38,7 @@ def recorded(command, who="admin 3f2a91bc (ann@ws12)"):
         (c.RemoveAuthorization("x" * 500, "2 of cad, ann"), "remove_authorization", {}),
         (s.SignalServer(BETA, "stop"), "signal_server", {"server": BETA, "signal": "stop"}),
         (s.RemoveAdministrator("uwe k"), "remove_administrator", {"name": "uwe k"}),
-        (s.SetPool(ttl_s=90.0, shown_as="Acme"), "set_pool", {"settings": "ttl_s,shown_as"}),
+        (SetPool(ttl_s=90.0, shown_as="Acme"), "set_pool", {"settings": "ttl_s,shown_as"}),
     ],
 )
 def test_a_command_has_its_action_and_parameters(command, action, params):
@@ -60,7 +61,7 @@ def test_the_requester_is_named_without_the_fingerprint(who, user, role):
 
 
 def test_a_setting_keeps_its_commas():
-    change = recorded(s.SetPool(ttl_s=90.0, shown_as="Acme, Inc"))
+    change = recorded(SetPool(ttl_s=90.0, shown_as="Acme, Inc"))
     assert change.after == [AuditValue("ttl", "90"), AuditValue("shown_as", "Acme, Inc")]
     assert change.before[1] == AuditValue("shown_as", "")
 

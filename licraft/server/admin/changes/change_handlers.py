@@ -34,9 +34,8 @@ from licraft.core.log.commands import (
     SetBorrowing,
     SetClock,
     SetDistribution,
-    SetOldCa,
-    SetPool,
 )
+from licraft.core.log.settings_commands import SetOldCa, SetPool
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
 from licraft.core.seat_distribution import format_distribution, parse_distribution

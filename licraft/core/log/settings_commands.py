@@ -1,0 +1,51 @@
+"""The Raft log commands that change pool-wide settings. The rules of `commands` apply."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+from licraft.core.log.commands import Command
+
+
+@dataclass(frozen=True, slots=True)
+class SetPool(Command):
+    """Change pool-wide settings.
+
+    A field that is None leaves its setting unchanged. An empty string in `contacts` removes that
+    contact.
+    """
+
+    SINCE: ClassVar[int] = 3
+
+    ttl_s: float | None = None
+    shown_as: str | None = None
+    contacts: tuple[tuple[str, str], ...] = ()
+    public: bool | None = None
+    public_names: bool | None = None
+    muted: tuple[str, ...] | None = None
+    mail_to: tuple[str, ...] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetTtl(Command):
+    """Finish shortening the checkout TTL, once no client relies on the old, longer value.
+
+    `index` is the log index at which the TTL was changed.
+    """
+
+    SINCE: ClassVar[int] = 3
+
+    index: int
+
+
+@dataclass(frozen=True, slots=True)
+class SetOldCa(Command):
+    """Record the expiration date of a replaced CA certificate that clients may still use.
+
+    An empty string clears the date.
+    """
+
+    SINCE: ClassVar[int] = 4
+
+    expires: str
