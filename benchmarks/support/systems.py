@@ -109,11 +109,11 @@ class ServerProcess:
         """The process ID, or 0 if the process has not been started."""
         return self._process.pid if self._process is not None else 0
 
-    def start(self) -> None:
-        """Start the process; its output is appended to the log."""
+    def start(self, prefix: Sequence[str] = ()) -> None:
+        """Start the process, through the command `prefix` if given; its output goes to the log."""
         with self._log.open("ab") as output:
             self._process = subprocess.Popen(
-                self._command,
+                [*prefix, *self._command],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,

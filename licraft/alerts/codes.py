@@ -109,7 +109,7 @@ CODES: dict[str, AlertType] = {
         local=True,
         messages=("is recovering from an unclean shutdown",),
         description="The server restarted after an unclean shutdown, such as a power failure. It "
-        "resumes granting seats after the time shown. No action is needed.",
+        "keeps the seats that may still be in use until the time shown. No action is needed.",
     ),
     "server_draining": AlertType(
         "servers",

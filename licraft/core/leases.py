@@ -35,12 +35,9 @@ def checkout_expiry_time(heard_s: float, ttl_s: float, drift: float) -> float:
     return heard_s + ttl_s * (1 + drift)
 
 
-def ledger_recovery_end(started_s: float, ttl_s: float, drift: float) -> float:
-    """Return when a server that has lost its checkout ledger may resume granting seats.
-
-    By then, all the checkouts that it granted earlier and no longer knows have expired.
-    """
-    return started_s + ttl_s * (1 + drift)
+def ledger_recovery_end(renewed_s: float, ttl_s: float, drift: float) -> float:
+    """Return when the checkouts in a lost ledger expire, if none was renewed after `renewed_s`."""
+    return renewed_s + ttl_s * (1 + drift)
 
 
 def previous_ttl_end_time(

@@ -42,7 +42,7 @@ class SeatCounts:
     reserved: int = 0
     """The unused seats that the policy reserves."""
     held_for_down: int = 0
-    """Further unused seats that are held for the clients of down servers."""
+    """Further unused seats that are held for the clients of down or recovering servers."""
     held_for_queue: int = 0
     """Further unused seats that go to waiting requests first."""
     places: int | None = None

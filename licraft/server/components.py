@@ -53,6 +53,7 @@ from licraft.server.checkout.ending.checkin import CheckinProcessor
 from licraft.server.checkout.ending.site_excess import ExcessTerminator
 from licraft.server.checkout.ending.termination import CheckoutTerminator
 from licraft.server.checkout.failover import FailoverHandler
+from licraft.server.checkout.former_holders import FormerHolders
 from licraft.server.checkout.heartbeat import HeartbeatCheckinHandler
 from licraft.server.checkout.heartbeat_forwarding import HeartbeatForwarder
 from licraft.server.checkout.license_proofs import ProofIssuer
@@ -86,6 +87,7 @@ from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.lender import Lender
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.tombstones import Tombstones
+from licraft.server.seats.usage_ceilings import UsageCeilings
 from licraft.server.seats.waiters import Waiter
 from licraft.server.sites.messages import LeaseRequest, ResultRequest, UploadRequest, WatchRequest
 from licraft.server.sites.parent.availability import RemoteSeatEstimator, TakenSeatCounter
@@ -140,6 +142,7 @@ class SeatComponents:
             name, replicated, lease.may_grant, clock, self.ledger_file, events, tombstones
         )
         grants.wait_queue.tick_s = context.config.tick_s
+        self.ceilings = UsageCeilings(context, grants)
         self.lender = Lender(context, grants)
         # Seats that are checked in may be owed to another server.
         grants.release_owed_seats = self.lender.release_owed_seats
@@ -287,6 +290,7 @@ class ClientComponents:
             heartbeat_checkin.checkin,
             seat_modes.sharing,
         )
+        self.former_holders = FormerHolders(context, lease, grants, mover, seat_modes.sharing)
         self.checkouts = checkouts = CheckoutHandler(
             replicated,
             admission,
@@ -302,6 +306,7 @@ class ClientComponents:
             quota_claimer.claim_cache,
             direct_claims,
             license_manager,
+            self.former_holders,
         )
         self.referrals = ParentReferrals(responses, policy_evaluator, license_manager, denials)
         self.multi_feature = MultiFeatureHandler(

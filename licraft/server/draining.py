@@ -89,12 +89,7 @@ class ServerDrainer:
         lease = self._lease
         if lease.is_witness and not any(map(self._may_have_checkout, tokens)):
             return self._responses.draining_error()
-        if (
-            lease.stopping
-            or not lease.is_valid()
-            or lease.recovery_remaining_s()
-            or not lease.can_any_peer_grant()
-        ):
+        if lease.stopping or not lease.is_valid() or not lease.can_any_peer_grant():
             return None
         oldest_s = max(self._context.now() - self._grants.state.ttl_s / 2, lease.valid_since_s)
         for token in tokens:

@@ -120,19 +120,12 @@ class LicenseServer:
         self._public_url = PublicUrlPublisher(context)
         self.read_barrier = ReadBarrier(context)
         self._pool_time = PoolTimeEstimator(context)
-        self.lease = lease = ServerLease(context, self._pool_time)
-        self._lease_renewer = LeaseRenewer(
-            context,
-            lease,
-            self._seats_in_use,
-            lambda: wait_counts_by_feature(self.grants.wait_queue),
-            lambda: self.grants.ledger.list_product_use(self.state.pool_held),
-            lambda: dict(+self.clients.seat_modes.lingering.counts),
-        )
+        boot = boot_id() if boot is None else boot
+        self.lease = lease = ServerLease(context, self._pool_time, boot)
+        self._lease_renewer = LeaseRenewer(context, lease, self._build_lease_renewal)
 
         self.activity = activity = EventComponents(context)
         self.events = events = activity.events
-        boot = boot_id() if boot is None else boot
         self.seats = seats = SeatComponents(context, lease, events, boot)
         self.grants = grants = seats.grants
         self.license_manager = license_manager = LicenseManager(context)
@@ -220,8 +213,9 @@ class LicenseServer:
             self.scheduler,
         )
         incarnation = StatusTransitionHandler(
-            context, self.lease, grants, lender, mover, change_events
+            context, self.lease, grants, lender, mover, self.seats.ceilings, change_events
         )
+        former_holders = self.clients.former_holders
 
         # These callbacks run in this order, after a committed entry has changed the state.
         replicated.on_applied = [
@@ -260,6 +254,12 @@ class LicenseServer:
                     SiteChanged: self.sites.on_site_changed,
                     ServeFirst: lambda event: grants.wait_queue.move_to_front(event.id),
                     PreferLeader: lambda event: leader.transfer_leadership(event.server),
+                }
+            ),
+            dispatch_by_event_type(
+                {
+                    Claim: former_holders.on_handover_requested,
+                    BorrowOpened: former_holders.on_borrow_opened,
                 }
             ),
             change_events.on_entry_applied,
@@ -310,6 +310,8 @@ class LicenseServer:
         """Flush new and ended checkouts to the ledger file. Call this before sending responses."""
         try:
             self.seats.ledger_file.flush()
+            if self.grants.new_peaks:
+                self.seats.ceilings.cover_new_peaks()
         except DataError as error:
             self.on_fatal(error)
         if self.scheduler.is_idle and self.events.has_backlog:
@@ -333,14 +335,16 @@ class LicenseServer:
         if has_lease:
             self.grants.wait_queue.timeline.record_sample(self.clock.now(), self.state)
             self._public_url.tick()
-        self._has_expiry_backlog = self.grants.expire_checkouts()
+            self.seats.ceilings.tick(slow_disk=self.lease.health_monitor.slow_disk)
+        self._free_expired_seats()
         if lapsed := self.sites.leased_seats.pop_lapsed_features():
             self.grants.expire_with_lease(lapsed)
         self.flush_ledger()
         self.clients.acquirer.tick()
         self.seats.borrower.tick()
-        if self.lease.may_return_seats():
+        if has_lease:
             self.clients.quota_claimer.tick()
+        if has_lease and not self.grants.is_recovering:
             self.clients.place_backfill.tick()
             self.clients.proof_issuer.recount_if_license_changed()
         self.clients.seat_modes.tick(drains=self.lease.draining)
@@ -387,8 +391,17 @@ class LicenseServer:
         due_s = self.clock.now() + self.config.tick_s
         while self._has_expiry_backlog and self.clock.now() < due_s:
             await asyncio.sleep(0)  # Yield so that requests are not delayed.
-            self._has_expiry_backlog = self.grants.expire_checkouts()
+            self._free_expired_seats()
             self.flush_ledger()
+
+    def _free_expired_seats(self) -> None:
+        """Free a batch of expired checkouts, and the seats of a lost ledger once all expired."""
+        if self.clients.former_holders.are_awaited():
+            self._has_expiry_backlog = False
+            return
+        if self.grants.is_recovering and not self.lease.recovery_remaining_s():
+            self.grants.end_recovery()
+        self._has_expiry_backlog = self.grants.expire_checkouts()
 
     def on_engine_status_changed(self) -> None:
         """React to a change of leader or connectivity in the Raft engine."""
@@ -441,9 +454,15 @@ class LicenseServer:
         if self.grants.wait_queue.has_waiter_in_group(event.group):
             self.grants.wait_queue.reevaluate_seat_groups(event.group)
 
-    def _seats_in_use(self) -> dict[str, int]:
-        """Return the number of seats in use by feature, omitting features with none."""
-        return {feature: count for feature, count in self.grants.ledger.in_use.items() if count}
+    def _build_lease_renewal(self) -> RenewLease:
+        grants = self.grants
+        return self.lease.build_renewal(
+            {feature: count for feature, count in grants.ledger.in_use.items() if count},
+            wait_counts_by_feature(grants.wait_queue),
+            grants.ledger.list_product_use(self.state.pool_held),
+            dict(+self.clients.seat_modes.lingering.counts),
+            dict(grants.unconfirmed),
+        )
 
     def _check_out_at_site(
         self, request: CheckoutRequest

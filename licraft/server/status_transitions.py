@@ -20,6 +20,7 @@ from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.lender import Lender
+from licraft.server.seats.usage_ceilings import UsageCeilings
 from licraft.server.state_change_events import ChangeEventEmitter
 from licraft.system.server_process_names import parse_machine_name
 
@@ -36,6 +37,7 @@ class StatusTransitionHandler:
         grants: GrantManager,
         lender: Lender,
         mover: CheckoutMover,
+        ceilings: UsageCeilings,
         change_events: ChangeEventEmitter,
     ) -> None:
         self._context = context
@@ -43,6 +45,7 @@ class StatusTransitionHandler:
         self._grants = grants
         self._lender = lender
         self._mover = mover
+        self._ceilings = ceilings
         self._change_events = change_events
 
     def on_server_up(self, event: ServerCameUp) -> None:
@@ -57,29 +60,29 @@ class StatusTransitionHandler:
             return
         first = self._lease.incarnation == 0
         saved = self._grants.take_saved_ledger(event.previous)
+        renewed_s = self._lease.last_renewal_s(event)
+        is_ledger_lost = False
         if event.reclaimed:
             # No client relies on the old checkouts anymore, and other servers may have taken the
             # seats.
             self._grants.drop_all_checkouts()
+            self._lease.end_recovery()
+            self._grants.end_recovery()
             saved = None
         elif not first or event.previous == 0:
             saved = None  # The ledger is still in memory, or this server has never granted a seat.
         elif saved is None or not self._mover.is_ledger_complete(saved):
             saved = None
-            self._lease.start_recovery()
-            log.warning(
-                "%s has no complete ledger of its checkouts: it will resume granting seats in "
-                "%.0f s",
-                own_name,
-                self._lease.recovery_remaining_s(),
-            )
+            is_ledger_lost = True
         self._lease.begin_incarnation(event.incarnation)
         self._grants.start_incarnation(
-            event.incarnation, saved, state.servers[own_name].moved_index
+            event.incarnation, saved, state.servers[own_name].moved_index, renewed_s
         )
         self._mover.start_incarnation(event.adopted, recalled=saved is not None)
-        if not self._lease.recovery_remaining_s():
-            self._grants.maintain_ledger_file()
+        if is_ledger_lost:
+            self._start_recovery(renewed_s, self._ceilings.load(event.previous))
+        self._ceilings.start_incarnation(event.incarnation)
+        self._grants.maintain_ledger_file()
         log.info(
             "%s is up (start %d) with %d checkouts",
             own_name,
@@ -133,13 +136,23 @@ class StatusTransitionHandler:
             # Either the snapshot hides a new incarnation of this server, and thus whether its seats
             # were reclaimed first, or a checkout moved to or from this server unnoticed.
             self._grants.drop_all_checkouts()
-            self._lease.start_recovery()
             self._mover.restore_job_steps()
+            self._start_recovery(self._context.now(), None)
         if me is None or not known or not me.is_active:
             self._mover.cancel_handovers_from(self._context.name)
             self._end_lease()
         self.on_membership_changed()
         self._serve_waiting_requests()
+
+    def _start_recovery(self, renewed_s: float, ceilings: dict[str, int] | None) -> None:
+        self._lease.start_recovery(renewed_s, has_ceilings=ceilings is not None)
+        self._grants.start_recovery(ceilings)
+        log.warning(
+            "%s has no complete ledger of its checkouts: it keeps %s for %.0f s",
+            self._context.name,
+            "all its seats" if ceilings is None else "the seats that may be in use",
+            self._lease.recovery_remaining_s(),
+        )
 
     def _end_lease(self) -> None:
         self._lease.on_marked_down()

@@ -71,8 +71,6 @@ class Liveness:
             bad_disk = host.disk_s > DISK_S or host.hangs or host.disk.on_step is not None
             if engine is None or restarted or engine.paused or bad_disk:
                 faulty.append(name)
-            if name in pool.running and pool.server(name).lease.recovery_remaining_s():
-                faulty.append(None)  # Its ledger is lost.
         self._faulty_s.update(dict.fromkeys(faulty, pool.now()))
 
     def _healthy(self, for_s: float) -> tuple[str, ...]:

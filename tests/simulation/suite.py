@@ -23,6 +23,8 @@ import click
 
 from simulation.combinations import run as combinations
 from simulation.mutants import all_mutants
+from simulation.outages import plan as outages
+from simulation.outages.run import run_plan as run_outage_plan
 from simulation.run import Outcome, try_plan, try_run
 from simulation.scenarios import SCENARIOS, chosen
 from simulation.shrink import shrink_plan
@@ -54,6 +56,9 @@ def run(seed: int, scenario: str, whole: bool = False, **changes: object) -> Run
     elif scenario == combinations.SCENARIO:
         plan = combinations.make_plan(seed, **changes)
         name, attempt = scenario, partial(try_run, partial(combinations.run_plan, plan))
+    elif scenario == outages.SCENARIO:
+        plan = outages.make_plan(seed, **changes)
+        name, attempt = scenario, partial(try_run, partial(run_outage_plan, plan))
     else:
         name, plan = chosen(seed, scenario, **changes)
         attempt = partial(try_plan, plan)
@@ -108,7 +113,9 @@ class Seeds(click.ParamType):
 @click.option("--minutes", type=float, help="Begin no further seed after so long.")
 @click.option(
     "--scenario",
-    type=click.Choice(sorted([*SCENARIOS, *SITE_SCENARIOS, combinations.SCENARIO])),
+    type=click.Choice(
+        sorted([*SCENARIOS, *SITE_SCENARIOS, combinations.SCENARIO, outages.SCENARIO])
+    ),
     help="For all seeds.",
 )
 @click.option("--jobs", type=int, default=os.cpu_count() or 1, show_default="all processors")

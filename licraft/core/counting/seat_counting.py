@@ -40,13 +40,15 @@ def list_reported_use(state: PoolState, seats: FeatureSeats) -> dict[str, int]:
 def list_down_seats(
     state: PoolState, seats: FeatureSeats, in_use_by_server: Mapping[str, int]
 ) -> dict[str, int]:
-    """Return the seats that each down server may have granted after its last report."""
-    return {
-        name: unused
-        for name, server in state.servers.items()
-        if server.status is ServerStatus.DOWN and not server.reclaimed
-        if (unused := seats.allocations.get(name, 0) - in_use_by_server.get(name, 0)) > 0
-    }
+    """Return the unreported seats that each down or recovering server may have granted."""
+    found = {}
+    for name, server in state.servers.items():
+        unused = seats.allocations.get(name, 0) - in_use_by_server.get(name, 0)
+        if server.status is not ServerStatus.DOWN:
+            unused = min(unused, server.unconfirmed.get(seats.feature, 0))
+        if unused > 0 and not server.reclaimed:
+            found[name] = unused
+    return found
 
 
 def count_seats(

@@ -21,7 +21,7 @@ from licraft.core.licenses.license_terms import SeatsByTerms, TermsLimits
 from licraft.core.pool.alerts import AlertDetails, DeliveryReceipt
 from licraft.core.pool.ldap_groups import LdapSync
 from licraft.core.pool.policy import PolicyFile
-from licraft.core.pool.state import PoolState
+from licraft.core.pool.state import LeaseEnd, PoolState
 from licraft.core.prices import Product, ProductClaim, ProductDemand, ProductUse
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, LendLevel
 from licraft.core.seats.pool_held_seats import CheckoutsToBook, HoldEndReason, HoldLimits
@@ -214,6 +214,8 @@ class RenewLease(Command):
     waiting: dict[str, WaitCounts] = field(default_factory=dict, metadata=added_in_version(4))
     products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(4))
     lingering: dict[str, int] = field(default_factory=dict, metadata=added_in_version(5))
+    unconfirmed: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
+    lease_end: LeaseEnd | None = field(default=None, metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ from licraft.core.log.commands import (
     SetPublicUrl,
     Solicit,
 )
+from licraft.core.pool.state import LeaseEnd
 from licraft.core.prices import Product
 from licraft.core.seats.pool_held_seats import HoldPurpose
 
@@ -49,6 +50,8 @@ class ServerCameUp:
     previous: int
     reclaimed: bool
     adopted: tuple[str, ...]
+    lease_end: LeaseEnd | None = None
+    """The end of its last lease, if none of its checkouts can have been renewed later."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,6 +51,16 @@ class ServerStatus(StrEnum):
     """It is up, but grants no new seats and is handing its seats and clients to its peers."""
 
 
+@dataclass(frozen=True, slots=True)
+class LeaseEnd:
+    """When a server's lease ends on its monotonic clock, which is valid until a reboot."""
+
+    boot: str
+    until_s: int
+    index: int
+    """The log index that the server had applied when it asked for that lease."""
+
+
 @dataclass(slots=True)
 class ServerState:
     """The replicated state of one server in the pool."""
@@ -121,6 +131,12 @@ class ServerState:
     """In a site or a parent pool: the seats that requests at this server are waiting for."""
     lingering: dict[str, int] = field(default_factory=dict, metadata=added_in_version(5))
     """The lingering seats among `in_use`, as last reported."""
+    unconfirmed: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
+    """The seats that it keeps for the checkouts in a lost ledger, as last reported."""
+    lease_end: LeaseEnd | None = field(default=None, metadata=added_in_version(6))
+    """Tells the server's next process for how long its checkouts have not been renewed."""
+    received: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
+    """The total seats of all checkouts that have moved here from other servers, by feature."""
 
     @property
     def next_incarnation(self) -> int:

@@ -15,10 +15,13 @@ from licraft.core.prices import requested_feature
 from licraft.core.rules.leveling import ensure_membership
 from licraft.core.rules.quota import move_claim
 from licraft.core.rules.registry import rule_for
+from licraft.core.rules.server_absence import move_held_seats
 from licraft.core.seats.pool_held_seats import booked_seats_id, job_of_checkout
 
 MAX_MOVE_HISTORY = 100_000
 """The maximum number of moved checkouts that the state remembers for each server."""
+RECEIVED_SINCE = 6
+"""The state version from which `ServerState.received` counts every move."""
 
 
 @rule_for(Claim)
@@ -141,7 +144,9 @@ def _move_checkout(
         return NO_EFFECT
     if product and product.group and not ensure_membership(state, command.id, product, issuer.name):
         return NO_EFFECT  # Its group no longer pays for it.
-    seats.move(issuer.name, server.name, command.count)
+    move_held_seats(state, seats, issuer.name, server.name, command.count)
+    if state.version >= RECEIVED_SINCE:
+        server.received[seats.feature] = server.received.get(seats.feature, 0) + command.count
     if isinstance(command, Adopt) and state.version >= 2:
         # A down server's last usage report still includes the adopted seats.
         issuer.in_use[command.feature] = max(

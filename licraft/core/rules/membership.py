@@ -222,8 +222,9 @@ def _set_drained(
     state.membership += 1
     if server.drained:
         seat_borrowing.close_server_borrows(state, server.name, events)
-        if server.has_reclaimable_seats:
-            seat_borrowing.free_server_seats(state, server.name, events)
+    seat_borrowing.follow_server_absences(state, events)
+    if server.drained and server.has_reclaimable_seats:
+        seat_borrowing.free_server_seats(state, server.name, events)
     events.append(MembersChanged(server.name, server.state_name))
     return DONE
 

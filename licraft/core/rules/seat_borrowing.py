@@ -27,6 +27,7 @@ from licraft.core.log.events import (
     SeatsBorrowed,
 )
 from licraft.core.pool.state import PoolState
+from licraft.core.rules import server_absence
 from licraft.core.rules.registry import rule_for
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import BorrowReason, BorrowSource, LendLevel
@@ -47,7 +48,7 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
     if (
         seats.status is not CodeStatus.VALID
         or seats.excess_seats
-        or not seats.is_borrowing_enabled(command.server)
+        or not seats.may_borrow(command.server)
     ):
         return refused_outcome(DenialCode.NOT_LICENSED)
     want = min(command.want, seats.borrowable_seats(command.server))
@@ -83,6 +84,8 @@ def release_seats(state: PoolState, command: Release, events: list[Event]) -> Co
         return _release_seats_to_borrower(state, seats, command, count, events)
     if command.due:
         count = min(count, seats.max_seats_to_release(command.server))
+    else:  # The server is stopping, draining or leaving.
+        server_absence.begin_absence(state, seats)
     seats.move(command.server, "", count)
     seats.retire_excess_seats(state.reclaimable_servers())
     events.append(AllocationsChanged(seats.feature))
@@ -163,6 +166,26 @@ def distribute_available_seats(state: PoolState, seats: FeatureSeats, events: li
             _fill_borrow_from_available_seats(state, seats, pending, events)
 
 
+def follow_server_absences(state: PoolState, events: list[Event]) -> None:
+    """Relax or restore the borrowing limits, after a server has left or entered service."""
+    is_complete = server_absence.are_all_in_service(state)
+    for seats in state.table.features.values():
+        if not is_complete and seats.limits:
+            server_absence.begin_absence(state, seats)
+        elif is_complete and seats.has_absent_server:
+            server_absence.end_absence(state, seats)
+            rebalance_after_change(state, seats, events)
+
+
+def rebalance_after_change(state: PoolState, seats: FeatureSeats, events: list[Event]) -> None:
+    """Move unused seats after a feature's settings change, and cancel borrows that they forbid."""
+    events.append(AllocationsChanged(seats.feature))
+    for pending in list(seats.pending.values()):
+        if not seats.borrowable_seats(pending.server):
+            close_borrow(seats, pending, events)
+    distribute_available_seats(state, seats, events)
+
+
 def free_server_seats(state: PoolState, server: str, events: list[Event]) -> None:
     """Move all of a server's seats to the free pool, once no client can be using them."""
     for seats in state.table.features.values():
@@ -198,7 +221,9 @@ def _fill_borrow_from_available_seats(
     moved = 0
     for source in ("", *state.reclaimable_servers()):
         if pending.wanted_seats and source != pending.server:
-            count = seats.lendable_seats(source) if source else seats.free
+            count = seats.free
+            if source:
+                count = server_absence.count_reclaimable_seats(state, seats, source)
             kind = BorrowSource.DOWN if source else BorrowSource.FREE
             moved += _transfer_seats_to_borrower(seats, pending, source, count, kind, events)
     return moved

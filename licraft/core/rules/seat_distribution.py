@@ -16,9 +16,9 @@ from licraft.core.command_outcomes import (
     refused_outcome,
 )
 from licraft.core.log.commands import AddAllocations, Redistribute, SetBorrowing, SetDistribution
-from licraft.core.log.events import AllocationsChanged, Event
+from licraft.core.log.events import Event
 from licraft.core.pool.state import PoolState
-from licraft.core.rules import seat_borrowing
+from licraft.core.rules import seat_borrowing, server_absence
 from licraft.core.rules.registry import rule_for
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -44,7 +44,8 @@ def set_distribution(
         return refused_outcome(DenialCode.EXCEEDS_ENTITLEMENT, seats.desired_seats_in_service)
     seats.set_target_distribution(target or None)
     seats.own_target = state.version >= 2
-    return _rebalance_after_change(state, seats, events)
+    seat_borrowing.rebalance_after_change(state, seats, events)
+    return DONE
 
 
 @rule_for(Redistribute)
@@ -53,14 +54,17 @@ def redistribute_seats(
 ) -> CommandOutcome:
     """Move seats back to servers that have fewer than their target.
 
-    Nothing moves unless all voting servers are able to grant seats.
+    Nothing moves unless all voting servers other than witnesses are able to grant seats.
     """
-    if not all(state.servers[name].may_grant for name in state.voters):
+    has_witness = any(state.servers[name].witness for name in state.voters)
+    if has_witness and state.version < server_absence.SINCE:
+        return NO_EFFECT
+    if not server_absence.are_all_in_service(state):
         return NO_EFFECT
     for seats in state.table.features.values():
         if seats.has_server_below_target:
             seats.set_target_distribution(seats.target)
-            _rebalance_after_change(state, seats, events)
+            seat_borrowing.rebalance_after_change(state, seats, events)
     return DONE
 
 
@@ -94,7 +98,8 @@ def reinstate_or_retire_seats(
         if -count > left:
             return refused_outcome(DenialCode.EXCEEDS_ENTITLEMENT, max(0, left))
         seats.schedule_retirement(-count, server)
-    return _rebalance_after_change(state, seats, events)
+    seat_borrowing.rebalance_after_change(state, seats, events)
+    return DONE
 
 
 @rule_for(SetBorrowing)
@@ -120,24 +125,10 @@ def set_borrowing_limits(
     if not has_valid_borrowing_limits(seats):
         seats.limits = before
         return refused_outcome(DenialCode.INVALID_REQUEST)
-    return _rebalance_after_change(state, seats, events)
-
-
-def _rebalance_after_change(
-    state: PoolState, seats: FeatureSeats, events: list[Event]
-) -> CommandOutcome:
-    """Move unused seats immediately after an administrator changes a feature's settings."""
-    events.append(AllocationsChanged(seats.feature))
-    _close_borrows_at_limit(seats, events)
-    seat_borrowing.distribute_available_seats(state, seats, events)
+    if not server_absence.are_all_in_service(state):
+        server_absence.begin_absence(state, seats)
+    seat_borrowing.rebalance_after_change(state, seats, events)
     return DONE
-
-
-def _close_borrows_at_limit(seats: FeatureSeats, events: list[Event]) -> None:
-    """Cancel the borrow requests of servers whose limits allow no more borrowed seats."""
-    for pending in list(seats.pending.values()):
-        if not seats.borrowable_seats(pending.server):
-            seat_borrowing.close_borrow(seats, pending, events)
 
 
 def has_valid_borrowing_limits(seats: FeatureSeats) -> bool:

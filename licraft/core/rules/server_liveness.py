@@ -38,6 +38,9 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
         return NO_EFFECT
     if command.knows < state.version:
         return STALE  # It cannot read the pool's state version.
+    lease_end = server.lease_end
+    if lease_end is not None and lease_end.index < server.moved_index:
+        lease_end = None  # Another server may have renewed a checkout, and then moved it here.
     events.append(
         ServerCameUp(
             server.name,
@@ -46,6 +49,7 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
             server.incarnation,
             server.reclaimed,
             checkout_moves.checkouts_adopted_from(server),
+            lease_end,
         )
     )
     server.incarnation = command.incarnation
@@ -63,6 +67,8 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     server.demand = ()
     server.products, server.lingering = (), {}
     server.reclaimed = False
+    server.unconfirmed = {}
+    server.lease_end = None
     for other in state.servers.values():  # Their last reports may be from before an outage.
         other.raw_wall_s = command.real_s if other is server else 0
     state.membership += 1
@@ -70,6 +76,7 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     if state.version != before and state.license.sequence:
         # A newer version may interpret the license differently.
         licenses.sync_seats_with_license(state, events)
+    seat_borrowing.follow_server_absences(state, events)
     return DONE
 
 
@@ -90,6 +97,9 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> C
     server.in_use, server.products = dict(command.in_use), command.products
     server.waiting = dict(command.waiting)
     server.lingering = dict(command.lingering) if state.version >= 5 else {}
+    if state.version >= 6:
+        server.unconfirmed = dict(command.unconfirmed)
+        server.lease_end = command.lease_end
     server.wall_s = command.wall_s
     server.raw_wall_s = command.real_s
     server.slow_disk = command.slow_disk
@@ -117,6 +127,7 @@ def mark_server_down(state: PoolState, command: ServerDown, events: list[Event])
     state.membership += 1
     events.append(command)
     seat_borrowing.close_server_borrows(state, server.name, events)
+    seat_borrowing.follow_server_absences(state, events)
     return DONE
 
 
@@ -132,6 +143,7 @@ def reclaim_server_seats(state: PoolState, command: Reclaim, events: list[Event]
     if server.status is not ServerStatus.DOWN:
         return NO_EFFECT
     server.reclaimed = True
+    server.unconfirmed = {}
     server.in_use, server.products, server.lingering = {}, (), {}
     if state.version >= admission.SINCE:  # Bookings get their steps' license terms back first.
         bookings.reclaim_job_step_seats(state, server.name)

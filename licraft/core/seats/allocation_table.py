@@ -129,6 +129,10 @@ class FeatureSeats:
     """
     withheld: int = field(default=0, metadata=added_in_version(4))
     """Seats that stay out of service after a restore, because sites may have leased them."""
+    has_absent_server: bool = field(default=False, metadata=added_in_version(6))
+    """Whether limits are relaxed, as a server is out of service (`core.rules.server_absence`)."""
+    shares: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
+    """The allocations before the last such absence. They stand in for a missing `target`."""
 
     @property
     def is_ending_unlimited(self) -> bool:
@@ -362,10 +366,17 @@ class FeatureSeats:
     def set_target_distribution(self, target: dict[str, int] | None) -> None:
         """Set the target distribution. Servers must release the seats that exceed their target."""
         self.target = target
-        self.changing = target is not None
+        self.changing = False
         self.above_target = {}
-        for server in self.allocations if self.changing else ():
-            self._set_seats_above_target(server, self.allocations[server])
+        if target is not None:
+            self.start_rebalancing()
+
+    def start_rebalancing(self) -> None:
+        """Have every server release the seats that exceed its target."""
+        self.changing = True
+        self.above_target = {}
+        for server, count in self.allocations.items():
+            self._set_seats_above_target(server, count)
 
     @property
     def has_server_below_target(self) -> bool:
@@ -386,9 +397,8 @@ class FeatureSeats:
             if count := self.above_target.get(name, 0):
                 self.move(name, "", count)
                 moved += count
-        target = self.target or {}
         for name in servers if self.changing else ():
-            missing = target.get(name, 0) - self._non_retiring_seats(name)
+            missing = self._target_of(name) - self._non_retiring_seats(name)
             if (count := min(self.free, missing)) > 0:
                 self.move("", name, count)
                 moved += count
@@ -429,6 +439,16 @@ class FeatureSeats:
         """Return whether `server` may borrow and lend seats of this feature."""
         return self.borrowing_limits_at(server).enabled is not False
 
+    def may_borrow(self, server: str) -> bool:
+        """Return whether `server` may borrow now, if only to stand in for an absent server."""
+        return self.has_absent_server or self.is_borrowing_enabled(server)
+
+    @property
+    def has_lending_limits(self) -> bool:
+        """Whether any server has a floor, or has borrowing switched off."""
+        limits = map(self.borrowing_limits_at, self.limits)
+        return any(each.floor or each.enabled is False for each in limits)
+
     def borrowing_threshold_at(self, server: str, server_threshold: float) -> float:
         """Return the fraction of its seats in use above which `server` borrows more seats.
 
@@ -441,18 +461,18 @@ class FeatureSeats:
 
     def borrowable_seats(self, server: str) -> int:
         """Return how many more seats `server` may borrow within its maximum allocation (cap)."""
-        if not self.is_borrowing_enabled(server):
+        if not self.may_borrow(server):
             return 0
         cap = self.borrowing_limits_at(server).cap
         return MAX_SEATS if cap is None else max(0, cap - self.allocations.get(server, 0))
 
     def lendable_seats(self, server: str) -> int:
         """Return how many seats `server` may lend and keep its minimum allocation (floor)."""
-        if not self.is_borrowing_enabled(server):
+        if not self.may_borrow(server):
             return 0
-        return max(
-            0, self.allocations.get(server, 0) - (self.borrowing_limits_at(server).floor or 0)
-        )
+        limits = self.borrowing_limits_at(server)
+        share = self._target_of(server) if limits.enabled is False else 0
+        return max(0, self.allocations.get(server, 0) - max(share, limits.floor or 0))
 
     def _seats_at(self, location: str) -> int:
         return self.allocations.get(location, 0) if location else self.free
@@ -467,9 +487,11 @@ class FeatureSeats:
         """Return a server's allocated seats, minus those due to be taken out of service."""
         return self.allocations.get(server, 0) - self.retiring.get(server, 0)
 
+    def _target_of(self, server: str) -> int:
+        return (self.shares if self.target is None else self.target).get(server, 0)
+
     def _seats_above_target(self, server: str) -> int:
-        target = self.target or {}
-        return max(0, self._non_retiring_seats(server) - target.get(server, 0))
+        return max(0, self._non_retiring_seats(server) - self._target_of(server))
 
     def _adjust_retiring_seats(self, server: str, count: int) -> None:
         """Change by `count` the number of seats at `server` that are due to leave service."""

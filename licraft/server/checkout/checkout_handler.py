@@ -21,6 +21,7 @@ from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.alternatives import AlternativeAcquirer, Choices
 from licraft.server.checkout.acquisition.direct_claims import DirectClaims
+from licraft.server.checkout.former_holders import FormerHolders
 from licraft.server.checkout.heartbeat import CheckinResult
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.acquire_request import (
@@ -80,7 +81,9 @@ class CheckoutHandler:
         claim_cache: ClaimCache,
         direct_claims: DirectClaims,
         license_manager: LicenseManager,
+        former_holders: FormerHolders,
     ) -> None:
+        self._former_holders = former_holders
         self._license_manager = license_manager
         self._alternative_acquirer = AlternativeAcquirer(grants, admission, acquirer)
         self.describe_holders: Callable[[SeatRequest], Awaitable[str]] | None = None
@@ -254,7 +257,11 @@ class CheckoutHandler:
     ) -> AdmissionOptions:
         if not instead_of:
             return AdmissionOptions(may_share=False, code_filter=code_filter)
-        return AdmissionOptions(instead_of, True, self._token_covers_request(request, instead_of))
+        return AdmissionOptions(
+            instead_of,
+            is_reacquiring=self._token_covers_request(request, instead_of),
+            is_former_holder=self._former_holders.recognize(request, instead_of) is not None,
+        )
 
     def _prepare_immediate_grant(
         self, id: str, request: SeatRequest, plan: GrantPlan, options: AdmissionOptions
@@ -293,10 +300,7 @@ class CheckoutHandler:
     def _token_covers_request(self, request: CheckoutRequest, token: str) -> bool:
         """Return whether `token` is for a live or lost checkout that covers the requested seats."""
         fields = self._grants.token_issuer.verify(token)
-        if fields is None or request.alternatives:
-            return False
-        feature, count = fields.requested
-        if feature != request.feature or count < request.count:
+        if fields is None or not fields.covers(request):
             return False
         return self._seat_modes.sharing.is_held_or_lost(fields)
 
@@ -327,6 +331,7 @@ class CheckoutHandler:
 
     async def _replace_checkout(self, request: CheckoutRequest, token: str) -> CheckoutResult:
         """Grant the request and, if that succeeds, check in the checkout identified by `token`."""
+        token = await self._former_holders.fetch_checkout(request, token)
         alone = msgspec.structs.replace(request, instead_of=UNSET)
         result = self._checkout_once(alone, instead_of=token, is_proved=True)
         status, response = result if isinstance(result, tuple) else await result

@@ -148,9 +148,8 @@ class FailoverHandler:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_AUTHORIZED)
         if self._grants.ledger.is_being_handed_over(fields.id):
             return self._build_pending_result(fields)
-        recovers = self._lease.recovery_remaining_s() and not self._grants.has_moved_away(fields.id)
         owner = self._owning_peer(fields)
-        if owner is not None and owner.is_active and not recovers:
+        if owner is not None and owner.is_active:
             return self._request_handover(fields, heartbeat.nonce, owner.name, waited_s)
         if self._sharing.end_state(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
@@ -158,7 +157,7 @@ class FailoverHandler:
             if self._job_steps.may_reacquire(fields):
                 return self._reacquire_job_step_seats(fields)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
-        if recovers:
+        if self._lease.recovery_remaining_s() and self._locate_checkout(fields) == self._server:
             return self._restore_from_token(fields, token, confirm)
         if owner is not None and _can_adopt_from(owner) and self._is_paid_for(fields, owner.name):
             if confirm.get(fields.id) != owner.down_index:
@@ -294,16 +293,15 @@ class FailoverHandler:
         its seats may have gone to another client. The server therefore first asks the client to
         confirm that the checkout is still valid.
         """
-        queue = self._grants.queue(fields.feature)
-        here = self._locate_checkout(fields) == self._server
-        has_seats = fields.count <= self._grants.unused_seats(queue)
-        if not (here and has_seats and self._is_paid_for(fields, self._server)):
+        if not self._is_paid_for(fields, self._server):
             return self._build_pending_result(fields)
         # Identifies this incarnation's recovery in `confirm`. It is negative so that it cannot be
         # mistaken for a log index.
         recovery = -self._grants.incarnation
         if confirm.get(fields.id) != recovery:
             return HeartbeatResult(fields.id, "confirm", down_index=recovery)
+        if not self._grants.confirm_lost_checkout(fields.feature, fields.id, fields.count):
+            return self._build_pending_result(fields)
         # It had moved here, but the client never got the new token.
         if fields.server != self._server:
             known = self._grants.grant(
@@ -323,7 +321,7 @@ class FailoverHandler:
         self, fields: TokenFields, nonce: str
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Convert a heartbeat for a lost checkout into a request for new seats."""
-        if self._grants.has_moved_away(fields.id) or self._lease.recovery_remaining_s():
+        if self._grants.has_moved_away(fields.id) or not self._lease.may_return_seats():
             return self._build_pending_result(fields)
         if self._job_steps.may_reacquire(fields):
             return self._reacquire_job_step_seats(fields)

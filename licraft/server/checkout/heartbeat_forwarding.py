@@ -92,13 +92,14 @@ class HeartbeatForwarder:
 
     def _should_renew(self, token: str) -> bool:
         """Return whether the checkout is here and should stay. It is never forwarded twice."""
-        # A recovering server cannot hand checkouts over, so it keeps them even during a drain.
-        recovers, ledger = bool(self._lease.recovery_remaining_s()), self._grants.ledger
-        if not (recovers or self._lease.may_grant()):
-            return False
+        ledger = self._grants.ledger
+        stays = self._lease.is_valid() and self._lease.is_in_service()
         if ledger.find_by_token(token) is not None:
-            return True
+            return stays
         fields = self._grants.token_issuer.verify(token)
         if fields is None or locate_checkout(self._context.state, fields) != self._context.name:
             return False
-        return recovers or find_client_checkout(ledger, fields.id, fields.client) is not None
+        if find_client_checkout(ledger, fields.id, fields.client) is not None:
+            return stays
+        # A checkout from a lost ledger must be confirmed here before it can move, even in a drain.
+        return bool(self._lease.recovery_remaining_s())

@@ -13,8 +13,6 @@ from collections.abc import Callable
 import msgspec
 
 from licraft.core.log.commands import RenewLease
-from licraft.core.prices import ProductUse
-from licraft.core.seats.wait_queue import WaitCounts
 from licraft.replication.engine import EngineStatus
 from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
 from licraft.server.consensus.server_lease import ServerLease
@@ -39,25 +37,11 @@ class LeaseRenewer:
     """Renews this server's lease and, while this server is the leader, the leases of its peers."""
 
     def __init__(
-        self,
-        context: ServerContext,
-        lease: ServerLease,
-        in_use: Callable[[], dict[str, int]],
-        waiting: Callable[[], dict[str, WaitCounts]],
-        products: Callable[[], tuple[ProductUse, ...]],
-        lingering: Callable[[], dict[str, int]],
+        self, context: ServerContext, lease: ServerLease, build_renewal: Callable[[], RenewLease]
     ) -> None:
-        """Create the lease renewer.
-
-        The callbacks return what each renewal reports: the seats in use, the waiting requests, the
-        use of products and the lingering seats.
-        """
         self._context = context
         self._lease = lease
-        self._in_use = in_use
-        self._waiting = waiting
-        self._products = products
-        self._lingering = lingering
+        self._build_renewal = build_renewal
         self._leads = False
         context.peers.register(RENEWAL_RPC, lambda *_: self.handle_renewal_request())
 
@@ -82,11 +66,6 @@ class LeaseRenewer:
         If this server responds without a renewal, the leader does not renew its lease.
         """
         return self._build_renewal() if self._lease.should_renew() else None
-
-    def _build_renewal(self) -> RenewLease:
-        return self._lease.build_renewal(
-            self._in_use(), self._waiting(), self._products(), self._lingering()
-        )
 
     async def _renew_leases(self, status: EngineStatus) -> None:
         third_s = self._lease.state.lease_s / 3

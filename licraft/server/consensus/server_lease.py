@@ -2,20 +2,21 @@
 
 A server may serve only while it holds a valid lease. It enters service by committing `ServerUp`,
 which numbers its new period of service (its incarnation). If it may have lost checkouts from an
-earlier incarnation, it enters recovery: it grants no seats until every client's lost checkout must
-have expired.
+earlier incarnation, it enters recovery: it grants none of the seats that those checkouts may hold
+until they must have expired.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import secrets
 
 from licraft.core import state_version
 from licraft.core.leases import lease_expiry_time, ledger_recovery_end
 from licraft.core.log.commands import FormPool, Member, RenewLease, ServerUp
 from licraft.core.log.events import ServerCameUp
-from licraft.core.pool.state import PoolState, ServerState, ServerStatus
+from licraft.core.pool.state import LeaseEnd, PoolState, ServerState, ServerStatus
 from licraft.core.prices import ProductUse
 from licraft.core.seats.wait_queue import WaitCounts
 from licraft.errors import DataError, InvariantBroken
@@ -78,7 +79,8 @@ class LeaseExpiry:
 class ServerLease:
     """This server's lease and lifecycle state, which decide if it may renew and grant seats."""
 
-    def __init__(self, context: ServerContext, pool_time: PoolTimeEstimator) -> None:
+    def __init__(self, context: ServerContext, pool_time: PoolTimeEstimator, boot: str) -> None:
+        self._boot = boot
         self._config = context.config
         self._replicated = context.replicated
         self._engine = context.engine
@@ -92,6 +94,11 @@ class ServerLease:
         # Distinguishes this process's `ServerUp` from that of an earlier process.
         self._nonce = secrets.token_hex(8)
         self._recovering_until_s = _NEVER
+        self._closed_until_s = _NEVER
+        # The end of the latest lease, and when service last resumed after a restart or an outage.
+        self._served_until_s = _NEVER
+        self.resumed_s = _NEVER
+        self.resumed_index = 0
         self.incarnation = 0
         self.is_up = False
         self.stopping = False
@@ -129,16 +136,19 @@ class ServerLease:
 
     def may_grant(self) -> bool:
         """Return whether this server may grant seats to clients or lend them to other servers."""
-        closed = self.stopping or self.leaving or self.draining
-        return not closed and self.may_return_seats()
+        return self.is_in_service() and self.may_return_seats()
+
+    def is_in_service(self) -> bool:
+        """Return False if this server is stopping, leaving the pool or being drained."""
+        return not (self.stopping or self.leaving or self.draining)
 
     def may_return_seats(self) -> bool:
         """Return whether this server may give its unused seats back to the pool.
 
-        It may if its lease is valid and it is not recovering from the loss of its checkout ledger.
+        It may if its lease is valid and it knows which of its seats are certainly unused.
         """
         now = self._now()
-        return self._lease.is_valid(now) and now >= self._recovering_until_s
+        return self._lease.is_valid(now) and now >= self._closed_until_s
 
     def can_any_peer_grant(self) -> bool:
         """Return whether any other server in the pool may grant seats."""
@@ -181,7 +191,7 @@ class ServerLease:
             return "no_quorum"
         if self.is_witness:
             return "witness"
-        if self.recovery_remaining_s():
+        if self._now() < self._closed_until_s:
             return "recovering"
         return "draining" if self.draining else "serving"
 
@@ -213,6 +223,7 @@ class ServerLease:
         waiting: dict[str, WaitCounts],
         products: tuple[ProductUse, ...],
         lingering: dict[str, int],
+        unconfirmed: dict[str, int],
     ) -> RenewLease:
         """Build the next `RenewLease` command, which also reports usage and waiting requests."""
         now = self._now()
@@ -222,6 +233,7 @@ class ServerLease:
             self._pool_time.wall_s,
             self.health_monitor.slow_disk,
         )
+        until_s = math.ceil(lease_expiry_time(now, self.state.lease_s))
         return RenewLease(
             name,
             self.incarnation,
@@ -233,6 +245,8 @@ class ServerLease:
             waiting,
             products,
             lingering,
+            unconfirmed,
+            LeaseEnd(self._boot, until_s, self.state.index) if self._boot else None,
         )
 
     def on_renewal_committed(self, serial: int) -> None:
@@ -242,6 +256,27 @@ class ServerLease:
             if proposed_s is not None:
                 self.health_monitor.record_round_trip(proposed_s)
             self.valid_since_s = min(self.valid_since_s, self._now())
+            self._record_service()
+
+    def _record_service(self) -> None:
+        """Note whether a new lease ends a restart, or a gap of more than a lease period."""
+        me = self.member
+        if me is None or not self.is_valid():
+            return
+        has_served = me.starts > 1 or self._served_until_s > _NEVER
+        if has_served and self._now() > self._served_until_s + self.state.lease_s:
+            self.resumed_s = self._now()
+            self.resumed_index = self.state.index
+        self._served_until_s = self._lease.until_s
+
+    def last_renewal_s(self, event: ServerCameUp) -> float:
+        """Return the latest time at which an earlier process can have renewed a checkout.
+
+        Only the monotonic clock is trusted, so a reboot hides how long the server was stopped.
+        """
+        if event.lease_end is None or event.lease_end.boot != self._boot:
+            return self._now()
+        return min(self._now(), float(event.lease_end.until_s))
 
     def is_event_about_this_process(self, event: ServerCameUp) -> bool:
         """Return whether a `ServerCameUp` event is about this process rather than an earlier one.
@@ -271,14 +306,20 @@ class ServerLease:
         self.is_up = True
         self.valid_since_s = float("inf")
 
-    def start_recovery(self) -> None:
-        """Stop granting seats because this server may have lost track of some checkouts.
+    def start_recovery(self, renewed_s: float, *, has_ceilings: bool) -> None:
+        """Wait for the expiry of lost checkouts, none of which was renewed after `renewed_s`.
 
-        Granting resumes once no client can still be relying on one of them.
+        Without ceilings (see `usage_ceilings`), this server grants nothing meanwhile.
         """
         self._recovering_until_s = ledger_recovery_end(
-            self._now(), self.state.longest_ttl_s, self.state.drift
+            renewed_s, self.state.longest_ttl_s, self.state.drift
         )
+        if not has_ceilings:
+            self._closed_until_s = self._recovering_until_s
+
+    def end_recovery(self) -> None:
+        """Stop waiting for lost checkouts, because the pool has already waited for them."""
+        self._recovering_until_s = self._closed_until_s = _NEVER
 
     def on_marked_down(self) -> None:
         """Drop the lease because the pool has marked this server as down.

@@ -79,12 +79,22 @@ class ServerAlerts:
         text += f"; unreachable: {missing}" if missing else ""
         return make_alert("quorum_lost", text, own_name, missing=missing)
 
+    def _has_unconfirmed_seats(self) -> bool:
+        me = self._lease.member
+        return bool(me and me.unconfirmed and self._lease.recovery_remaining_s())
+
     def _local_alert_code_and_text(self) -> tuple[str, str]:
         """Return the alert code and the description of this server's state.
 
         The code is "" if no alert applies.
         """
         match self._lease.state_name():
+            case "serving" if self._has_unconfirmed_seats():
+                predicate = (
+                    "is recovering from an unclean shutdown, and keeps the seats that may still be "
+                    f"in use for {self._lease.recovery_remaining_s():.0f} s; no action is needed"
+                )
+                return "server_recovering", predicate
             case "serving":
                 return "", f"holds its lease for another {self._lease.lease_remaining_s():.1f} s"
             case "witness":

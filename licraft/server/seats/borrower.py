@@ -177,6 +177,7 @@ class Borrower:
         in_use = self._grants.ledger.in_use.get(queue.feature, 0)
         before = self._usage_history[0].get(queue.feature, 0) if self._usage_history else in_use
         expected = in_use + queue.wanted + max(0, in_use - before)
+        expected += self._grants.unconfirmed.get(queue.feature, 0)
         short = allocation_shortfall(expected, allocation, self._grants.borrowing_threshold(seats))
         want = max(need, min(short, elsewhere))
         if want <= 0:

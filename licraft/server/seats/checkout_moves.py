@@ -191,8 +191,7 @@ class CheckoutMover:
 
     def on_handover_requested(self, event: Claim) -> None:
         """Hand over the checkout that a peer requests, or report that it is not on this server."""
-        lease = self._lease
-        if event.issuer != self._server or not lease.is_valid() or lease.recovery_remaining_s():
+        if event.issuer != self._server or not self._lease.is_valid():
             return
         ledger = self._grants.ledger
         if ledger.is_being_handed_over(event.id) or not self.may_move():
@@ -200,6 +199,8 @@ class CheckoutMover:
         known = ledger.get(event.id)
         fits = known is not None and (known.feature, known.count) == (event.feature, event.count)
         given = known if fits else None
+        if given is None and self._lease.recovery_remaining_s():
+            return  # It may have been in the lost ledger.
         over = (
             given is None
             and self._grants.tombstones.end_state(event.id, self._server) is EndState.FINAL

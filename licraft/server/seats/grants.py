@@ -8,7 +8,7 @@ order, so a large request is not starved by later, smaller ones.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Mapping
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.leases import checkout_expiry_time
@@ -84,6 +84,16 @@ class GrantManager:
         self.wait_queue = WaitQueue(server, replicated, clock, self.serve_queue)
         self.queues = self.wait_queue.queues
         self.incarnation = 0
+        # The recent peak of the seats in use by feature, and where it has risen since the last
+        # responses were sent (see `UsageCeilings`).
+        self.peaks: dict[str, int] = {}
+        self.new_peaks: set[str] = set()
+        # After the loss of the ledger: the seats by feature, and the quota claims, that checkouts
+        # may hold whose clients have not confirmed them yet.
+        self.is_recovering = False
+        self.unconfirmed: dict[str, int] = {}
+        self.unconfirmed_claims: set[str] = set()
+        self._confirmed: set[str] = set()
         # The ledger reflects all checkout moves up to this log index.
         self.moved_index = 0
         # The changes for the next report to the leader, by checkout id; None marks an ended
@@ -137,7 +147,7 @@ class GrantManager:
             queue.allocation = queue.threshold_seats = 0
             queue.may_owe = False
             return
-        own = seats.allocations.get(self._server, 0)
+        own = max(0, self._usable_allocation(queue.feature))
         had_excess, queue.has_excess = queue.has_excess, bool(seats.excess_seats)
         if had_excess and not queue.has_excess and queue.ready:
             self.wait_queue.pause_for_peers(queue, self._server)
@@ -161,6 +171,9 @@ class GrantManager:
         seats = self.state.table.features.get(feature)
         return seats.allocations.get(self._server, 0) if seats else 0
 
+    def _usable_allocation(self, feature: str) -> int:
+        return self.allocation(feature) - self.unconfirmed.get(feature, 0)
+
     def grantable_seats(self, queue: FeatureQueue) -> int:
         """Return the number of seats that may be granted or lent right now."""
         self.refresh_allocation(queue)
@@ -176,7 +189,7 @@ class GrantManager:
     def unused_seats(self, queue: FeatureQueue) -> int:
         """Return how many allocated seats are neither in use nor held for a request or a peer."""
         in_use = self.ledger.in_use.get(queue.feature, 0)
-        return max(0, self.allocation(queue.feature) - in_use - queue.set_aside)
+        return max(0, self._usable_allocation(queue.feature) - in_use - queue.set_aside)
 
     def lendable_seats(self, feature: str) -> LendableSeats:
         """Report the feature's usage on this server, and how many seats it could lend right now."""
@@ -198,7 +211,7 @@ class GrantManager:
         """
         in_use = self.ledger.in_use.get(queue.feature, 0)
         wanted = queue.wanted + queue.placeholder_seats if queue.wanted else 0
-        return max(0, in_use + queue.set_aside + wanted - self.allocation(queue.feature))
+        return max(0, in_use + queue.set_aside + wanted - self._usable_allocation(queue.feature))
 
     def borrowing_threshold(self, seats: FeatureSeats) -> float:
         """Return the usage level of a feature above which this server borrows more seats."""
@@ -365,6 +378,10 @@ class GrantManager:
                 checkout.leveled_units = claim.count
         self._ledger_file.append_grant(checkout)
         self.ledger.grant(checkout, self._clock.now())
+        in_use = self.ledger.in_use[feature]
+        if in_use > self.peaks.get(feature, 0):
+            self.peaks[feature] = in_use
+            self.new_peaks.add(feature)
         self._queue_change_for_leader(id, checkout)
         return checkout
 
@@ -642,12 +659,16 @@ class GrantManager:
         return saved if self._is_loaded_ledger_complete else None
 
     def start_incarnation(
-        self, incarnation: int, saved_ledger: SavedLedger | None, moved_index: int
+        self,
+        incarnation: int,
+        saved_ledger: SavedLedger | None,
+        moved_index: int,
+        renewed_s: float | None = None,
     ) -> None:
         """Begin a new period of service (incarnation) with the checkouts in `saved_ledger`.
 
-        The ledger file for this period is started later by `maintain_ledger_file`, once the ledger
-        is known to be complete.
+        They count as renewed at `renewed_s`, by default now. The ledger file for this period is
+        started later by `maintain_ledger_file`.
         """
         if not self.incarnation:
             unseen = saved_ledger is None and self._loaded_ledger.moved_index < moved_index
@@ -663,9 +684,59 @@ class GrantManager:
         self.moved_index = moved_index
         self._ledger_file.prepare_for_incarnation(loaded=saved_ledger is not None)
         self._log_retry_timer.due_s = float("-inf")
-        now = self._clock.now()
+        heard_s = self._clock.now() if renewed_s is None else renewed_s
         for checkout in saved_ledger.checkouts if saved_ledger is not None else ():
-            self.ledger.grant(checkout, now)
+            self.ledger.grant(checkout, heard_s)
+        for feature, count in list(self.unconfirmed.items()):  # Peers may have adopted some.
+            self._set_unconfirmed(feature, min(count, self.allocation(feature)))
+
+    def start_recovery(self, ceilings: Mapping[str, int] | None) -> None:
+        """Keep what the checkouts in a lost ledger may hold: by default, all seats."""
+        self.is_recovering = True
+        self._confirmed.clear()
+        claims = self.state.quotas.claims
+        self.unconfirmed_claims = {
+            id
+            for id, claim in claims.items()
+            if self._server in claim.servers and self.ledger.get(id) is None
+        }
+        for feature in self.state.table.features:
+            count = self.allocation(feature) - self.ledger.in_use.get(feature, 0)
+            self._set_unconfirmed(
+                feature, count if ceilings is None else min(count, ceilings[feature])
+            )
+
+    def confirm_lost_checkout(self, feature: str, id: str, count: int) -> bool:
+        """Make room for a checkout from the lost ledger, and return whether there is enough.
+
+        If so, the caller must add it to the ledger at once.
+        """
+        queue = self.queue(feature)
+        unconfirmed = self.unconfirmed.get(feature, 0)
+        # A delayed duplicate of a confirmation must not free another checkout's seats.
+        own = 0 if id in self._confirmed else min(count, unconfirmed)
+        taken = self.ledger.in_use.get(feature, 0) + queue.set_aside
+        if count > min(own + self.unused_seats(queue), max(0, self.allocation(feature) - taken)):
+            return False
+        self._confirmed.add(id)
+        self.unconfirmed_claims.discard(id)
+        self._set_unconfirmed(feature, unconfirmed - own)
+        return True
+
+    def end_recovery(self) -> None:
+        """Free what no client has confirmed. Every checkout in the lost ledger must have ended."""
+        self.is_recovering = False
+        self._confirmed.clear()
+        self.unconfirmed_claims.clear()
+        for feature in list(self.unconfirmed):
+            self._set_unconfirmed(feature, 0)
+
+    def _set_unconfirmed(self, feature: str, count: int) -> None:
+        if count > 0:
+            self.unconfirmed[feature] = count
+        else:
+            self.unconfirmed.pop(feature, None)
+        self.queue(feature).cached_at_index = -1
 
     def drop_all_checkouts(self) -> None:
         """Mark all checkouts as lost, and clear the ledger.
@@ -683,9 +754,11 @@ class GrantManager:
     def maintain_ledger_file(self) -> None:
         """Create the ledger file if there is none, and compact it if most lines are obsolete.
 
-        Do not call this while the server is recovering from a lost ledger: the file would be
-        missing the lost checkouts, yet would be trusted after the next restart.
+        A server that is recovering has no file. It would be missing the lost checkouts, yet would
+        be trusted after the next restart.
         """
+        if self.is_recovering:
+            return
         now = self._clock.now()
         is_retry_due = not self._ledger_file.is_active and self._log_retry_timer.start_if_due(now)
         if is_retry_due or self._ledger_file.needs_compaction(len(self.ledger)):

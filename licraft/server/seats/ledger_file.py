@@ -155,7 +155,7 @@ class LedgerFile:
             raise DataError(f"{self._path}: cannot be read: {error.strerror}") from error
         except msgspec.MsgspecError as error:
             log.warning(
-                "%s: corrupt (%s); the server will grant no seats until its earlier "
+                "%s: corrupt (%s); the server will hold seats back until its earlier "
                 "checkouts have expired",
                 self._path,
                 error,
@@ -382,7 +382,7 @@ class LedgerFile:
     def _discard_after_error(self, error: OSError) -> None:
         """Delete the file after a write error, because it may now be missing a checkout."""
         log.error(
-            "%s: cannot be written: %s; after a crash, this server will grant no seats until its "
+            "%s: cannot be written: %s; after a crash, this server will hold seats back until its "
             "earlier checkouts have expired",
             self._path,
             error.strerror,

@@ -16,7 +16,7 @@ from licraft.core.pool.state import PoolState
 from licraft.policies.rule import DEFAULT_PRIORITY
 
 TOP_PRIORITY = 0
-"""The priority of clients that an administrator has moved to the front. No policy can assign it."""
+"""For former holders, and clients that an administrator has put first. No policy can assign it."""
 _RETAINED_SAMPLES = 10_000
 _MAX_SAMPLE_GAP_S = 10.0
 _INDEX_RANGE = 1 << 40

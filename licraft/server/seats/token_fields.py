@@ -6,7 +6,7 @@ import msgspec
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.prices import Product
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 
 NOBODY = ClientIdentity("", "", "", 0, "")
 
@@ -87,6 +87,11 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     def requested(self) -> tuple[str, int]:
         """The feature and the count that the client asked for."""
         return (self.feature, self.count) if self.product is None else self.product[:2]
+
+    def covers(self, request: CheckoutRequest) -> bool:
+        """Return whether a request asks for nothing beyond this checkout's seats."""
+        feature, count = self.requested
+        return feature == request.feature and count >= request.count and not request.alternatives
 
     @property
     def product_name(self) -> str:

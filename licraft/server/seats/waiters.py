@@ -105,6 +105,8 @@ class QueueEntry:
     """The ways to serve the request that are queued, best first."""
     tried_s: float = 0.0
     """How long the request's alternatives were tried before `began_s`."""
+    is_former_holder: bool = False
+    """Whether the client had these seats when an outage began, so that it is served first."""
 
     def age_s(self, now: float) -> float:
         """Return the time since the request arrived, by which a parent pool orders it."""

@@ -48,7 +48,7 @@ def restart(pool: ServerPool, name: str):
 
     def ready() -> bool:
         answer = pool.get(name, "/readyz")
-        assert answer.body.get("state") != "recovering"
+        assert "recovering" not in str(answer.body)
         return answer.status == 200
 
     pool.start(name)

@@ -4,7 +4,13 @@ import asyncio
 from typing import Any
 
 import pytest
-from support.virtual.scenario_helpers import allocated, expect_denial, fate_of, must_checkout
+from support.virtual.scenario_helpers import (
+    allocated,
+    expect_denial,
+    fate_of,
+    is_recovering,
+    must_checkout,
+)
 
 from licraft.core.log.commands import AddAllocations, Release, SetDistribution
 from licraft.schema.features import (
@@ -129,10 +135,10 @@ async def test_a_recovering_server_gives_seats_up_when_it_knows_its_checkouts():
         pool.crash("beta")
         await pool.advance(1.0)
         pool.start("beta", reboot=True)
-        await pool.until(lambda: pool.server("beta").status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, "beta"))
         await distribute(pool, "gamma", "alpha:6^gamma:6")
         await pool.advance(3.0)
-        assert allocated(pool) == {"beta": 12}
+        assert 2 <= allocated(pool)["beta"] <= 5  # Those that may be in use.
         await pool.until(lambda: allocated(pool) == {"alpha": 6, "gamma": 6}, within_s=20)
 
 

@@ -9,6 +9,7 @@ from support.virtual.proved_seats import Site
 from support.virtual.scenario_helpers import (
     count_committed,
     heartbeat_and_confirm,
+    is_recovering,
     must_checkout,
     send_one_heartbeat,
 )
@@ -128,7 +129,7 @@ async def test_a_rebooted_server_gets_the_confirmation_through_other_servers(dra
         token = await must_checkout(pool, "gamma")
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, "gamma"))
         await pool.server("alpha").admin.change_handlers.drain("gamma", on=drained)
         await pool.advance(0.2)
         asked = await send_one_heartbeat(pool, "alpha", token)

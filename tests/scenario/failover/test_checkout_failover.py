@@ -25,6 +25,7 @@ from support.virtual.scenario_helpers import (
     expect_denial,
     fate_of,
     heartbeat_and_confirm,
+    is_recovering,
     must_checkout,
     send_one_heartbeat,
 )
@@ -255,7 +256,7 @@ async def test_old_token_rebuilds_the_ledger_of_the_server_that_adopted_its_chec
         assert (await confirm_at_other_server(pool, "gamma", tokens["beta"])).status == "adopted"
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, "gamma"))
         assert (await send_one_heartbeat(pool, "gamma", tokens["beta"])).status == "confirm"
         assert in_use(pool, "gamma") == 0
         kept = await confirm_at_other_server(pool, "gamma", tokens["beta"])
@@ -276,7 +277,7 @@ async def test_a_recovering_server_claims_a_checkout_that_had_moved_away():
         assert (await send_one_heartbeat(pool, "alpha", tokens["gamma"])).status == "adopted"
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, "gamma"))
         assert (await send_one_heartbeat(pool, "gamma", tokens["gamma"])).status == "adopted"
         assert in_use(pool, "gamma") == 2
         await wait_for_allocations(pool, {"alpha": 2, "beta": 2, "gamma": 2})
@@ -291,7 +292,7 @@ async def test_client_is_directed_to_the_recovering_server_that_has_its_checkout
         assert (await send_one_heartbeat(pool, "gamma", token)).status == "adopted"
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, "gamma"))
         for server in ("alpha", "beta"):
             told = await send_one_heartbeat(pool, server, token)
             assert (told.status, told.server) == ("pending", "gamma")

@@ -10,6 +10,7 @@ from support.virtual.scenario_helpers import (
     expect_denial,
     fate_of,
     heartbeat_and_confirm,
+    is_recovering,
     must_checkout,
     send_one_heartbeat,
 )
@@ -176,7 +177,7 @@ async def test_draining_continues_after_a_restart_and_a_leader_change(reboot):
         )
         assert state_of(pool, "gamma") == "draining"
         refusal = await expect_denial(pool, "gamma")
-        assert refusal.code == ("recovering" if reboot else "draining")
+        assert refusal.code == "draining"
         assert allocated(pool)["gamma"] == 1
         # The holder is gone, so the seat is released once its ttl has expired.
         await pool.until(lambda: "gamma" not in allocated(pool), within_s=20.0)
@@ -341,7 +342,7 @@ async def test_a_recovering_server_returns_no_seats_before_it_knows_its_checkout
         token = await must_checkout(pool, "gamma", 2)
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering", within_s=6.0)
+        await pool.until(lambda: is_recovering(pool, "gamma"), within_s=6.0)
         await drain(pool, "gamma")
         await pool.advance(3.0)
         assert allocated(pool)["gamma"] == 2

@@ -6,6 +6,7 @@ from support.virtual.scenario_helpers import (
     expect_denial,
     fate_of,
     heartbeat_and_confirm,
+    is_recovering,
     must_checkout,
     send_one_heartbeat,
 )
@@ -138,16 +139,18 @@ def leave_file_intact(pool: InProcessPool):
 @pytest.mark.parametrize(
     ("harm", "reboot"), [(lose_file, False), (damage_file, False), (leave_file_intact, True)]
 )
-async def test_server_that_lost_its_ledger_grants_nothing_for_one_ttl(harm, reboot):
+async def test_server_without_ledger_and_ceilings_grants_nothing_for_one_ttl(harm, reboot):
     async with a_pool() as pool:
         await pool.install({"cad": 6})
         token = await must_checkout(pool, "gamma", 2)
         pool.crash("gamma")
         assert callable(harm)
         harm(pool)
+        (pool.data_dir("gamma") / "ceilings.json").unlink()
         pool.start("gamma", reboot=reboot)
         started_s = pool.now()
-        await pool.until(lambda: pool.server("gamma").status() == "recovering", within_s=3.0)
+        await pool.until(lambda: is_recovering(pool, "gamma"), within_s=3.0)
+        assert pool.server("gamma").status() == "recovering"
         problem = await expect_denial(pool, "gamma")
         assert (problem.status, problem.code) == (503, "recovering")
         assert problem.retry_after is not None
@@ -167,7 +170,7 @@ async def test_recovery_continues_after_a_restart_during_recovery(orderly):
         await must_checkout(pool, "gamma", 2)
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering", within_s=3.0)
+        await pool.until(lambda: is_recovering(pool, "gamma"), within_s=3.0)
         if orderly:
             await pool.stop("gamma")
         else:
@@ -175,20 +178,19 @@ async def test_recovery_continues_after_a_restart_during_recovery(orderly):
         pool.start("gamma")
         await pool.until(lambda: pool.server("gamma").status() not in ("starting", "no_quorum"))
         # The new ledger does not contain the checkouts that the server granted earlier.
-        assert pool.server("gamma").status() == "recovering"
+        assert is_recovering(pool, "gamma")
 
 
 @pytest.mark.usefixtures("handovers")
-async def test_recovering_server_does_not_accept_tokens_of_other_servers():
+async def test_recovering_server_takes_over_checkouts_together_with_their_seats():
     async with a_pool() as pool:
         await pool.install({"cad": 6})
         token = await must_checkout(pool, "beta")
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering")
-        pending = await send_one_heartbeat(pool, "gamma", token)
-        assert pending.status == "pending"
-        assert pending.retry_after
+        await pool.until(lambda: is_recovering(pool, "gamma"))
+        assert (await send_one_heartbeat(pool, "gamma", token)).status == "adopted"
+        assert allocated(pool, "gamma") == {"alpha": 2, "beta": 1, "gamma": 3}
 
 
 async def test_recovering_server_readmits_no_more_seats_than_it_has():
@@ -199,9 +201,9 @@ async def test_recovering_server_readmits_no_more_seats_than_it_has():
         new = await must_checkout(pool, "gamma", 2)
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, "gamma"))
         assert (await heartbeat_and_confirm(pool, "gamma", new)).status == "renewed"
-        assert (await send_one_heartbeat(pool, "gamma", old)).status == "pending"
+        assert (await heartbeat_and_confirm(pool, "gamma", old)).status == "pending"
 
 
 async def test_recovering_server_does_not_trust_an_expired_token():
@@ -216,7 +218,7 @@ async def test_recovering_server_does_not_trust_an_expired_token():
         await must_checkout(pool, "gamma", 2)
         pool.crash("gamma")
         pool.start("gamma", reboot=True)
-        await pool.until(lambda: pool.server("gamma").status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, "gamma"))
         for stale in (None, 0, 1, pool.log.index):
             confirm = {} if stale is None else {"X": stale}
             answer = await pool.heartbeat("gamma", old, confirm=confirm)

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.virtual.scenario_helpers import is_recovering
 
 from licraft.core import state_version
 from licraft.schema.bookings import BookingChange, BookingEnd, BookingRequest
@@ -238,7 +239,7 @@ async def test_server_that_lost_its_ledger_restores_its_job_steps(pool):
         _, held = await checkout_step(pool, server, id="one")
         pool.crash(server)
         pool.start(server, reboot=True)
-        await pool.until(lambda: pool.server(server).status() == "recovering")
+        await pool.until(lambda: is_recovering(pool, server))
         (answer,) = await pool.heartbeat(server, held.token)
         assert answer.status == "converted"
         for _ in range(4):

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.state.pools import TODAY
-from support.virtual.scenario_helpers import heartbeat_and_confirm
+from support.virtual.scenario_helpers import heartbeat_and_confirm, is_recovering
 
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
@@ -247,9 +247,7 @@ async def test_server_that_lost_its_ledger_releases_no_quota_claim(pool):
         pool.crash(lost)
         (pool.data_dir(lost) / "record.log").unlink()
         pool.start(lost)
-        await pool.until(
-            lambda: pool.server(lost).status() == "recovering", "the server is recovering"
-        )
+        await pool.until(lambda: is_recovering(pool, lost), "the server is recovering")
         await pool.advance(2.0)
         assert isinstance(await request_seat(pool, pool.leader, "2026"), Problem)
         assert (await heartbeat_and_confirm(pool, lost, seat.token)).status == "renewed"

@@ -16,6 +16,7 @@ from licraft.core.log.commands import Adopt, Claim, Command, HandOver, unwrap_au
 from licraft.errors import DataError
 from licraft.schema.servers import ServerAnswer
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
+from licraft.server.seats import usage_ceilings
 from licraft.testing.pool import InProcessPool
 from licraft.testing.shared_log import COMMITTED, DROPPED, LOST, UNHEARD, Fate, late, twice
 from simulation.actors.administrator import outcome_of
@@ -484,6 +485,7 @@ class FaultInjector:
             path.write_bytes(self.old_records[name])
         elif fate == "removed":
             path.unlink(missing_ok=True)
+            path.with_name(usage_ceilings.FILE_NAME).unlink(missing_ok=True)
         elif fate == "torn" and cause == "crashed" and path.exists():
             data = path.read_bytes()
             path.write_bytes(data[: self.rng.randint(0, len(data))])

@@ -448,7 +448,7 @@ SERVER_MUTANTS = [
     ),
     Mutation(
         "does not wait after the loss of its record",
-        {(ServerLease, "start_recovery"): lambda self: None},
+        {(ServerLease, "start_recovery"): lambda self, renewed_s, *, has_ceilings: None},
         10,
         {"faults": CRASHES, "servers": 3},
     ),

@@ -49,6 +49,12 @@ async def heartbeat_and_confirm(pool: InProcessPool, server: str, token: str) ->
     return answer[0]
 
 
+def is_recovering(pool: InProcessPool, name: str) -> bool:
+    """Return whether a server answers clients, but has lost its ledger."""
+    server = pool.server(name)
+    return server.lease.is_valid() and server.lease.recovery_remaining_s() > 0
+
+
 def allocated(pool: InProcessPool, at: str = "") -> dict[str, int]:
     """Return the nonzero seat allocations according to server `at`. The key `free` is the free
     pool.

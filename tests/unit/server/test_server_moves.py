@@ -263,7 +263,6 @@ async def test_server_without_a_lease_or_ledger_responds_to_no_claim(tmp_path):
     bench.lease.leased = False
     bench.asked()
     bench.lease.leased, bench.lease.recovers = True, 1.0
-    bench.asked()
     bench.asked("B")
     bench.moves.on_handover_requested(
         Claim("A", "cad", 2, "alpha", "gamma", 2)

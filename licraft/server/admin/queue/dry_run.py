@@ -16,6 +16,7 @@ from licraft.core.counting.site_seats import list_site_seats
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.named_users import user_key
 from licraft.core.pool.state import PoolState
+from licraft.core.rules.server_absence import count_reclaimable_seats
 from licraft.core.seat_counts import SEAT
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -551,7 +552,7 @@ class CheckoutDryRun:
             return own  # Nothing can be borrowed.
         state = self._context.state
         available = [name for name in state.reclaimable_servers() if name != self._context.name]
-        lent = sum(map(seats.lendable_seats, available))
+        lent = sum(count_reclaimable_seats(state, seats, name) for name in available)
         for name, other in peer_seats.items():
             if name not in available:
                 goes_first = (order[0], self._context.name) < (other.queue_key, name)

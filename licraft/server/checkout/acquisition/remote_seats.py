@@ -330,7 +330,7 @@ class RemoteSeatBroker:
         return reply
 
     def _handle_join_seat_request(self, join: JoinRequest) -> _SharedSeatResponse:
-        if self._responses.check_can_serve() is not None or self._lease.recovery_remaining_s():
+        if self._responses.check_can_serve() is not None or not self._lease.may_return_seats():
             return _SharedSeatResponse(busy=True)
         if join.names and (response := self._try_to_share(join)) is not None:
             return response

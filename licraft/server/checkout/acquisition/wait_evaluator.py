@@ -261,9 +261,10 @@ class WaitEvaluator:
     def _awaits_turn(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether a request at a site has yet to be served by the parent's queue."""
         turns = self._grants.find_turns(self._grants.queue(request.feature))
-        if turns is None or waiter.entry.reason is BorrowReason.FAILOVER:
+        entry = waiter.entry
+        if turns is None or entry.reason is BorrowReason.FAILOVER or entry.is_former_holder:
             return False
-        return waiter.entry.ticket_at(self._context.name) not in turns
+        return entry.ticket_at(self._context.name) not in turns
 
     def _is_known_to_be_used_up(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether it takes no search to tell that the pool has too few seats for a part."""

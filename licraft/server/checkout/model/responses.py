@@ -154,7 +154,8 @@ class ResponseBuilder:
             return None
         if (denial := self.check_can_serve()) is not None:
             return denial
-        if (left_s := self._lease.recovery_remaining_s()) and not self._lease.is_witness:
+        if not (self._lease.may_return_seats() or self._lease.is_witness):
+            left_s = self._lease.recovery_remaining_s()
             detail = (
                 f"{self._server} is recovering its list of checkouts and resumes granting in "
                 f"{left_s:.0f} s"

@@ -138,6 +138,8 @@ class QuotaClaimer:
         """
         self._rescan_timer = IntervalTimer(_RESCAN_INTERVAL_S)
         self._is_backfill_scan_finished = False
+        self._is_scan_partial = False
+        """Whether the backfill scan has run during a recovery, so that it may miss checkouts."""
         self._pending_own_claims: asyncio.Future[CommandOutcome] | None = None
         self._backfill_scan: Iterator[list[_MissingClaim | None]] = iter(())
         self._stale_claim_scan: Iterator[str] = iter(())
@@ -511,11 +513,7 @@ class QuotaClaimer:
     # -- scans --------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Add missing quota claims for live checkouts, and release those of ended checkouts.
-
-        Do not call this while the server is recovering from a lost checkout ledger; the ledger must
-        be complete.
-        """
+        """Add missing quota claims for live checkouts, and release those of ended checkouts."""
         if self._policy_evaluator.loading is not None:
             return  # The previous policy used different quota counters.
         quotas = self._state.quotas
@@ -563,8 +561,9 @@ class QuotaClaimer:
             self._restart_backfill_scan()
         self._pending_backfill, quotas = None, self._state.quotas
         is_noted = self._context.name in quotas.recounted_servers
+        self._is_scan_partial = self._is_scan_partial or self._grants.is_recovering
         if self._is_backfill_scan_finished:
-            if not self._is_ledger_counted:
+            if not (self._is_ledger_counted or self._is_scan_partial):
                 self._is_ledger_counted = True
                 self.release_stale_claims(list(filter(is_cached_claim_id, quotas.claims)))
             if is_noted and not self._rescan_timer.start_if_due(self._context.now()):
@@ -581,13 +580,15 @@ class QuotaClaimer:
             ):
                 complete = False
                 break
-        self._is_backfill_scan_finished, is_first = complete, complete and not is_noted
+        self._is_backfill_scan_finished = complete
+        is_first = complete and not (is_noted or self._is_scan_partial)
         if found or is_first:
             command = self._build_backfill_command(found, complete=is_first)
             self._pending_backfill = self._submit(command)
 
     def _restart_backfill_scan(self) -> None:
         self._backfill_scan, self._is_backfill_scan_finished = self._iter_missing_claims(), False
+        self._is_scan_partial = self._grants.is_recovering
 
     def _iter_missing_claims(self) -> Iterator[list[_MissingClaim | None]]:
         """Yield batches of the quota claims that local, offline or booked checkouts lack."""
@@ -755,6 +756,8 @@ class QuotaClaimer:
     def _is_claim_stale(self, id: str) -> bool:
         """Return whether this server holds a quota claim for a checkout that it no longer has."""
         if self._context.name not in self._state.quotas.claims.get(id, _NO_CLAIM).servers:
+            return False
+        if id in self._grants.unconfirmed_claims:
             return False
         if is_cached_claim_id(id):
             return self._is_ledger_counted and id not in self.claim_cache.by_id

@@ -88,7 +88,7 @@ class ShortageDenials:
         ):
             return {}
         return {
-            name: seats.allocations.get(name, 0)
+            name: max(0, seats.allocations.get(name, 0) - server.unconfirmed.get(seats.feature, 0))
             for name, server in self._context.state.servers.items()
             if name != own_name and name in connected and server.may_grant
             if name not in seats.pending or not seats.pending[name].need
@@ -183,10 +183,9 @@ class ShortageDenials:
         )
         held = count_seats(state, seats, in_use_by_server, reservations=reservations).held_for_down
         held = min(held, counts.held_for_down)
-        whose = (
-            f"the clients of {' and '.join(list_down_seats(state, seats, in_use_by_server))}, "
-            "now down"
-        )
+        names = list_down_seats(state, seats, in_use_by_server)
+        conditions = {"recovering" if state.servers[name].is_active else "down" for name in names}
+        whose = f"the clients of {' and '.join(names)}, now {' or '.join(sorted(conditions))}"
         reserved = counts.held_for_down - held  # Other views show these as reserved.
         if not held:
             some = format_count(reserved, "reserved one is", "reserved ones are")
@@ -224,7 +223,7 @@ def explain_borrowing_limit(seats: FeatureSeats, server: str, count: int) -> str
     """Return a message suffix if borrowing settings keep free seats away from `server`."""
     here = seats.allocations.get(server, 0)
     cap = seats.borrowing_limits_at(server).cap
-    if not seats.is_borrowing_enabled(server):
+    if not seats.may_borrow(server):
         return f"; {server} has {here} of them, and borrowing is off there"
     if cap is not None and cap < max(here + 1, count):
         return f"; {server} has {here} of them, and may not borrow beyond {cap}"

@@ -429,11 +429,12 @@ class LeasePlanner:
         total = seats.pool_held
         for name, allocated in seats.allocations.items():
             server = self._context.state.servers[name]
+            unconfirmed = server.unconfirmed.get(seats.feature, 0)
             if name in demand:
-                total += min(allocated, demand[name][0].in_use)
+                total += min(allocated, demand[name][0].in_use + unconfirmed)
             elif server.is_active:
                 in_use = self._grants.ledger.in_use if name == self._context.name else server.in_use
-                total += min(allocated, in_use.get(seats.feature, 0))
+                total += min(allocated, in_use.get(seats.feature, 0) + unconfirmed)
             elif not (server.has_reclaimable_seats or seats.is_unlimited):
                 total += allocated
         return total

@@ -1,0 +1,137 @@
+"""After an outage, clients whose seats expired during it get them back before anyone else.
+
+Such a client asks for new seats with its old token in `instead_of`. Two things protect it:
+
+* A server that resumes service lets nothing expire until these clients have had time to ask. Each
+  then exchanges its own checkout, together with its quota claim.
+* If its checkout is in no ledger that can be reached, its request goes to the front of the queue.
+
+Neither affects safety: seats are only freed later, or granted in another order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from licraft.core.log.commands import Claim
+from licraft.core.log.events import BorrowOpened
+from licraft.core.seats.pool_held_seats import is_step_checkout
+from licraft.schema.checkouts import CheckoutRequest
+from licraft.server.checkout.modes.sharing import SharedSeatManager
+from licraft.server.consensus.server_lease import ServerLease
+from licraft.server.context import ServerContext
+from licraft.server.seats.checkout_moves import CheckoutMover
+from licraft.server.seats.checkout_ownership import locate_checkout
+from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.queue_order import TOP_PRIORITY, split_queue_key
+from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.tombstones import EndState
+
+RETURN_S = 6.0
+"""How long the next former holder is awaited. Clients retry at least every 4.4 s."""
+CONTESTED_S = 20.0
+"""How long former holders are awaited if requests from before the outage's end want their seats."""
+MAX_HOLD_S = 60.0
+"""When seats expire even though former holders are still arriving, unless `ttl` is shorter."""
+PRIORITY_TTLS = 3
+"""For how many `ttl` they come first. A down server's seats take one, or more after an election."""
+
+
+class FormerHolders:
+    """Recognizes the former holders of seats after an outage, and decides how long to wait."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        lease: ServerLease,
+        grants: GrantManager,
+        mover: CheckoutMover,
+        sharing: SharedSeatManager,
+    ) -> None:
+        self._context = context
+        self._lease = lease
+        self._grants = grants
+        self._mover = mover
+        self._sharing = sharing
+        self._last_arrival_s = float("-inf")
+        self._arrived: set[str] = set()
+
+    def are_awaited(self) -> bool:
+        """Return whether expired seats must be kept, because their holders could not renew them."""
+        lease = self._lease
+        if not lease.is_valid():
+            return not lease.leaving
+        now = self._context.now()
+        if now < lease.resumed_s + min(MAX_HOLD_S, self._context.state.ttl_s):
+            if now < max(lease.resumed_s, self._last_arrival_s) + RETURN_S:
+                return True
+            # Without a ledger, former holders are themselves waiting for the seats to be freed.
+            if now < lease.resumed_s + CONTESTED_S and not self._grants.is_recovering:
+                return self._has_earlier_waiter()
+        self._arrived.clear()
+        return False
+
+    def recognize(self, request: CheckoutRequest, token: str) -> TokenFields | None:
+        """Return the token's contents if it shows that the client had these seats in an outage."""
+        until_s = self._lease.resumed_s + PRIORITY_TTLS * self._context.state.longest_ttl_s
+        if self._context.now() > until_s:
+            return None
+        fields = self._grants.token_issuer.verify(token)
+        if fields is None or not fields.covers(request):
+            return None
+        is_here = self._sharing.find_by_old_token(fields) is not None
+        if not is_here and self._sharing.end_state(fields) is EndState.FINAL:
+            return None
+        self._record_arrival(fields.id)
+        return fields
+
+    async def fetch_checkout(self, request: CheckoutRequest, token: str) -> str:
+        """Move a former holder's checkout here if possible, and return its current token."""
+        fields = self.recognize(request, token) if self._lease.may_grant() else None
+        if fields is None or fields.sharer is not None or is_step_checkout(fields.id):
+            return token
+        state = self._context.state
+        owner = state.servers.get(locate_checkout(state, fields))
+        if (
+            owner is not None
+            and owner.is_active
+            and fields.feature not in owner.unconfirmed
+            and owner.name in self._context.raft_status().connected
+            and (handover := self._mover.request_handover(fields, owner.name))
+        ):
+            await asyncio.wait([handover], timeout=state.lease_s / 2)
+        checkout = self._sharing.find_by_old_token(fields)
+        return token if checkout is None or checkout.id in self._sharing.sharers else checkout.token
+
+    def on_handover_requested(self, event: Claim) -> None:
+        """Note that a peer is fetching a checkout for its holder."""
+        self._record_arrival(event.id)
+
+    def on_borrow_opened(self, event: BorrowOpened) -> None:
+        """Note that a former holder has joined the queue of a peer."""
+        seats = self._context.state.table.features.get(event.feature)
+        borrow = seats.pending.get(event.server) if seats else None
+        if borrow is not None and split_queue_key(borrow.since)[0] == TOP_PRIORITY:
+            self._record_arrival(f"{borrow.server} {event.feature} {borrow.need}")
+
+    def _record_arrival(self, key: str) -> None:
+        if key not in self._arrived and self.are_awaited():
+            self._arrived.add(key)
+            self._last_arrival_s = self._context.now()
+
+    def _has_earlier_waiter(self) -> bool:
+        """Return whether a request may have been waiting since before service resumed."""
+        state = self._context.state
+        keys = [b.since for seats in state.table.features.values() for b in seats.pending.values()]
+        for server in state.servers.values():
+            for waiters in server.quota_turns.values():
+                keys += (key for _, some in waiters for key in some)
+        # A borrow shows only its first request, so a former holder may hide earlier ones.
+        return any(
+            priority == TOP_PRIORITY or index <= self._lease.resumed_index
+            for priority, index in map(split_queue_key, keys)
+        ) or any(
+            entry.began_s < self._lease.resumed_s
+            for queue in self._grants.wait_queue.busy_queues()
+            for entry in queue.waiters
+        )

@@ -1,0 +1,1 @@
+"""Availability: real clients through outages of whole pools, with random seat settings."""

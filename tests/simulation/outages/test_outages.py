@@ -1,0 +1,67 @@
+"""People can work again after an outage, and the simulation notices if they cannot."""
+
+from collections import Counter
+from functools import cache
+
+import pytest
+from support.runner.mutants import Mutant, assert_killed_by_a_seed
+
+from licraft.core.rules import server_absence
+from licraft.server.checkout.former_holders import FormerHolders
+from licraft.server.seats.usage_ceilings import UsageCeilings
+from simulation.outages.plan import KINDS, make_plan
+from simulation.outages.run import run_plan
+
+pytestmark = pytest.mark.gate
+
+SEEDS = (2, 7, 9, 13, 24, 26, 35)
+MUTANTS = [
+    Mutant(
+        "expires-seats-in-an-outage",
+        {(FormerHolders, "are_awaited"): lambda self: False},
+        first_seed=9,
+        killed_by="a waiter has got a holder's seat",
+    ),
+    Mutant(
+        "queues-former-holders-last",
+        {(FormerHolders, "recognize"): lambda self, request, token: None},
+        first_seed=9,
+        killed_by="a waiter has got a holder's seat",
+    ),
+    Mutant(
+        "strands-an-absent-servers-seats",
+        {(server_absence, "begin_absence"): lambda state, seats: None},
+        first_seed=26,
+    ),
+    Mutant(
+        "has-no-ceilings",
+        {(UsageCeilings, "load"): lambda self, incarnation: None},
+        first_seed=35,
+        killed_by="can be had at first",
+    ),
+    Mutant(
+        "grants-the-seats-of-a-lost-ledger",
+        {(UsageCeilings, "load"): lambda self, incarnation: {"cad": 0}},
+        first_seed=13,
+    ),
+]
+
+
+def run(seed):
+    return run_plan(make_plan(seed))
+
+
+run_product = cache(run)
+
+
+def test_holders_resume_and_unused_seats_can_be_had():
+    tally = sum(map(run_product, SEEDS), Counter())
+    assert {make_plan(seed).pool.servers for seed in SEEDS} == {1, 3, 5}
+    expected = (*KINDS, "seats kept", "seats reacquired", "checked without a server")
+    assert [what for what in expected if not tally[what]] == []
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_a_seed(mutant, run, range(100), run_product)
