@@ -259,6 +259,7 @@ class LicenseServer:
             dispatch_by_event_type(
                 {
                     Claim: former_holders.on_handover_requested,
+                    CheckoutMoved: former_holders.on_checkout_moved,
                     BorrowOpened: former_holders.on_borrow_opened,
                 }
             ),
@@ -340,6 +341,7 @@ class LicenseServer:
         if lapsed := self.sites.leased_seats.pop_lapsed_features():
             self.grants.expire_with_lease(lapsed)
         self.flush_ledger()
+        self.clients.former_holders.tick()
         self.clients.acquirer.tick()
         self.seats.borrower.tick()
         if has_lease:

@@ -263,6 +263,8 @@ class Borrow(Command):
     reason: BorrowReason
     since: int
     hold: bool
+    ignores_limits: bool = field(default=False, metadata=added_in_version(6))
+    """Whether the seats are for former holders after an outage, wherever they had them."""
 
 
 @dataclass(frozen=True, slots=True)

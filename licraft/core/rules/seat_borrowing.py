@@ -29,6 +29,7 @@ from licraft.core.log.events import (
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import server_absence
 from licraft.core.rules.registry import rule_for
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import BorrowReason, BorrowSource, LendLevel
 
@@ -45,13 +46,16 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
     server = state.servers.get(command.server)
     if seats is None:
         return refused_outcome(DenialCode.UNKNOWN_FEATURE)
+    ignores_limits = command.ignores_limits and state.version >= server_absence.SINCE
     if (
         seats.status is not CodeStatus.VALID
         or seats.excess_seats
-        or not seats.may_borrow(command.server)
+        or not (ignores_limits or seats.may_borrow(command.server))
     ):
         return refused_outcome(DenialCode.NOT_LICENSED)
-    want = min(command.want, seats.borrowable_seats(command.server))
+    want = min(
+        command.want, MAX_SEATS if ignores_limits else seats.borrowable_seats(command.server)
+    )
     if server is None or not server.may_grant or want < 1:
         return NO_EFFECT
     pending = PendingBorrow(
@@ -62,6 +66,7 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
         reason=command.reason,
         since=command.since or state.index,
         keeps_waiting=command.hold,
+        ignores_limits=ignores_limits,
     )
     seats.pending[command.server] = pending
     moved = 0
@@ -102,11 +107,17 @@ def _release_seats_to_borrower(
     if command.level is not LendLevel.OFFERED:
         pending.answered[command.server] = command.level
     # A leader that is itself the borrower lends nothing.
-    count = min(count, seats.lendable_seats(command.server)) if command.to != command.server else 0
+    count = (
+        min(count, seats.count_lendable_to(pending, command.server))
+        if command.to != command.server
+        else 0
+    )
     source = BorrowSource.LEADER if command.leader else BorrowSource.OTHERS
-    count = _transfer_seats_to_borrower(seats, pending, command.server, count, source, events)
+    count = _transfer_seats_to_borrower(
+        state, seats, pending, command.server, count, source, events
+    )
     own = seats.pending.get(command.server)
-    if own is not None and command.need > 0 and command.since:
+    if own is not None and command.need > 0 and command.since and not own.ignores_limits:
         # The lender has a pending borrow too. The requests that caused it may have been served
         # since, so give it the queue key of the requests that are still waiting.
         own.wanted_seats += command.need - own.need
@@ -181,7 +192,7 @@ def rebalance_after_change(state: PoolState, seats: FeatureSeats, events: list[E
     """Move unused seats after a feature's settings change, and cancel borrows that they forbid."""
     events.append(AllocationsChanged(seats.feature))
     for pending in list(seats.pending.values()):
-        if not seats.borrowable_seats(pending.server):
+        if not seats.count_room_for(pending):
             close_borrow(seats, pending, events)
     distribute_available_seats(state, seats, events)
 
@@ -225,11 +236,12 @@ def _fill_borrow_from_available_seats(
             if source:
                 count = server_absence.count_reclaimable_seats(state, seats, source)
             kind = BorrowSource.DOWN if source else BorrowSource.FREE
-            moved += _transfer_seats_to_borrower(seats, pending, source, count, kind, events)
+            moved += _transfer_seats_to_borrower(state, seats, pending, source, count, kind, events)
     return moved
 
 
 def _transfer_seats_to_borrower(
+    state: PoolState,
     seats: FeatureSeats,
     pending: PendingBorrow,
     lender: str,
@@ -238,10 +250,13 @@ def _transfer_seats_to_borrower(
     events: list[Event],
 ) -> int:
     """Move up to `count` seats to a borrowing server, and close its request if now filled."""
-    count = min(count, pending.wanted_seats, seats.borrowable_seats(pending.server))
+    count = min(count, pending.wanted_seats, seats.count_room_for(pending))
     if not count:
         return 0
-    seats.move(lender, pending.server, count)
+    if pending.ignores_limits:
+        server_absence.move_held_seats(state, seats, lender, pending.server, count)
+    else:
+        seats.move(lender, pending.server, count)
     has_surplus = count > pending.need
     pending.wanted_seats -= count
     pending.need = max(0, pending.need - count)

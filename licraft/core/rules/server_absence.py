@@ -46,7 +46,7 @@ def end_absence(state: PoolState, seats: FeatureSeats) -> None:
 def move_held_seats(
     state: PoolState, seats: FeatureSeats, source: str, destination: str, count: int
 ) -> None:
-    """Move seats with their holder. If they could not be borrowed back, they return when unused."""
+    """Move seats for their holder. If they could not be borrowed back, they return when unused."""
     must_return = (
         state.version >= SINCE
         and not seats.has_absent_server

@@ -53,6 +53,8 @@ class PendingBorrow:
     """For each server, the highest level at which it was solicited, and at which it replied."""
     received: dict[BorrowSource, int] = field(default_factory=dict)
     """The seats received so far, by source, in order of arrival."""
+    ignores_limits: bool = field(default=False, metadata=added_in_version(6))
+    """Whether it is for former holders after an outage, so that no borrowing limit applies."""
 
 
 @dataclass(slots=True)
@@ -473,6 +475,14 @@ class FeatureSeats:
         limits = self.borrowing_limits_at(server)
         share = self._target_of(server) if limits.enabled is False else 0
         return max(0, self.allocations.get(server, 0) - max(share, limits.floor or 0))
+
+    def count_room_for(self, borrow: PendingBorrow) -> int:
+        """Return how many more seats the limits let a borrow receive."""
+        return MAX_SEATS if borrow.ignores_limits else self.borrowable_seats(borrow.server)
+
+    def count_lendable_to(self, borrow: PendingBorrow, lender: str) -> int:
+        """Return how many seats the limits let `lender` contribute to a borrow."""
+        return self._seats_at(lender) if borrow.ignores_limits else self.lendable_seats(lender)
 
     def _seats_at(self, location: str) -> int:
         return self.allocations.get(location, 0) if location else self.free

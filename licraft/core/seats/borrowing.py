@@ -93,6 +93,8 @@ def next_lender(
                 continue
             # The leader replies once even if it has no seats, because a failover borrow draws on
             # the free pool only after that reply.
-            if seats.lendable_seats(lender) or (lender == leader and not borrow.leader_gave):
+            if seats.count_lendable_to(borrow, lender) or (
+                lender == leader and not borrow.leader_gave
+            ):
                 return lender, level
     return None

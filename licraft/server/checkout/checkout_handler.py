@@ -260,7 +260,7 @@ class CheckoutHandler:
         return AdmissionOptions(
             instead_of,
             is_reacquiring=self._token_covers_request(request, instead_of),
-            is_former_holder=self._former_holders.recognize(request, instead_of) is not None,
+            former_checkout=self._former_holders.recognize(request, instead_of),
         )
 
     def _prepare_immediate_grant(
@@ -331,7 +331,7 @@ class CheckoutHandler:
 
     async def _replace_checkout(self, request: CheckoutRequest, token: str) -> CheckoutResult:
         """Grant the request and, if that succeeds, check in the checkout identified by `token`."""
-        token = await self._former_holders.fetch_checkout(request, token)
+        await self._former_holders.fetch_checkout(request, token)
         alone = msgspec.structs.replace(request, instead_of=UNSET)
         result = self._checkout_once(alone, instead_of=token, is_proved=True)
         status, response = result if isinstance(result, tuple) else await result

@@ -14,10 +14,11 @@ from __future__ import annotations
 import asyncio
 
 from licraft.core.log.commands import Claim
-from licraft.core.log.events import BorrowOpened
+from licraft.core.log.events import BorrowOpened, CheckoutMoved
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.server.checkout.modes.sharing import SharedSeatManager
+from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_moves import CheckoutMover
@@ -35,6 +36,7 @@ MAX_HOLD_S = 60.0
 """When seats expire even though former holders are still arriving, unless `ttl` is shorter."""
 PRIORITY_TTLS = 3
 """For how many `ttl` they come first. A down server's seats take one, or more after an election."""
+_FETCH_INTERVAL_S = 2.0
 
 
 class FormerHolders:
@@ -55,6 +57,9 @@ class FormerHolders:
         self._sharing = sharing
         self._last_arrival_s = float("-inf")
         self._arrived: set[str] = set()
+        self._missing: set[str] = set()
+        """The checkouts that their servers have reported not to have."""
+        self._fetch_timer = IntervalTimer(_FETCH_INTERVAL_S)
 
     def are_awaited(self) -> bool:
         """Return whether expired seats must be kept, because their holders could not renew them."""
@@ -73,8 +78,7 @@ class FormerHolders:
 
     def recognize(self, request: CheckoutRequest, token: str) -> TokenFields | None:
         """Return the token's contents if it shows that the client had these seats in an outage."""
-        until_s = self._lease.resumed_s + PRIORITY_TTLS * self._context.state.longest_ttl_s
-        if self._context.now() > until_s:
+        if not self._is_outage_recent():
             return None
         fields = self._grants.token_issuer.verify(token)
         if fields is None or not fields.covers(request):
@@ -85,23 +89,49 @@ class FormerHolders:
         self._record_arrival(fields.id)
         return fields
 
-    async def fetch_checkout(self, request: CheckoutRequest, token: str) -> str:
-        """Move a former holder's checkout here if possible, and return its current token."""
-        fields = self.recognize(request, token) if self._lease.may_grant() else None
-        if fields is None or fields.sharer is not None or is_step_checkout(fields.id):
-            return token
+    async def fetch_checkout(self, request: CheckoutRequest, token: str) -> None:
+        """Give a former holder's checkout a moment to move here, so that it can be exchanged."""
+        fields = self.recognize(request, token)
+        if fields is not None and (handover := self._request_handover(fields)):
+            await asyncio.wait([handover], timeout=self._context.state.lease_s / 2)
+
+    def tick(self) -> None:
+        """Fetch the checkouts of queued former holders, whose servers may have come back since."""
+        if not self._fetch_timer.start_if_due(self._context.now()):
+            return
+        if not self._is_outage_recent():
+            self._missing.clear()
+            return
+        wait_queue = self._grants.wait_queue
+        for queue in wait_queue.busy_queues():
+            for entry, waiters in list(queue.waiters.items()):
+                if entry.former_checkout is None:
+                    continue
+                if self._grants.ledger.get(entry.former_checkout.id) is None:
+                    self._request_handover(entry.former_checkout)
+                    continue
+                for waiter in [each for each in waiters if each.wait_list is not None]:
+                    wait_queue.reevaluate(waiter)
+
+    def _is_outage_recent(self) -> bool:
+        length_s = PRIORITY_TTLS * self._context.state.longest_ttl_s
+        return self._context.now() < self._lease.resumed_s + length_s
+
+    def _request_handover(self, fields: TokenFields) -> asyncio.Future[CheckoutMoved] | None:
+        if fields.sharer is not None or is_step_checkout(fields.id) or fields.id in self._missing:
+            return None
         state = self._context.state
         owner = state.servers.get(locate_checkout(state, fields))
-        if (
-            owner is not None
-            and owner.is_active
-            and fields.feature not in owner.unconfirmed
-            and owner.name in self._context.raft_status().connected
-            and (handover := self._mover.request_handover(fields, owner.name))
-        ):
-            await asyncio.wait([handover], timeout=state.lease_s / 2)
-        checkout = self._sharing.find_by_old_token(fields)
-        return token if checkout is None or checkout.id in self._sharing.sharers else checkout.token
+        if owner is None or not owner.is_active or fields.feature in owner.unconfirmed:
+            return None
+        if not self._lease.may_grant() or owner.name not in self._context.raft_status().connected:
+            return None
+        return self._mover.request_handover(fields, owner.name)
+
+    def on_checkout_moved(self, event: CheckoutMoved) -> None:
+        """Stop asking for a checkout that its server no longer has."""
+        if not event.has_moved and event.server == self._context.name:
+            self._missing.add(event.id)
 
     def on_handover_requested(self, event: Claim) -> None:
         """Note that a peer is fetching a checkout for its holder."""

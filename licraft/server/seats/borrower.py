@@ -20,6 +20,7 @@ from licraft.core.command_outcomes import CommandEffect, CommandOutcome
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.log.commands import Borrow, EndBorrow
 from licraft.core.log.events import AllocationsChanged, BorrowEnded, BorrowOpened, SeatsBorrowed
+from licraft.core.rules import server_absence
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.borrowing import allocation_shortfall
@@ -65,10 +66,18 @@ class Borrower:
         seats = grants.state.table.features.get(queue.feature)
         if seats is None:
             return
-        if queue.borrow is not None and not queue.ready:
+        if queue.borrow is not None and not self._is_still_needed(queue, queue.borrow, seats):
             self._cancel_borrow(queue, queue.borrow)
         if not enough:
             self._propose_borrow(queue, seats, reason)
+
+    def _is_still_needed(
+        self, queue: FeatureQueue, borrow: LocalBorrow, seats: FeatureSeats
+    ) -> bool:
+        pending = self._find_pending_borrow(queue, borrow)
+        if pending is not None and pending.ignores_limits:
+            return self._count_former_holders_need(queue, seats) > 0
+        return bool(queue.ready)
 
     def tick(self) -> None:
         """Record the usage reported with the last lease renewal, and process the feature queues."""
@@ -156,6 +165,8 @@ class Borrower:
             seats.allocations.get(self._context.name, 0),
             seats.borrowable_seats(self._context.name),
         )
+        former_need = self._count_former_holders_need(queue, seats)
+        headroom = former_need or headroom
         elsewhere = min(seats.deployed - seats.pool_held - allocation, headroom)
         alone = elsewhere <= 0 and len(self._grants.state.servers) == 1
         cannot = (
@@ -196,9 +207,16 @@ class Borrower:
             reason,
             queue.first_queue_key,
             hold=any(waiter.timeouts.deadline_s > now for waiter in queue.ready),
+            ignores_limits=former_need > 0,
         )
         future = self._context.proposer.submit(command)
         future.add_done_callback(partial(self._on_borrow_committed, queue, queue.borrow))
+
+    def _count_former_holders_need(self, queue: FeatureQueue, seats: FeatureSeats) -> int:
+        """Return the seats to borrow for former holders, if limits might keep those from them."""
+        if not seats.limits or self._grants.state.version < server_absence.SINCE:
+            return 0
+        return sum(waiter.count for waiter in queue.ready if waiter.entry.former_checkout)
 
     def _on_borrow_committed(
         self,

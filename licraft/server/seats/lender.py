@@ -143,8 +143,8 @@ class Lender:
         if borrow.server == self._context.name or not goes_first or not self._can_lend_to(borrow):
             return 0
         unused = self._grants.grantable_seats_at(queue, self._order_of(borrow))
-        lendable = seats.lendable_seats(self._context.name) - queue.set_aside
-        return max(0, min(unused, lendable, seats.borrowable_seats(borrow.server)))
+        lendable = seats.count_lendable_to(borrow, self._context.name) - queue.set_aside
+        return max(0, min(unused, lendable, seats.count_room_for(borrow)))
 
     def _spare_seats(self, queue: FeatureQueue, seats: FeatureSeats) -> int:
         """Return the number of seats that this server can lend without having to borrow itself."""

@@ -176,7 +176,7 @@ class WaitQueue:
         is_first = bool(first) and waiter.entry.since <= max(
             first.get(n, -1) for n in waiter.entry.ids_for_move_to_front
         )
-        is_first = is_first or waiter.entry.is_former_holder
+        is_first = is_first or waiter.entry.former_checkout is not None
         return (
             make_queue_key(TOP_PRIORITY if is_first else priority, waiter.entry.since),
             waiter.began_s,

@@ -15,6 +15,7 @@ from licraft.core.seats.borrow_types import BorrowReason
 from licraft.schema.public_client_ids import hash_client_id
 from licraft.schema.queue import WaitReason
 from licraft.server.seats.checkout_ownership import has_own_client_id
+from licraft.server.seats.token_fields import TokenFields
 
 QueueOrder = tuple[int, float, int]
 """A request's sort key: its queue key (see `queue_order`), arrival time and serial. Lowest is
@@ -105,8 +106,8 @@ class QueueEntry:
     """The ways to serve the request that are queued, best first."""
     tried_s: float = 0.0
     """How long the request's alternatives were tried before `began_s`."""
-    is_former_holder: bool = False
-    """Whether the client had these seats when an outage began, so that it is served first."""
+    former_checkout: TokenFields | None = None
+    """Set if the client had these seats when an outage began, so that it is served first."""
 
     def age_s(self, now: float) -> float:
         """Return the time since the request arrived, by which a parent pool orders it."""

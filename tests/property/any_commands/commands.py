@@ -350,6 +350,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.pick(core.BorrowReason),
         s.one_of(0, s.state.index),
         s.often,
+        ignores_limits=s.state.index % 3 == 0,
     ),
     core.Release: _release,
     core.Solicit: lambda s: core.Solicit(

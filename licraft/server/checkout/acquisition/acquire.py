@@ -250,7 +250,7 @@ class SeatAcquirer:
         if entry is not None:
             return Waiter(entry, request.rank)
         waiter = self._wait_queue.create_waiter(id, client, request.reason, waited_s, request.since)
-        waiter.entry.is_former_holder = request.options.is_former_holder
+        waiter.entry.former_checkout = request.options.former_checkout
         if request.arrived_s is not None:
             waiter.entry.tried_s = waiter.began_s - request.arrived_s
         return waiter

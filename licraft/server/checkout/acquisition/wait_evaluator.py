@@ -262,7 +262,7 @@ class WaitEvaluator:
         """Return whether a request at a site has yet to be served by the parent's queue."""
         turns = self._grants.find_turns(self._grants.queue(request.feature))
         entry = waiter.entry
-        if turns is None or entry.reason is BorrowReason.FAILOVER or entry.is_former_holder:
+        if turns is None or entry.reason is BorrowReason.FAILOVER or entry.former_checkout:
             return False
         return entry.ticket_at(self._context.name) not in turns
 

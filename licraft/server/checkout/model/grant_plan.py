@@ -102,8 +102,8 @@ class AdmissionOptions:
     lost: TokenFields | None = None
     """The token of the lost checkout for which a heartbeat requests new seats."""
     scope: TakeoverScope = _FIRST_SCOPE
-    is_former_holder: bool = False
-    """Whether the client had these seats when an outage began, so that it is served first."""
+    former_checkout: TokenFields | None = None
+    """Set if the client had these seats when an outage began, so that it is served first."""
 
 
 DEFAULT_OPTIONS = AdmissionOptions()

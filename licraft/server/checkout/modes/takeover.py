@@ -67,6 +67,8 @@ class TakeoverPlanner:
         A job step cannot be replaced, nor can a checkout that other clients may share.
         """
         old = self._grants.ledger.find_by_token(options.instead_of) if options.instead_of else None
+        if old is None and options.former_checkout is not None:  # It may have moved here.
+            old = self._sharing.find_by_old_token(options.former_checkout)
         if old and not (is_step_checkout(old.id) or self._sharing.may_have_other_clients(old)):
             return old
         own = self._list_lingering(request, client, options) if request.is_leveled else ()
