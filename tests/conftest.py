@@ -137,6 +137,14 @@ def handovers():
         yield
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _private_state_directory(tmp_path_factory):
+    """Keep the checkout records of killed clients away from the user's, and from later runs."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _restore_raft_clock():
     """Restore PySyncObj's clock, which is global to the process."""

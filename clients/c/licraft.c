@@ -752,6 +752,12 @@ static int lock_file(const char *path, intptr_t *into) {
     return taken ? 0 : -1;
 }
 
+static int write_locked_file(intptr_t file, const char *bytes, size_t size) {
+    DWORD written = 0;
+    SetFilePointer((HANDLE)file, 0, NULL, FILE_BEGIN);
+    return WriteFile((HANDLE)file, bytes, (DWORD)size, &written, NULL) && written == size;
+}
+
 static void unlock_file(intptr_t file) {
     UnlockFile((HANDLE)file, 0, 0, 1, 0);
     CloseHandle((HANDLE)file);
@@ -1192,6 +1198,11 @@ static int lock_file(const char *path, intptr_t *into) {
     return taken ? 0 : -1;
 }
 
+/* Overwrite the start of a file that `lock_file` has opened. */
+static int write_locked_file(intptr_t file, const char *bytes, size_t size) {
+    return pwrite((int)file, bytes, size, 0) == (ssize_t)size;
+}
+
 static void unlock_file(intptr_t file) {
     flock((int)file, LOCK_UN); /* a child process may have inherited the descriptor */
     close((int)file);
@@ -1279,6 +1290,7 @@ struct seat {
     double idle_after; /* 0 if the pool does not reclaim idle seats */
     double last_s;     /* how long before a seat without a server ends to warn the application */
     intptr_t *locks;   /* `count` lock files that keep other processes from using an offline seat */
+    int is_recorded;   /* its token is in the client's checkout record */
     int license_days;
     char last_day[16]; /* `expires` as applications see it, which includes installed renewals */
     char *options;     /* JSON, or NULL */
@@ -1369,6 +1381,9 @@ struct client {
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
+    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
+    intptr_t record_file;
+    size_t record_size;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */
@@ -5010,6 +5025,96 @@ static void unlock_and_release(struct client *client) {
 }
 
 
+/* ---- A locked file with the client's tokens, from which its seats can be recovered after a crash.
+   licraft/offline/checkout_records.py explains it. Failures here never affect a checkout. ---- */
+
+#define LONG_TTL_S 60.0
+#define MAX_RECORDED 100
+#define INSTALLATION_ID_SIZE 33
+
+/* Write the path of a record, or with "" of their directory, into PATH_SIZE bytes. Returns 0 if
+   there is none. */
+static int format_record_path(const char *name, char *into) {
+    struct text state = {0}, host = {0};
+    add_state_path(&state, "checkouts");
+    add_host(&host);
+    if (host.data) to_lower(host.data);
+    int good = state.data && host.data &&
+               snprintf(into, PATH_SIZE, "%s" SLASH "%s" SLASH "%s", state.data, host.data, name) <
+                   PATH_SIZE;
+    free(state.data);
+    free(host.data);
+    return good;
+}
+
+/* Read what distinguishes Linux machines that have the same host name. */
+static const char *read_installation_id(char *into) {
+    struct text id = {0};
+    snprintf(into, INSTALLATION_ID_SIZE, "%.32s", read_file("/etc/machine-id", &id) ? id.data : "");
+    free(id.data);
+    return into;
+}
+
+static int create_record(struct client *client) {
+    unsigned char bytes[16];
+    char name[NONCE_SIZE + 5], path[PATH_SIZE];
+    if (!random_bytes(bytes, sizeof bytes)) return 0;
+    to_hex(bytes, sizeof bytes, name);
+    if (!format_record_path(strcat(name, ".json"), path)) return 0;
+    int locked = lock_file(path, &client->record_file);
+    if (locked < 0) {
+        for (char *at = path; (at = strchr(at + 1, *SLASH)); *at = *SLASH) {
+            *at = 0;
+            make_directory(path);
+        }
+        locked = lock_file(path, &client->record_file);
+    }
+    client->record_size = 0;
+    if (locked > 0 && (client->record_path = copy_string(path))) return 1;
+    remove_file(path);
+    if (locked > 0) unlock_file(client->record_file);
+    return 0;
+}
+
+static void remove_record(struct client *client) {
+    if (!client->record_path) return;
+    remove_file(client->record_path);
+    unlock_file(client->record_file);
+    free(client->record_path);
+    client->record_path = NULL;
+}
+
+static int needs_record(const struct seat *seat) {
+    return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S && !seat->client->closing;
+}
+
+/* Make the record list the client's current seats. The caller holds the lock. */
+static void save_record(struct client *client) {
+    struct text text = {0};
+    char machine[INSTALLATION_ID_SIZE];
+    int seats = 0, servers = 0;
+    for (struct seat *seat = client->seats; seat; seat = seat->next) {
+        seat->is_recorded = seats < MAX_RECORDED && needs_record(seat);
+        if (!seat->is_recorded) continue;
+        add_json(&text, seats++ ? "," : "{'seats':[");
+        add_json(&text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature,
+                 (double)seat->count, seat->home->url, seat->token);
+    }
+    if (seats && (client->record_path || create_record(client))) {
+        add_json(&text, "],'machine':?,'servers':[", read_installation_id(machine));
+        for (struct server *server = client->servers; server; server = server->next)
+            if (server->given) add_json(&text, servers++ ? ",?" : "?", server->url);
+        add(&text, "]}");
+        /* With padding, one write replaces the content, so a crash cannot leave half of it. */
+        while (!text.failed && text.size < client->record_size) add(&text, " ");
+        client->record_size = text.size;
+        if (text.failed || !write_locked_file(client->record_file, text.data, text.size)) seats = 0;
+    }
+    if (!seats) remove_record(client);
+    free(text.data);
+}
+
+
 /* ---- Lifecycle of seats and claims. Callers hold the lock. ---- */
 
 static void queue_cleanup(struct client *client, struct server *server, const char *again,
@@ -5141,6 +5246,7 @@ static void drop_seat(struct seat *seat) {
     if (*at) *at = seat->next;
     *own = seat->sibling;
     seat->claim = NULL, seat->state = RETURNED;
+    if (seat->is_recorded) save_record(seat->client);
     free_if_unused(seat);
 }
 
@@ -5178,6 +5284,8 @@ static void add_seats(struct claim *claim, struct seat *seats) {
         claim->seats = seats, claim->place = 0;
         queue_event(claim, LICRAFT_GRANTED);
     }
+    while (seats && !needs_record(seats)) seats = seats->sibling;
+    if (seats) save_record(client);
     cond_notify_all(&client->changed);
 }
 
@@ -6251,14 +6359,128 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
                      acquire->reasons);
 }
 
-/* Run `acquire_seats` in a new session. */
+
+/* ---- Checkouts that first use or free the seats of this user's crashed processes ---- */
+
+#define NOT_EXCHANGED (-1)
+
+/* Return the known server whose URL is this JSON string, or NULL. */
+static struct server *find_recorded_server(struct client *client, const char *url) {
+    lock();
+    struct server *server = client->servers;
+    while (server && !json_equals(url, server->url)) server = server->next;
+    unlock();
+    return server;
+}
+
+/* Return a server that this client shares with the record's writer on this machine, or NULL. */
+static struct server *find_common_server(struct client *client, const char *record) {
+    char machine[INSTALLATION_ID_SIZE], recorded[INSTALLATION_ID_SIZE];
+    struct server *server = NULL;
+    if (!json_string(json_member(record, "machine"), recorded, sizeof recorded) ||
+        strcmp(recorded, read_installation_id(machine)))
+        return NULL;
+    for (const char *url = json_first(json_member(record, "servers")); url && !server;
+         url = json_next(url))
+        server = find_recorded_server(client, url);
+    return server;
+}
+
+/* Return the first of the recorded seats that covers the request, or NULL. */
+static const char *find_replaceable(const struct acquire_request *acquire, const char *seat) {
+    char feature[FEATURE_SIZE];
+    for (; seat && acquire->features == 1; seat = json_next(seat))
+        if (json_string(json_member(seat, "feature"), feature, sizeof feature) &&
+            !strcmp(feature, find_granted(acquire, seat)->feature) &&
+            json_number(json_member(seat, "count"), 0) >= (double)acquire->wants->count)
+            return seat;
+    return NULL;
+}
+
+/* Request the seats in exchange for a recorded one. Returns a result code and sets `acquire->why`,
+   or returns NOT_EXCHANGED if the pool denies that. */
+static int exchange_seat(struct session *session, struct acquire_request *acquire,
+                         const char *seat) {
+    struct acquire_request attempt = *acquire;
+    struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+    char token[TOKEN_SIZE];
+    if (!json_string(json_member(seat, "token"), token, sizeof token)) return NOT_EXCHANGED;
+    lock();
+    if (home) session->client->preferred = home;
+    unlock();
+    attempt.instead_of = token;
+    attempt.wait_s = attempt.place_at = 0;
+    int code = acquire_seats(session, &attempt);
+    if (code && code != LICRAFT_UNAVAILABLE) return NOT_EXCHANGED;
+    acquire->why = attempt.why;
+    if (!code || acquire->wait_s <= 0) return code;
+    acquire->instead_of = token;
+    code = acquire_seats(session, acquire);
+    acquire->instead_of = NULL;
+    session->on_poll = NULL;
+    return code;
+}
+
+/* Check in the recorded seats other than `except`. Returns whether the pool has accepted that. */
+static int check_in_recorded(struct session *session, struct server *server, const char *seat,
+                             const char *except) {
+    char token[TOKEN_SIZE];
+    int good = 1;
+    for (; seat && good; seat = json_next(seat)) {
+        if (seat == except || !json_string(json_member(seat, "token"), token, sizeof token))
+            continue;
+        struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+        char *body = build_checkin_body(token);
+        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S);
+        free(body);
+    }
+    return good;
+}
+
+/* Go through the records in `names` that no process has locked. Given a request, exchange the first
+   seat that covers it, as `exchange_seat` does. Given NULL, check in all seats. */
+static int recover_seats(struct session *session, const struct text *names,
+                         struct acquire_request *acquire) {
+    int code = NOT_EXCHANGED, is_done = 0;
+    for (size_t at = 0; names->data && at < names->size && !is_done;
+         at += strlen(names->data + at) + 1) {
+        struct text content = {0};
+        char path[PATH_SIZE];
+        intptr_t file;
+        if (names->data[at] == '.' || !format_record_path(names->data + at, path)) continue;
+        const char *record = read_file(path, &content) ? json_validate(content.data) : NULL;
+        const char *seats = json_first(json_member(record, "seats"));
+        const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
+        struct server *server = seat || !acquire ? find_common_server(session->client, record) : NULL;
+        if (server && lock_file(path, &file) > 0) {
+            if (seat) code = exchange_seat(session, acquire, seat);
+            int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
+            if (has_ended) remove_file(path);
+            unlock_file(file);
+            is_done = seat || !has_ended;
+        }
+        free(content.data);
+    }
+    return code;
+}
+
+/* Run `acquire_seats` in a new session. An exchange of abandoned seats comes first, because a
+   checkin would give them to a waiting request. */
 static int check_out(struct client *client, struct acquire_request *acquire) {
     struct session session;
+    struct text names = {0};
+    char directory[PATH_SIZE];
     if (client->unreachable.code) return (acquire->why = client->unreachable).code;
+    if (!acquire->instead_of && format_record_path("", directory)) list_directory(directory, &names);
     int code = session_open(&session, client)
-                   ? acquire_seats(&session, acquire)
+                   ? recover_seats(&session, &names, acquire)
                    : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
+    if (code == NOT_EXCHANGED) {
+        recover_seats(&session, &names, NULL);
+        code = acquire_seats(&session, acquire);
+    }
     session_close(&session);
+    free(names.data);
     return code;
 }
 
@@ -9385,6 +9607,9 @@ static double run_due_work(struct client *client) {
             renew_batch(&session, batch, count);
             if (client->proves) check_license_expiry(&session, batch, count);
             release_batch(batch, count);
+            lock();
+            save_record(client); /* tokens and TTLs may have changed */
+            unlock();
         }
         run_cleanups(&session);
     }

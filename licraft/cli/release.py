@@ -1,4 +1,4 @@
-"""`licraft release`: let users release their own seats on other machines."""
+"""`licraft release`: let users release their own seats, after a crash or on other machines."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from licraft.cli.common.views.site_listings import (
     note_omitted_sites,
 )
 from licraft.errors import Denied
+from licraft.offline.checkout_records import find_abandoned_records
+from licraft.util.plurals import format_count
 from licraft.util.user_host_matching import is_same_host
 
 if TYPE_CHECKING:
@@ -35,9 +37,12 @@ _MAX_CHECKOUTS_SHOWN = 10
 def release(
     pool_options: PoolOptions, feature: str, host: str | None, id: str | None, no_wait: bool
 ) -> None:
-    """Release a seat that you left on another machine.
+    """Release a seat that you left on another machine, or in a crashed application.
 
-    The policy must allow this with a `self_release` rule. The application that holds the seat loses
+    If the ttl is over a minute, the seats of your crashed applications on this machine are freed at
+    once. If there are any, no other seat is released.
+
+    Other seats need a `self_release` rule in the policy. The application that holds the seat loses
     it at its next heartbeat, and may exit without saving. The seat is not free until then, so this
     command waits. If you have several checkouts on other machines, select one with --host or --id.
 
@@ -54,6 +59,13 @@ def release(
     own_client = build_client_info(None, None, None)
     with pool_options.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
+        is_here = not id and (not host or is_same_host(host, own_client.host))
+        if is_here and (ids := _check_in_abandoned_seats(client, feature)):
+            pool_options.print_result(
+                {"released": ids, "free": True},
+                f"released {format_count(len(ids), 'checkout')} that a crash left on this machine",
+            )
+            return
         note_omitted_sites(client, "your seats")
         chosen = _select_checkouts(client.own_seats(feature), feature, own_client, host, id)
         released = [
@@ -71,6 +83,30 @@ def release(
     pool_options.print_result(
         {"released": ids, "free": not later}, sanitize_for_terminal(f"released {what}{later}")
     )
+
+
+def _check_in_abandoned_seats(client: Client, feature: str) -> list[str]:
+    """Check in all seats of the crashed processes that used `feature`, and return the IDs."""
+    import msgspec
+
+    from licraft.schema.checkouts import CheckinAnswer, CheckinRequest
+
+    def check_in(tokens: list[str]) -> CheckinAnswer:
+        body = msgspec.json.encode(CheckinRequest(tokens))
+        return client._run_blocking(
+            lambda inner: inner._send_request("POST", "/v1/checkins", CheckinAnswer, body)
+        )
+
+    released: list[str] = []
+    # The application may have known the pool by other URLs.
+    for record in find_abandoned_records():
+        with record as is_locked:
+            if is_locked and any(seat.feature == feature for seat in record.seats):
+                response = check_in([seat.token for seat in record.seats])
+                released += response.released
+                if all(response.unknown):  # The token of another pool has no ID.
+                    record.remove()
+    return released
 
 
 def _select_checkouts(
@@ -97,6 +133,8 @@ def _select_checkouts(
             if own_seats and not (id or host)
             else ""
         )
+        if hint:
+            hint += " (no crashed application has left a record of them)"
         raise CommandError(
             sanitize_for_terminal(f"{own_client.user} has no seat of {feature} {where}{hint}")
         )

@@ -1,7 +1,8 @@
 """Client library: check out seats from a license server pool and hold them while you run.
 
     with Client(["http://alpha:7700", "http://beta:7700"], token=...) as client:
-        with client.checkout("cad", wait=10, on_lost=save_work) as seat:
+        with client.checkout("cad", wait=10, grace=3600) as seat:
+            seat.wait_until_valid()  # before each unit of work
             ...  # seat.valid, seat.remaining, seat.server
 
 The lifecycle of a seat, and the modules that implement each stage:

@@ -29,8 +29,8 @@ def seat(
 ) -> Seat:
     """Check out a seat, like `Client.checkout`, from the servers listed in LICRAFT_SERVERS::
 
-        with licraft.client.seat("cad", wait=60, vendor_key=VENDOR_KEY):
-            ...
+        with licraft.client.seat("cad", wait=60, grace=3600, vendor_key=VENDOR_KEY) as seat:
+            seat.wait_until_valid()  # before each unit of work
 
     If `vendor_key` (the vendor's public key) is given, the servers must prove their license. A
     node-locked or trial license, such as the one in `license`, is then used before any server.

@@ -443,11 +443,21 @@ class AsyncAdminMethods(ABC):
         muted: list[Topic] | None = None,
         mail_to: list[str] | None = None,
         old_ca_expires: str | None = None,
+        grace: float | None = None,
     ) -> PoolView:
         """Change the pool's settings, like `licraft pool set`. Idempotent."""
         named = None if contacts is None else dict(contacts)
         request = PoolSettings(
-            ttl, shown_as, contact, named, public, public_names, muted, mail_to, old_ca_expires
+            ttl,
+            shown_as,
+            contact,
+            named,
+            public,
+            public_names,
+            muted,
+            mail_to,
+            old_ca_expires,
+            grace,
         )
         return await self._send_mutating_request("PUT", "/v1/pool", PoolView, request)
 

@@ -44,6 +44,7 @@ from licraft.client._callbacks import (
 )
 from licraft.client._checkout_requests import acceptable_seat_counts
 from licraft.client._client_info import build_client_info
+from licraft.client._crash_recovery import CrashRecovery
 from licraft.client._offline_errors import is_wrong_pool
 from licraft.client._parent_pool import AT_SITE
 from licraft.client._release_methods import AsyncSeatReleaseMethods
@@ -66,7 +67,7 @@ from licraft.client.license_terms import encode_options
 from licraft.client.offline_calls import AsyncOfflineMethods
 from licraft.client.place import OnWaiting, report_queue_position
 from licraft.client.proof import LicenseProofVerifier, VendorKey
-from licraft.client.seats import HeldCheckout, SeatsView, SeatView
+from licraft.client.seats import REACQUIRE_POLL_S, HeldCheckout, SeatsView, SeatView
 from licraft.client.servers import ServerSelector, resolve_ca, resolve_urls_and_token
 from licraft.client.tasks import end
 from licraft.client.transport import (
@@ -77,6 +78,7 @@ from licraft.client.transport import (
     Verify,
 )
 from licraft.errors import ClientError, LicraftError, LimitReached
+from licraft.offline.checkout_records import CheckoutRecord
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.events import PoolEvent
 from licraft.util.process_identity import detect_identity
@@ -102,6 +104,16 @@ class AsyncSeat(SeatView):
     ) -> None:
         super().__init__(checkout, call_site)
         self._client = client
+
+    async def wait_until_valid(self) -> None:
+        """Pause while the client reacquires the expired seat, which can take as long as `grace`.
+
+        Return at once if the seat is valid. Raise SeatLost if it is lost or was checked in.
+        """
+        while not self.valid:
+            if not self._is_being_reacquired():
+                self.ensure()
+            await asyncio.sleep(REACQUIRE_POLL_S)
 
     async def checkin(self) -> bool:
         """Check the seat in, and return whether a server confirmed the checkin.
@@ -131,6 +143,12 @@ class AsyncSeats(SeatsView[AsyncSeat]):
     def __init__(self, client: AsyncClient, seats: Iterable[AsyncSeat]) -> None:
         super().__init__(seats)
         self._client = client
+
+    async def wait_until_valid(self) -> None:
+        """Pause until all the seats are valid. Raise SeatLost if one is lost or was checked in."""
+        while not self.valid:
+            for seat in self.values():
+                await seat.wait_until_valid()
 
     async def checkin(self) -> bool:
         """Check in all the seats, and return whether the servers confirmed every checkin."""
@@ -267,6 +285,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         self._verifier = proofs = None if vendor_key is None else LicenseProofVerifier(vendor_key)
         self._explicit_client_id = detect_identity(client_id=client_id).get("id")
         self.info = build_client_info(user, host, app, project, display, client_id)
+        is_simulated = clock is not boottime
         self._clock = clock = ForwardOnlyClock(clock)
         servers, token = resolve_urls_and_token(urls, token, has_vendor_key=proofs is not None)
         verify = resolve_ca(verify)
@@ -291,6 +310,11 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             read_timeout_s=read_timeout_s,
             verifier=proofs,
         )
+        if not is_simulated:
+            self._checkout_manager.record = CheckoutRecord(self._server_selector.configured_urls)
+            self._crash_recovery = CrashRecovery(
+                self._requester, self._checkout_manager, self._server_selector
+            )
         self._local_licenses: LocalLicenseManager | None = None
         if proofs is not None:
             from licraft.client import local_licenses
@@ -533,6 +557,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             if not known.mark_renewed(again.sent_at, again.ttl_s).has_ended:
                 return known
         checkout.request = reacquire_request
+        checkout.is_repeatable = repeated and bool(self._explicit_client_id)
         reacquire = (
             self._reacquire_local_seats if checkout.local_model else self._requester.reacquire
         )

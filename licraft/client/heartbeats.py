@@ -511,6 +511,7 @@ class HeartbeatSender:
                 continue
             attempt.waiting.pop(renewal, None)
             if helps:
+                renewal.hold.pool_grace_s = response.grace
                 self._apply_delivered_code(renewal.hold, response, result)
             if self._apply_renewal_result(renewal, url, outcome.sent_at, result):
                 attempt.deferred[renewal] = None

@@ -39,6 +39,7 @@ from licraft.client.tasks import end, wait_for_any_task
 from licraft.client.transport import NoResponse, ReceivedResponse, SingleServerLatch, Transport
 from licraft.client.validity import SeatState, SeatValidity
 from licraft.errors import Denied, LicraftError, NotAuthorized, NotProved
+from licraft.offline.checkout_records import LONG_TTL_S, MAX_RECORDED, CheckoutRecord
 from licraft.schema.checkouts import CheckinAnswer, CheckinRequest
 
 T = TypeVar("T")
@@ -114,6 +115,9 @@ class CheckoutManager:
         )
         self.sources: dict[str, OfflineSeatSource] = {}
         """The managers of the checkouts whose server URL is `HERE` or `LOCAL`."""
+        self.record: CheckoutRecord | None = None
+        """Where the tokens are kept in case this process crashes."""
+        self._recorded: dict[HeldCheckout, None] = {}
         self._clock = clock
         self._chance = chance
         self._read_timeout_s = read_timeout_s
@@ -154,6 +158,7 @@ class CheckoutManager:
         early = heartbeat_delay(checkout.heartbeat_s, self._chance(), FIRST_HEARTBEAT_EARLY)
         due_at = checkout.current_validity().sent_at + early
         self._renewals[checkout] = HeartbeatSchedule(checkout, due_at)
+        self._update_record([checkout])
         if self._next_tick is None or due_at < self._clock() + WATCH_S:
             self._schedule_checkout_scan()
         else:
@@ -161,6 +166,26 @@ class CheckoutManager:
             self._idle_until = min(self._idle_until, due_at)
         if checkout.expires_in_days is not None and checkout.expires_in_days <= EXPIRY_WARNING_DAYS:
             self._warn_license_expiry(checkout)
+
+    def _update_record(self, changed: Iterable[HeldCheckout]) -> None:
+        """Record the current tokens, after these checkouts have begun, been renewed or ended."""
+        if self.record is None:
+            return
+        is_outdated = False
+        for checkout in changed:
+            if checkout in self._recorded:
+                del self._recorded[checkout]
+                is_outdated = True
+            if (
+                checkout.ttl_s > LONG_TTL_S
+                and checkout in self._renewals
+                and not (self._stopped or checkout.needs_no_server or checkout.is_repeatable)
+                and len(self._recorded) < MAX_RECORDED
+            ):
+                self._recorded[checkout] = None
+                is_outdated = True
+        if is_outdated:
+            self.record.save([each.to_recorded_seat() for each in self._recorded])
 
     def _warn_license_expiry(self, checkout: HeldCheckout) -> None:
         """Warn that a feature's license expires soon, once for each feature and expiry date."""
@@ -174,6 +199,7 @@ class CheckoutManager:
     def stop_renewing(self, checkout: HeldCheckout) -> None:
         """Stop renewing `checkout`, and cancel any attempt to reacquire it."""
         self._renewals.pop(checkout, None)
+        self._update_record([checkout])
         if (asking := self._reacquire_tasks.pop(checkout, None)) is not None:
             asking.cancel()
 
@@ -191,6 +217,7 @@ class CheckoutManager:
     async def stop_heartbeats(self) -> None:
         """Stop sending heartbeats, without checking anything in."""
         self._stopped = True
+        self._update_record(list(self._recorded))
         self._closing_event.set()
         if self._next_tick is not None:
             self._next_tick.cancel()
@@ -204,6 +231,7 @@ class CheckoutManager:
             self.__dict__.pop(bound, None)
         self._heartbeat_tasks, self._background_tasks = set(), set()
         held, self._renewals, self._reacquire_tasks = self.list_checkouts(), {}, {}
+        self._update_record(held)
         for checkout in held:
             if checkout.current_validity().reason != FORKED:
                 self.start_renewing(checkout)
@@ -525,6 +553,7 @@ class CheckoutManager:
         finally:
             for renewal in batch:
                 renewal.in_flight = False
+            self._update_record(renewal.hold for renewal in batch)
             self._schedule_checkout_scan()
 
     async def check_in(self, tokens: Sequence[str], owner_url: str) -> bool:

@@ -16,6 +16,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.client._checkout_requests import list_choices, required_terms
+from licraft.client._crash_recovery import CrashRecovery
 from licraft.client._typing import OfflineSeat
 from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
 from licraft.client.checkout import CheckoutRequester, Wish, requested_seat_counts
@@ -46,6 +47,7 @@ class AsyncOfflineMethods(AsyncAdminMethods):
     _checkout_manager: CheckoutManager
     _verifier: LicenseProofVerifier | None
     _server_selector: ServerSelector
+    _crash_recovery: CrashRecovery | None = None
     _offline_seats: OfflineSeatManager | None = None
     _active_offline_operations = 0
     """The number of operations in progress that modify offline seats."""
@@ -215,6 +217,8 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         if not self._server_selector.configured_urls:
             raise PoolUnavailable(f"no license server is configured; {reason}", "unreachable")
         try:
+            if self._crash_recovery is not None:
+                return await self._crash_recovery.check_out(request)
             return await self._requester.check_out_all(request)
         except PoolUnavailable as error:
             detail = f"{error}; {reason}" if reason else str(error)

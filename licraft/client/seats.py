@@ -27,10 +27,13 @@ from licraft.client.clock import Clock
 from licraft.client.license_terms import LicenseTerms, count_days_left, utc_now
 from licraft.client.validity import SeatState, SeatValidity
 from licraft.errors import SeatLost
+from licraft.offline.checkout_records import RecordedSeat
 from licraft.schema.checkouts import Authorization, CheckoutRequest, FeatureCount
 
 MAX_TTL_S = 366 * 86400.0
 """The longest TTL that the client accepts from a server."""
+REACQUIRE_POLL_S = 0.1
+"""How often `wait_until_valid` checks a seat."""
 FORKED = "forked"
 """The loss reason in a forked child process, where the seat still belongs to the parent."""
 
@@ -80,6 +83,8 @@ class HeldCheckout:
         self.suspension_reported = False
         self.reacquire: Callable[[str], Coroutine[Any, Any, HeldCheckout]] | None = None
         self.grace_s = 0.0
+        self.pool_grace_s = granted.grace
+        """The pool's latest default grace. Only `licraft exec` applies it."""
         self.request: CheckoutRequest | None = None
         """The request with which the client can replace this checkout."""
         self.terms: LicenseTerms | None = None
@@ -87,6 +92,8 @@ class HeldCheckout:
         self.next_proof_at = -math.inf
         self.unanswered_proof_request: CheckoutRequest | None = None
         """A request that may have replaced this checkout. See `licraft.client.proof_renewal`."""
+        self.is_repeatable = False
+        """Whether another process can get this same checkout, by repeating its request."""
         self.token_refused = False
         self.last_gap = ""
         self.until: str | None = None
@@ -124,6 +131,10 @@ class HeldCheckout:
     def needs_no_server(self) -> bool:
         """Whether the seats are offline seats or come from a local license."""
         return bool(self.until or self.local_model)
+
+    def to_recorded_seat(self) -> RecordedSeat:
+        """Return what another process needs to recover the seats if this one crashes."""
+        return RecordedSeat(self.feature, self.count, self.url, self.token)
 
     @property
     def heartbeat_s(self) -> float:
@@ -205,6 +216,7 @@ class HeldCheckout:
             self.heartbeat_ratio, self._validity = new.heartbeat_ratio, new.current_validity()
             self.expires, self.expires_in_days = new.expires, new.expires_in_days
             self.version, self.options, self.until = new.version, new.options, new.until
+            self.pool_grace_s = new.pool_grace_s
             self.idle_after, self.ends_at = new.idle_after, new.ends_at
             self.terms, self.paid, self.local_model = new.terms, new.paid, new.local_model
             return True
@@ -565,6 +577,9 @@ class SeatView:
             raise SeatLost(f"the seat of {self.feature} was lost: {reason}", validity.reason)
         if validity.has_ended:
             raise SeatLost(f"the seat of {self.feature} was checked in", "returned")
+
+    def _is_being_reacquired(self) -> bool:
+        return self._current_validity().may_be_reacquired and not self._checked_in
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a seat cannot be copied or sent to another process: check out one there")

@@ -12,6 +12,7 @@ import atexit
 import os
 import sys
 import threading
+import time
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import Future
@@ -40,7 +41,7 @@ from licraft.client.offline_calls import OfflineMethods
 from licraft.client.place import OnWaiting, report_queue_position
 from licraft.client.proof import VendorKey
 from licraft.client.proxy import resolve_proxy
-from licraft.client.seats import HeldCheckout, SeatsView, SeatView
+from licraft.client.seats import REACQUIRE_POLL_S, HeldCheckout, SeatsView, SeatView
 from licraft.client.servers import resolve_ca, resolve_urls_and_token
 from licraft.client.transport import Verify
 from licraft.errors import ClientError
@@ -59,6 +60,16 @@ class Seat(SeatView):
     ) -> None:
         super().__init__(checkout, call_site)
         self._client = client
+
+    def wait_until_valid(self) -> None:
+        """Pause while the client reacquires the expired seat, which can take as long as `grace`.
+
+        Return at once if the seat is valid. Raise SeatLost if it is lost or was checked in.
+        """
+        while not self.valid:
+            if not self._is_being_reacquired():
+                self.ensure()
+            time.sleep(REACQUIRE_POLL_S)
 
     def checkin(self) -> bool:
         """Check the seat in, and return whether a server confirmed the checkin.
@@ -87,6 +98,12 @@ class Seats(SeatsView[Seat]):
     def __init__(self, client: Client, seats: Iterable[Seat]) -> None:
         super().__init__(seats)
         self._client = client
+
+    def wait_until_valid(self) -> None:
+        """Pause until all the seats are valid. Raise SeatLost if one is lost or was checked in."""
+        while not self.valid:
+            for seat in self.values():
+                seat.wait_until_valid()
 
     def checkin(self) -> bool:
         """Check in all the seats, and return whether the servers confirmed every checkin."""

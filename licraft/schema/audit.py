@@ -86,7 +86,16 @@ class AuditView(Struct):
 
 
 _ACTION = re.compile(r"[a-z ]+?(?= \w+=|\Z)")
-_SETTINGS = ("ttl_s", "shown_as", "contacts", "public", "public_names", "muted", "mail_to")
+_SETTINGS = (
+    "ttl_s",
+    "shown_as",
+    "contacts",
+    "public",
+    "public_names",
+    "muted",
+    "mail_to",
+    "grace_s",
+)
 _HOLDER = r"(?P<count>\d+) of (?P<feature>.*?), (?P<holder>.*)"
 _NAMED_USER = r"feature=(?P<feature>.*?) user=(?P<user>.*)"
 _SITE = r"site=(?P<site>\S+)"
@@ -122,7 +131,7 @@ _SHARED_TOKEN = re.compile(r"(admin|client) [0-9a-f]{8}(?: \((.*)\))?", re.DOTAL
 _PERSONAL_TOKEN = re.compile(r" \((?:administers|reads) [0-9a-f]{8}\)\Z")
 
 _LDAP_GROUP = re.compile(r"(.+?) (\d+ members \(\w+\))(?:, |\Z)")
-_SETTING_NAMES = "ttl|shown as|contact|public names|public|muted|mail to"
+_SETTING_NAMES = "ttl|grace|shown as|contact|public names|public|muted|mail to"
 _NEXT_SETTING = re.compile(rf", (?=(?:{_SETTING_NAMES}) )")
 _VALUE = re.compile(
     rf"(?P<name>{_SETTING_NAMES}|leader by wish|\S+)(?:(?<=entitled) (?P<feature>.*))?"

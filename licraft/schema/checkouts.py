@@ -226,6 +226,8 @@ class Authorization(Struct):
     """Seconds until the checkout reaches its time limit; omitted if it has none."""
     paid: FeatureCount | UnsetType = UNSET
     """The units that the seats cost; for a leveled product, their part of the group's charge."""
+    grace: float | UnsetType = UNSET
+    """The pool's default for `licraft exec --grace`, in seconds; omitted by earlier releases."""
 
 
 class CheckoutsAnswer(Struct):
@@ -285,6 +287,8 @@ class HeartbeatAnswer(Struct, omit_defaults=True):
     """With a `nonce`: the pool's signature over the valid results (renewed, adopted or converted)
     that it can prove. It may be omitted if there are none.
     """
+    grace: float | UnsetType = UNSET
+    """The pool's default for `licraft exec --grace`, in seconds; omitted by earlier releases."""
 
 
 class CheckinAnswer(Struct):

@@ -10,6 +10,7 @@ from licraft.schema.licenses import LicenseView
 from licraft.schema.servers import ServerView
 
 MAX_TTL_S = 7 * 86400.0
+MAX_GRACE_S = 7 * 86400.0
 MAX_CONTACT = 200
 MAIL_ADDRESS = r"^[A-Za-z0-9_.+'-]+@[A-Za-z0-9.-]+$(?!\n)"
 
@@ -61,6 +62,8 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Email addresses to notify, in addition to those in the configuration."""
     old_ca_expires: _Day | None = None
     """The expiry date of the clients' old ca.crt; empty clears its alert."""
+    grace: Annotated[float, Meta(ge=0, le=MAX_GRACE_S)] | None = None
+    """How many seconds `licraft exec` keeps a command suspended without seats, by default."""
 
 
 class Concern(Struct, frozen=True):
@@ -193,6 +196,8 @@ class PoolView(Struct):
     """The name of this site's parent pool; omitted unless the pool is a site."""
     health: HealthVerdict | UnsetType = UNSET  # omitted by earlier releases
     """The health verdict, from the most severe alert."""
+    grace: float | UnsetType = UNSET  # omitted by earlier releases
+    """How many seconds `licraft exec` keeps a command suspended without seats, by default."""
 
 
 class SavedPool(Struct, forbid_unknown_fields=True):

@@ -7,6 +7,7 @@ import { unitOf } from "./state.js";
 
 const SETTINGS = {
   ttl_s: "the checkout TTL",
+  grace_s: "the grace period of jobs",
   shown_as: "the pool's name",
   contacts: "the contacts",
   public: "guest access",

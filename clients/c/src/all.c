@@ -157,6 +157,8 @@ enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_AC
 
 #include "handles.c"
 
+#include "checkout_records.c"
+
 #include "seats.c"
 
 #include "heartbeats.c"
@@ -166,6 +168,8 @@ enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_AC
 #include "queue_position.c"
 
 #include "checkouts.c"
+
+#include "crash_recovery.c"
 
 #include "alternatives.c"
 

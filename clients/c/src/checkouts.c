@@ -469,14 +469,3 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
     return set_error(&acquire->why, LICRAFT_UNAVAILABLE, "no license server could answer (%s)",
                      acquire->reasons);
 }
-
-/* Run `acquire_seats` in a new session. */
-static int check_out(struct client *client, struct acquire_request *acquire) {
-    struct session session;
-    if (client->unreachable.code) return (acquire->why = client->unreachable).code;
-    int code = session_open(&session, client)
-                   ? acquire_seats(&session, acquire)
-                   : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
-    session_close(&session);
-    return code;
-}

@@ -65,6 +65,7 @@ struct seat {
     double idle_after; /* 0 if the pool does not reclaim idle seats */
     double last_s;     /* how long before a seat without a server ends to warn the application */
     intptr_t *locks;   /* `count` lock files that keep other processes from using an offline seat */
+    int is_recorded;   /* its token is in the client's checkout record */
     int license_days;
     char last_day[16]; /* `expires` as applications see it, which includes installed renewals */
     char *options;     /* JSON, or NULL */
@@ -155,6 +156,9 @@ struct client {
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
+    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
+    intptr_t record_file;
+    size_t record_size;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */

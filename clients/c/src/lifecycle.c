@@ -17,6 +17,9 @@ static double run_due_work(struct client *client) {
             renew_batch(&session, batch, count);
             if (client->proves) check_license_expiry(&session, batch, count);
             release_batch(batch, count);
+            lock();
+            save_record(client); /* tokens and TTLs may have changed */
+            unlock();
         }
         run_cleanups(&session);
     }

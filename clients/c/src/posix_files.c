@@ -163,6 +163,11 @@ static int lock_file(const char *path, intptr_t *into) {
     return taken ? 0 : -1;
 }
 
+/* Overwrite the start of a file that `lock_file` has opened. */
+static int write_locked_file(intptr_t file, const char *bytes, size_t size) {
+    return pwrite((int)file, bytes, size, 0) == (ssize_t)size;
+}
+
 static void unlock_file(intptr_t file) {
     flock((int)file, LOCK_UN); /* a child process may have inherited the descriptor */
     close((int)file);

@@ -129,6 +129,7 @@ static void drop_seat(struct seat *seat) {
     if (*at) *at = seat->next;
     *own = seat->sibling;
     seat->claim = NULL, seat->state = RETURNED;
+    if (seat->is_recorded) save_record(seat->client);
     free_if_unused(seat);
 }
 
@@ -166,6 +167,8 @@ static void add_seats(struct claim *claim, struct seat *seats) {
         claim->seats = seats, claim->place = 0;
         queue_event(claim, LICRAFT_GRANTED);
     }
+    while (seats && !needs_record(seats)) seats = seats->sibling;
+    if (seats) save_record(client);
     cond_notify_all(&client->changed);
 }
 

@@ -170,6 +170,12 @@ static int lock_file(const char *path, intptr_t *into) {
     return taken ? 0 : -1;
 }
 
+static int write_locked_file(intptr_t file, const char *bytes, size_t size) {
+    DWORD written = 0;
+    SetFilePointer((HANDLE)file, 0, NULL, FILE_BEGIN);
+    return WriteFile((HANDLE)file, bytes, (DWORD)size, &written, NULL) && written == size;
+}
+
 static void unlock_file(intptr_t file) {
     UnlockFile((HANDLE)file, 0, 0, 1, 0);
     CloseHandle((HANDLE)file);

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from licraft.cli.common.connection.fast_http import FastResponse
 from licraft.cli.common.parameters.options import PoolOptions
+from licraft.cli.common.terminal.messages import format_seats, print_message
 from licraft.cli.common.views.held_seat_messages import print_release_request, warn_time_limit
 from licraft.cli.exec.supervisor import WATCHED_SIGNALS
 from licraft.client import AsyncClient, Client, Seat, Seats
@@ -21,8 +23,10 @@ from licraft.client._argument_validation import SeatCallbacks
 from licraft.client._checkout_requests import rejects_field
 from licraft.client.answers import classify_response
 from licraft.client.checkout import build_single_feature_request, is_unknown_field_error
+from licraft.client.place import report_queue_position
 from licraft.client.seats import HeldCheckout
 from licraft.client.transport import ReceivedResponse
+from licraft.core.job_grace import LEGACY_GRACE_S
 from licraft.errors import ClientError, Denied
 from licraft.schema.checkouts import Authorization, ClientInfo
 
@@ -47,6 +51,7 @@ def create_client_with_identity(
 
     async def set_identity(async_client: AsyncClient) -> None:
         async_client.info = ClientInfo(**identity)
+        async_client._checkout_manager.record = None  # `ExecSeats` shares one with the command.
         if unresponsive_url:
             async_client._requester.already_sent_to.append(unresponsive_url)
         if used_id:
@@ -85,7 +90,7 @@ def hand_off_checkout(
     reply: FastResponse,
     version: str | None,
     on_lost: Callable[[], object],
-    grace_s: float,
+    grace_s: float | None,
 ) -> Seats:
     """Have `client` renew the seats granted in `reply`, and replace them if they are lost."""
     granted = msgspec.json.decode(reply.body, type=Authorization)
@@ -93,13 +98,14 @@ def hand_off_checkout(
     async def start_renewing(async_client: AsyncClient) -> Seat:
         checkout = HeldCheckout(granted, reply.url, reply.sent_at, async_client._clock)
         reacquire_request = build_single_feature_request(
-            granted.feature, granted.count, grace_s, version, None, async_client.info, "grace"
+            granted.feature, granted.count, 0.0, version, None, async_client.info
         )
         async_client._server_selector.update_server_list(granted.servers, reply.url)
         async_client._server_selector.prefer_server(reply.url)
         seat = Seat(
             client, async_client._start_renewing(checkout, reacquire_request, repeated=False)
         )
+        _set_grace(async_client, checkout, grace_s)
         callbacks: SeatCallbacks = {
             "on_lost": lambda _: on_lost(),
             "on_asked": print_release_request,
@@ -111,3 +117,41 @@ def hand_off_checkout(
         return seat
 
     return Seats(client, [client._run_blocking(start_renewing)])
+
+
+def choose_grace_s(checkout: HeldCheckout, given_s: float | None) -> float:
+    """Return the value of --grace, or else the pool's latest default."""
+    if given_s is not None:
+        return given_s
+    return LEGACY_GRACE_S if checkout.pool_grace_s is msgspec.UNSET else checkout.pool_grace_s
+
+
+def reacquire_with_grace(client: Client, seats: Seats, grace_s: float | None) -> None:
+    """Have `client` replace `seats` when they expire. None stands for the pool's grace."""
+
+    async def set_grace(async_client: AsyncClient) -> None:
+        for seat in seats.values():
+            _set_grace(async_client, seat._checkout, grace_s)
+
+    client._run_blocking(set_grace)
+
+
+def _set_grace(client: AsyncClient, checkout: HeldCheckout, grace_s: float | None) -> None:
+    # The pool's setting may still change, so even with 0 the client must call `_reacquire`.
+    checkout.grace_s = LEGACY_GRACE_S if grace_s is None else grace_s
+    checkout.reacquire = partial(_reacquire, client, checkout, grace_s)
+
+
+async def _reacquire(
+    client: AsyncClient, checkout: HeldCheckout, grace_s: float | None, token: str
+) -> HeldCheckout:
+    def print_position(position: int, _: float | None) -> None:
+        print_message(
+            f"the pool responds, but cannot grant {format_seats(checkout.count, checkout.feature)} "
+            f"yet; the command stays suspended, at position {position:d} in the queue"
+        )
+
+    assert checkout.request is not None
+    request = msgspec.structs.replace(checkout.request, wait=choose_grace_s(checkout, grace_s))
+    with report_queue_position(client, [checkout.feature], print_position):
+        return await client._requester.reacquire(request, token)

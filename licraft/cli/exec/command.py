@@ -19,7 +19,7 @@ from licraft.cli.common.parameters.options import (
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
 from licraft.cli.common.parameters.repeated_options import WrapperCommand, check_repeated_options
 from licraft.cli.common.terminal.errors import report_checkout_failure
-from licraft.cli.exec.runner import DEFAULT_GRACE_S, run_with_seats
+from licraft.cli.exec.runner import DEFAULT_KILL_AFTER_S, run_with_seats
 from licraft.errors import ClientError
 from licraft.util.exit_statuses import DENIED
 
@@ -76,17 +76,17 @@ class _ExecCommand(WrapperCommand):
 @click.option(
     "--grace",
     type=DurationParam(),
-    default=DEFAULT_GRACE_S,
-    show_default=True,
     metavar="TIME",
-    help="How long CMD stays suspended, waiting for new seats, after its seats expire.",
+    help="How long CMD stays suspended, waiting for new seats, after its seats expire; "
+    "default: the pool's grace (`licraft pool set`).",
 )
 @click.option(
     "--kill-after",
     type=DurationParam(),
     metavar="TIME",
     help=(
-        "The time between SIGTERM and SIGKILL when CMD's seats are lost; default: same as --grace."
+        "The time between SIGTERM and SIGKILL when CMD's seats are lost; default: --grace if "
+        f"that is given, otherwise {DEFAULT_KILL_AFTER_S:g}s."
     ),
 )
 @click.option(
@@ -113,7 +113,7 @@ def exec(
     version: str | None,
     options: dict[str, str],
     alternatives: tuple[str, ...],
-    grace: float,
+    grace: float | None,
     kill_after: float | None,
     leave_daemons: bool,
     no_seat_status: int,

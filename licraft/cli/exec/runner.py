@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from licraft.cli.common.connection.connection_settings import PoolOptions
     from licraft.client import Seat
 
-DEFAULT_GRACE_S = 10.0
+DEFAULT_KILL_AFTER_S = 10.0
 REACQUIRE_POLL_INTERVAL_S = 0.2
 """The interval between checks for replacement seats while the command is suspended."""
 REPORT_SUSPENSION_AFTER_S = 1.5
@@ -54,7 +54,7 @@ def run_with_seats(
     command: Sequence[str],
     wait: float = 0.0,
     version: str | None = None,
-    grace: float = DEFAULT_GRACE_S,
+    grace: float | None = None,
     kill_after: float | None = None,
     leave_daemons: bool = False,
     options: Mapping[str, str] | None = None,
@@ -82,12 +82,12 @@ def run_with_seats(
             import click
 
             click.echo("\n".join(map(format_checkout_json, seats.checkouts)), err=True)
+        if kill_after is None:
+            kill_after = DEFAULT_KILL_AFTER_S if grace is None else grace
         # If this process is killed, up to half of the seats' TTL may have passed since its last
         # heartbeat.
-        obeys_s = grace if kill_after is None else kill_after
-        return job.run(
-            seats, TerminationPolicy(obeys_s, min(obeys_s, seats.remaining_s / 2), leave_daemons)
-        )
+        last_grace_s = min(kill_after, seats.remaining_s / 2)
+        return job.run(seats, TerminationPolicy(kill_after, last_grace_s, leave_daemons))
 
 
 @contextmanager
@@ -150,12 +150,15 @@ class _SupervisedCommand:
         self._grace_s, self._started = policy.grace_s, True
         with suppress(BrokenPipeError):  # `_poll_exit_status` reports a killed supervisor.
             self._control_pipe.write(
-                supervisor.encode_start_message(policy, _seat_environment(seats))
+                supervisor.encode_start_message(
+                    policy, _seat_environment(seats), seats.start_record()
+                )
             )
         stopped_for: Seat | None = None
         report_at = math.inf
         while (status := self._poll_exit_status()) is None:
             invalid = seats.invalid_seat
+            seats.update_record()
             if invalid and (invalid.lost or not self._process_tree.tracks_descendants):
                 report_lost_seat(invalid, self._as_json, "; terminating the command")
                 self._terminate()
@@ -169,7 +172,7 @@ class _SupervisedCommand:
                     report_at = math.inf
                     print_message(
                         f"{_describe_expiry(invalid)}; the command is suspended until new seats "
-                        "are granted"
+                        f"are granted, for up to {seats.describe_grace(invalid)}"
                     )
             elif stopped_for:
                 print_message(
@@ -185,6 +188,8 @@ class _SupervisedCommand:
             if info is None or info.si_signo not in FORWARDED_SIGNALS:
                 continue
             if stopped_for and info.si_signo in TERMINATION_SIGNALS:
+                name = signal.Signals(info.si_signo).name
+                print_message(f"received {name}; terminating the suspended command")
                 self._terminate()
                 return 128 + info.si_signo
             self._send_to_supervisor(bytes([info.si_signo]), signal.SIGCHLD)

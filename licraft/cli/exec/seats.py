@@ -18,6 +18,12 @@ from licraft.cli.common.connection.fast_http import (
     send_request,
 )
 from licraft.cli.common.views.held_seat_messages import warn_license_expiry
+from licraft.offline.checkout_records import (
+    LONG_TTL_S,
+    CheckoutRecord,
+    RecordedSeat,
+    find_abandoned_records,
+)
 from licraft.offline.storage_directory import has_offline_seats
 from licraft.util.boottime import boottime
 from licraft.util.job_environment import find_booking_name
@@ -73,7 +79,7 @@ class ExecSeats:
         requested_seats: Mapping[str, int],
         version: str | None,
         on_lost: Callable[[], object],
-        grace_s: float,
+        grace_s: float | None,
         options: Mapping[str, str] | None = None,
         alternatives: Sequence[str] = (),
     ) -> None:
@@ -86,6 +92,8 @@ class ExecSeats:
         ]
         self._on_lost = on_lost
         self._grace_s = grace_s
+        """None to follow the pool's setting."""
+        self._record = CheckoutRecord(pool_options.urls)
         self._identity = new_client_identity()
         self._id: str | None = None
         self._request: dict[str, Any] = {}
@@ -103,6 +111,8 @@ class ExecSeats:
         """
         if len(self._requested_seats) > 1 or self._options or has_offline_seats():
             return
+        if find_abandoned_records(self._pool_options.urls):
+            return  # The full client recovers the seats of crashed processes.
         id = os.urandom(16).hex()
         ((feature, count),) = self._requested_seats.items()
         request: dict[str, Any] = {"feature": feature, "count": count, "version": self._version}
@@ -131,6 +141,7 @@ class ExecSeats:
             )
             return
         from licraft.cli.common.client_checkout import check_out, clarify_oversized_request
+        from licraft.cli.exec.client_handoff import parse_non_retryable_error, reacquire_with_grace
 
         # A queued request gets no immediate response, even from a healthy server.
         is_silent = self._reply is not None and not (self._reply.status or wait_s)
@@ -139,17 +150,44 @@ class ExecSeats:
         client = self._ensure_client(
             self._pool_options.urls[0] if is_silent else "", None if is_refused else self._id
         )
-        if self._reply is not None and not wait_s:
-            from licraft.cli.exec.client_handoff import parse_non_retryable_error
-
-            if refusal := parse_non_retryable_error(self._reply, self._requested_seats):
-                raise clarify_oversized_request(
-                    refusal, client, self._requested_seats, self._alternatives
-                )
-        terms = wait_s, self._version, lambda _: self._on_lost(), self._grace_s, self._id
+        reply = None if wait_s else self._reply
+        if reply and (refusal := parse_non_retryable_error(reply, self._requested_seats)):
+            raise clarify_oversized_request(
+                refusal, client, self._requested_seats, self._alternatives
+            )
+        terms = wait_s, self._version, lambda _: self._on_lost(), 0.0, self._id
         self._seats = check_out(
             client, self._requested_seats, *terms, self._options, self._alternatives
         )
+        reacquire_with_grace(client, self._seats, self._grace_s)
+
+    def start_record(self) -> str:
+        """Record seats with a long TTL in case of a crash. Return the file's path, or ""."""
+        if self._granted:
+            ttls = [self._granted.fields["ttl"]]
+        else:
+            ttls = [s._checkout.ttl_s for s in self._list_seats_held_by_client() if not s.offline]
+        if max(ttls, default=0) > LONG_TTL_S:
+            self._record.save(self._list_recorded_seats())
+        return self._record.path
+
+    def update_record(self) -> None:
+        """Record the current tokens. It creates no file, which the command would not lock."""
+        if self._record.path:
+            self._record.save(self._list_recorded_seats())
+
+    def _list_recorded_seats(self) -> list[RecordedSeat]:
+        if fast := self._granted:
+            return [RecordedSeat(fast.feature, fast.count, fast.reply.url, fast.fields["token"])]
+        held = self._list_seats_held_by_client()
+        return [seat._checkout.to_recorded_seat() for seat in held if not seat.offline]
+
+    def describe_grace(self, seat: Seat) -> str:
+        """Return for how long the client tries to replace an expired seat, such as `1h`."""
+        from licraft.cli.exec.client_handoff import choose_grace_s
+        from licraft.util.value_parsing import format_duration
+
+        return format_duration(choose_grace_s(seat._checkout, self._grace_s))
 
     @property
     def checkouts(self) -> Sequence[Seat | FastCheckout]:
@@ -236,8 +274,10 @@ class ExecSeats:
     ) -> None:
         if self._granted and not self._try_fast_checkin(self._granted):
             self._hand_off_to_client(self._granted)
-        if self._seats:
-            self._seats.checkin()
+        # After a failed checkin, such as during a shutdown, the next run recovers the seats.
+        was_held = self._seats and self._seats.valid
+        if not self._seats or self._seats.checkin() or not was_held:
+            self._record.save([])
         if self._client is not None:
             self._client.close()
         is_signaled = isinstance(error, SystemExit | KeyboardInterrupt)

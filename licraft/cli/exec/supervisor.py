@@ -24,6 +24,7 @@ import os
 import signal
 import sys
 import time
+from contextlib import suppress
 
 from licraft.cli.common.terminal.messages import print_message
 from licraft.cli.exec.process_tree import (
@@ -32,6 +33,7 @@ from licraft.cli.exec.process_tree import (
     is_stopped,
     set_process_title,
 )
+from licraft.offline.checkout_records import share_record_lock
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
@@ -113,12 +115,15 @@ def fork_supervisor(command: Sequence[str], mask: Iterable[int]) -> tuple[int, B
         os._exit(status)
 
 
-def encode_start_message(policy: TerminationPolicy, environment: Mapping[str, str]) -> bytes:
+def encode_start_message(
+    policy: TerminationPolicy, environment: Mapping[str, str], record: str
+) -> bytes:
     """Encode the message that makes the supervisor start its command.
 
-    `environment` has additional environment variables for the command.
+    `environment` has additional environment variables for the command. `record` is the path of
+    the seats' checkout record, or empty.
     """
-    return json.dumps([vars(policy), environment]).encode() + b"\n"
+    return json.dumps([vars(policy), environment, record, os.getpid()]).encode() + b"\n"
 
 
 class _SignalClassifier:
@@ -169,7 +174,16 @@ def _await_start_and_supervise(command: Sequence[str], control_fd: int, mask: It
         message += byte
     while signal.sigtimedwait(WATCHED_SIGNALS, 0):
         pass  # `licraft exec` has already handled these signals, or will report them.
-    task, environment = json.loads(message)
+    task, environment, record, holder_pid = json.loads(message)
+    if record:
+        # If `licraft exec` is killed, nobody may recover its seats while the command still runs.
+        try:
+            share_record_lock(record)
+        except OSError:
+            with suppress(OSError):
+                os.unlink(record)
+        if os.getppid() != holder_pid:
+            return 1  # The lock may have come too late.
     os.environ.update(environment)
     return supervise_command(command, TerminationPolicy(**task), control_fd, mask)
 

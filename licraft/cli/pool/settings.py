@@ -6,11 +6,12 @@ from collections.abc import Iterator
 from typing import Any, get_args
 
 import click
+from msgspec import UNSET
 
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
-from licraft.schema.pool import MAX_TTL_S, PoolView, Topic
+from licraft.schema.pool import MAX_GRACE_S, MAX_TTL_S, PoolView, Topic
 from licraft.util.value_parsing import format_duration
 
 _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public_names")
@@ -22,6 +23,12 @@ _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public
     type=DurationParam(0.2, MAX_TTL_S),
     metavar="TIME",
     help="How long clients keep their seats when no server responds.",
+)
+@click.option(
+    "--grace",
+    type=DurationParam(0, MAX_GRACE_S),
+    metavar="TIME",
+    help="How long `licraft exec` keeps a command suspended after its seats expire.",
 )
 @click.option("--name", metavar="TEXT", help='The pool\'s display name; "" to use its real name.')
 @click.option(
@@ -50,6 +57,7 @@ _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public
 def set_pool(
     pool_options: PoolOptions,
     ttl: float | None,
+    grace: float | None,
     name: str | None,
     contact: str | None,
     feature: str | None,
@@ -57,12 +65,15 @@ def set_pool(
     mute: str | None,
     mail_to: str | None,
 ) -> None:
-    """Change the ttl, name, contacts, notifications or public access (administrator).
+    """Change the ttl, grace, name, contacts, notifications or public access (administrator).
 
     Clients receive a new ttl with their next heartbeat and keep their seats. A long ttl lets
     clients survive a reboot of all servers. However, a crashed application then keeps its seats for
     that long, and a server that has lost power grants no new seats for up to that long. Back up the
     pool after changing the ttl, because a restore waits for the ttl in the backup.
+
+    The grace is the default of `licraft exec --grace`: 1h in a new pool, and 10s in an upgraded
+    one. Running jobs receive it with their next heartbeat. It does not affect client libraries.
 
     The display name does not affect license codes, which stay bound to the pool's real name.
 
@@ -70,7 +81,7 @@ def set_pool(
     also shown to users who have no token.
 
     A contact has at most 200 characters. In a new pool, --public is `nothing`. JSON fields: `pool`,
-    `shown_as`, `ttl`, `contact`, `contacts`, `public` and `public_names`.
+    `shown_as`, `ttl`, `grace`, `contact`, `contacts`, `public` and `public_names`.
 
     \b
     licraft pool set --ttl 10m
@@ -79,9 +90,10 @@ def set_pool(
     """
     if feature is not None and contact is None:
         raise click.UsageError("--feature requires --contact")
-    if all(value is None for value in (ttl, name, contact, public, mute, mail_to)):
+    if all(value is None for value in (ttl, grace, name, contact, public, mute, mail_to)):
         raise click.UsageError(
-            "nothing to change: give --ttl, --name, --contact, --public, --mute or --mail-to"
+            "nothing to change: give --ttl, --grace, --name, --contact, --public, --mute or "
+            "--mail-to"
         )
     muted, addresses = _split_list_option(mute), _split_list_option(mail_to)
     if unknown := [topic for topic in muted or () if topic not in get_args(Topic)]:
@@ -91,6 +103,7 @@ def set_pool(
     with pool_options.create_client() as client:
         seen = client.set_pool(
             ttl=ttl,
+            grace=grace,
             shown_as=name,
             contact=contact if feature is None else None,
             contacts=None if feature is None else {feature: contact or ""},
@@ -100,7 +113,11 @@ def set_pool(
             mail_to=addresses,
         )
     settings = {key: getattr(seen, key) for key in _SETTINGS}
+    if seen.grace is not UNSET:
+        settings["grace"] = seen.grace
     lines = list(_describe_settings(seen))
+    if grace is not None:
+        lines.append(f"grace for suspended jobs: {format_duration(grace)}")
     for what, given in (("muted topics", muted), ("additional email addresses", addresses)):
         if given is not None:
             lines.append(f"{what}: {', '.join(given) or 'none'}")

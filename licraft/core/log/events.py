@@ -21,6 +21,7 @@ from licraft.core.log.commands import (
     SetPublicUrl,
     Solicit,
 )
+from licraft.core.log.settings_commands import SetPool
 from licraft.core.prices import Product
 from licraft.core.seats.pool_held_seats import HoldPurpose
 
@@ -186,6 +187,7 @@ Event = (
     | MembersChanged
     | PreferLeader
     | SetPublicUrl
+    | SetPool
     | ServerCameUp
     | RenewLease
     | ServerDown

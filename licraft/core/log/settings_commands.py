@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 from licraft.core.log.commands import Command
+from licraft.core.state_version import added_in_version
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +26,7 @@ class SetPool(Command):
     public_names: bool | None = None
     muted: tuple[str, ...] | None = None
     mail_to: tuple[str, ...] | None = None
+    grace_s: float | None = field(default=None, metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)

@@ -63,6 +63,7 @@ def extract_backup(state: PoolState) -> PoolState:
         jumps=state.jumps,
         restored=state.restored,
         ancestors=state.instances[-_MAX_ANCESTORS:] if state.version >= 4 else (),
+        grace_s=state.grace_s,
         shown_as=state.shown_as,
         ttl_index=state.ttl_index,
         former_ttl_s=state.former_ttl_s,

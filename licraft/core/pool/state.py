@@ -12,6 +12,7 @@ from datetime import date
 from enum import StrEnum
 
 from licraft.core.command_outcomes import CommandOutcome
+from licraft.core.job_grace import LEGACY_GRACE_S, NEW_POOL_GRACE_S
 from licraft.core.licenses.license import NO_LICENSE, LicenseFile
 from licraft.core.licenses.named_users import NamedUserList
 from licraft.core.pool.administrators import Administrator
@@ -294,6 +295,22 @@ class PoolState:
     site_gaps: tuple[SiteGap, ...] = field(default=(), metadata=added_in_version(5))
     """The gaps that usage statements declare for replaced, written-off and removed sites."""
     ldap_login: LdapLogin = field(default=LdapLogin(), metadata=added_in_version(5))
+    grace_s: float = field(default=LEGACY_GRACE_S, metadata=added_in_version(6))
+    """The stored value of `job_grace_s`."""
+
+    @property
+    def job_grace_s(self) -> float:
+        """How long `licraft exec` keeps a command suspended without seats, by default.
+
+        A new pool cannot store this until all its servers have come up. It is recognized by being
+        at state version 1 although no older server holds it back. An upgraded pool is not in that
+        state, because its version advances with the upgrade of its last server.
+        """
+        if self.version == 1 and all(
+            server.max_state_version >= 6 for server in self.servers.values() if server.starts
+        ):
+            return NEW_POOL_GRACE_S
+        return self.grace_s
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

@@ -123,6 +123,7 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
     if isinstance(command, SetPool):
         return {
             "ttl": f"{state.ttl_s:g}",
+            "grace": f"{state.grace_s:g}",
             "shown as": state.shown_as,
             **{f"contact {n}".strip(): state.contacts.get(n, "") for n, _ in command.contacts},
             "public": _format_value(state.public),

@@ -112,6 +112,8 @@ def _restore_settings(state: PoolState, saved_state: PoolState, events: list[Eve
     )
     settings = SetPool(ttl_s, saved_state.shown_as, contacts, *public, *notices)
     update_pool_settings(state, settings, events)
+    if state.version >= 6:
+        update_pool_settings(state, SetPool(grace_s=saved_state.grace_s), events)
     if state.version >= SetOldCa.SINCE:
         set_old_ca_expiry(state, SetOldCa(saved_state.old_ca_expires), events)
 

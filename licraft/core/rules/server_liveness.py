@@ -48,12 +48,15 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
             checkout_moves.checkouts_adopted_from(server),
         )
     )
+    grace_s = state.job_grace_s
     server.incarnation = command.incarnation
     server.status = ServerStatus.DRAINING if server.drained else ServerStatus.UP
     server.threshold = command.threshold
     server.max_state_version = command.knows
     before = state.version
     state.version = max(before, min(s.max_state_version for s in state.servers.values()))
+    if state.version >= 6:
+        state.grace_s = grace_s
     if state.version >= flap_damping.SINCE:
         server.penalty = flap_damping.penalty_after_start(server.penalty)
     server.slow_disk = False

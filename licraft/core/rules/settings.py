@@ -1,6 +1,6 @@
 """Rules for pool-wide settings, such as the checkout TTL and the display name.
 
-The other settings are the contacts, the public view and notifications.
+The other settings are the grace of jobs, the contacts, the public view and notifications.
 """
 
 from __future__ import annotations
@@ -33,11 +33,16 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
     ttl_s = command.ttl_s
     if not state.is_formed:
         return NO_EFFECT
+    if command.grace_s is not None and not 0 <= command.grace_s <= _MAX_TTL_S:
+        return refused_outcome(DenialCode.INVALID_REQUEST)
     if ttl_s is not None:
         if not LEASES_PER_TTL * state.lease_s <= ttl_s <= _MAX_TTL_S:
             return refused_outcome(DenialCode.INVALID_REQUEST)
         state.former_ttl_s = state.longest_ttl_s if state.longest_ttl_s > ttl_s else 0.0
         state.ttl_s, state.ttl_index = ttl_s, state.index
+    if command.grace_s is not None:
+        state.grace_s = command.grace_s
+        events.append(command)
     if command.shown_as is not None:
         state.shown_as = command.shown_as
     contacts = state.contacts | dict(command.contacts)

@@ -14,6 +14,7 @@ from msgspec import UNSET
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
+from licraft.offline.checkout_records import LONG_TTL_S
 from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequest, FeatureCount
 from licraft.schema.problems import PRODUCT_CAP, TIME_LIMIT, Problem
 from licraft.schema.public_client_ids import with_public_id
@@ -28,7 +29,11 @@ from licraft.server.checkout.model.acquire_request import (
     AcquireRequest,
     Denied,
 )
-from licraft.server.checkout.model.denial_helpers import build_feature_denial, is_worth_waiting
+from licraft.server.checkout.model.denial_helpers import (
+    add_crash_hint,
+    build_feature_denial,
+    is_worth_waiting,
+)
 from licraft.server.checkout.model.grant_plan import (
     DEFAULT_OPTIONS,
     FAST_PATH_PLAN,
@@ -414,6 +419,8 @@ class CheckoutHandler:
                 problem, detail=problem.detail + hint, summary=summary
             )
         self._denials.record_refusal(strip_generated_id(request.client_request), problem, paid)
+        if self._replicated.state.ttl_s > LONG_TTL_S:
+            problem = add_crash_hint(problem, request.client_request.feature)
         contact = self._replicated.state.contact_for(request.client_request.feature)
         if contact and problem.status in (403, 404, 409):
             problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; ask: {contact}")

@@ -212,6 +212,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
         st.none() | st.booleans(),
         st.none() | st.lists(texts, max_size=2).map(tuple),
         st.none() | st.lists(texts, max_size=2).map(tuple),
+        st.none() | st.floats(0, 1e6),
     ),
     SignalServer: st.builds(SignalServer, texts, texts),
     AddAdministrator: st.builds(AddAdministrator, texts, texts, texts),

@@ -126,6 +126,7 @@ def _describe_limits(limits: SiteLimits) -> str:
 def _validate_settings(saved_state: PoolState) -> None:
     """Raise ValidationError if `PUT /v1/pool` would reject the settings in a backup."""
     given = {
+        "grace": saved_state.grace_s,
         "shown_as": saved_state.shown_as,
         "muted": saved_state.muted,
         "mail_to": saved_state.mail_to,
@@ -161,6 +162,9 @@ def _diff_pool_settings(
         ),
     ):
         yield from _diff_if_changed(what, new, old, command)
+    if saved_state.version >= 6:
+        grace = format_duration(saved_state.grace_s), format_duration(current.grace_s)
+        yield from _diff_if_changed("grace", *grace, SetPool(grace_s=saved_state.grace_s))
     for name in sorted(saved_state.contacts.keys() | current.contacts.keys()):
         what = f"contact for {name}" if name else "contact"
         new, old = to_safe_line(saved_state.contacts.get(name, "")), current.contacts.get(name, "")

@@ -11,6 +11,7 @@ from typing import Final, cast
 import msgspec
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.job_grace import LEGACY_GRACE_S
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.license_expiry import UpcomingExpiry
 from licraft.core.licenses.license_terms import parse_terms
@@ -51,14 +52,17 @@ class ResponseBuilder:
         self._servers = cast(ServerList, msgspec.Raw(b"null"))
         self._version = -1
         self._public_url = ""
+        self.grace_s = LEGACY_GRACE_S
+        """A copy of `PoolState.job_grace_s`, which every grant and renewal reports."""
         self.site: LeasedSeats | None = None
         """Set if the pool is a site, whose lease limits every response."""
 
     def refresh_server_list(self, state: PoolState, status: EngineStatus, public_url: str) -> None:
-        """Update the cached server list, which clients use for failover.
+        """Update the cached server list, which clients use for failover, and the grace.
 
         If there is a `public_url`, it is listed as the URL of every server.
         """
+        self.grace_s = state.job_grace_s
         version = priority_list_version(state, status.leader, status.term)
         if version == self._version and public_url == self._public_url:
             return
@@ -94,6 +98,7 @@ class ResponseBuilder:
             self._granted_at[1],
             self._servers,
         )
+        response.grace = self.grace_s
         product = checkout.product
         if product is None and checkout.feature in self._license_manager.terms.by_version:
             response.version, response.options = self._license_manager.terms_for_checkout(
@@ -146,7 +151,8 @@ class ResponseBuilder:
         self, results: list[HeartbeatResult], version: int
     ) -> HeartbeatAnswer:
         """Build a heartbeat response, with the server list if the client's `version` is stale."""
-        return HeartbeatAnswer(results, self._servers if self._version > version else None)
+        servers = self._servers if self._version > version else None
+        return HeartbeatAnswer(results, servers, None, self.grace_s)
 
     def check_can_grant(self) -> Problem | None:
         """Return a denial if this server cannot grant seats right now, otherwise None."""

@@ -6,11 +6,10 @@ from hypothesis import strategies as st
 
 from licraft.cli.exec import command as command_line
 from licraft.cli.exec.fast_args import parse_exec_args
-from licraft.cli.exec.runner import DEFAULT_GRACE_S
 
 WORDS = ["-n", "--count", "--wait", "--grace", "--", "cad", "true", "-c", "--json", "0", "1", "07"]
 WORDS += ["sim=2", "--or", "lite"]
-UNSET = {"wait": 0.0, "grace": DEFAULT_GRACE_S, "alternatives": ()}
+UNSET = {"wait": 0.0, "grace": None, "alternatives": ()}
 
 
 def usual_parts(job):

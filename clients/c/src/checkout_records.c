@@ -1,0 +1,88 @@
+/* ---- A locked file with the client's tokens, from which its seats can be recovered after a crash.
+   licraft/offline/checkout_records.py explains it. Failures here never affect a checkout. ---- */
+
+#define LONG_TTL_S 60.0
+#define MAX_RECORDED 100
+#define INSTALLATION_ID_SIZE 33
+
+/* Write the path of a record, or with "" of their directory, into PATH_SIZE bytes. Returns 0 if
+   there is none. */
+static int format_record_path(const char *name, char *into) {
+    struct text state = {0}, host = {0};
+    add_state_path(&state, "checkouts");
+    add_host(&host);
+    if (host.data) to_lower(host.data);
+    int good = state.data && host.data &&
+               snprintf(into, PATH_SIZE, "%s" SLASH "%s" SLASH "%s", state.data, host.data, name) <
+                   PATH_SIZE;
+    free(state.data);
+    free(host.data);
+    return good;
+}
+
+/* Read what distinguishes Linux machines that have the same host name. */
+static const char *read_installation_id(char *into) {
+    struct text id = {0};
+    snprintf(into, INSTALLATION_ID_SIZE, "%.32s", read_file("/etc/machine-id", &id) ? id.data : "");
+    free(id.data);
+    return into;
+}
+
+static int create_record(struct client *client) {
+    unsigned char bytes[16];
+    char name[NONCE_SIZE + 5], path[PATH_SIZE];
+    if (!random_bytes(bytes, sizeof bytes)) return 0;
+    to_hex(bytes, sizeof bytes, name);
+    if (!format_record_path(strcat(name, ".json"), path)) return 0;
+    int locked = lock_file(path, &client->record_file);
+    if (locked < 0) {
+        for (char *at = path; (at = strchr(at + 1, *SLASH)); *at = *SLASH) {
+            *at = 0;
+            make_directory(path);
+        }
+        locked = lock_file(path, &client->record_file);
+    }
+    client->record_size = 0;
+    if (locked > 0 && (client->record_path = copy_string(path))) return 1;
+    remove_file(path);
+    if (locked > 0) unlock_file(client->record_file);
+    return 0;
+}
+
+static void remove_record(struct client *client) {
+    if (!client->record_path) return;
+    remove_file(client->record_path);
+    unlock_file(client->record_file);
+    free(client->record_path);
+    client->record_path = NULL;
+}
+
+static int needs_record(const struct seat *seat) {
+    return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S && !seat->client->closing;
+}
+
+/* Make the record list the client's current seats. The caller holds the lock. */
+static void save_record(struct client *client) {
+    struct text text = {0};
+    char machine[INSTALLATION_ID_SIZE];
+    int seats = 0, servers = 0;
+    for (struct seat *seat = client->seats; seat; seat = seat->next) {
+        seat->is_recorded = seats < MAX_RECORDED && needs_record(seat);
+        if (!seat->is_recorded) continue;
+        add_json(&text, seats++ ? "," : "{'seats':[");
+        add_json(&text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature,
+                 (double)seat->count, seat->home->url, seat->token);
+    }
+    if (seats && (client->record_path || create_record(client))) {
+        add_json(&text, "],'machine':?,'servers':[", read_installation_id(machine));
+        for (struct server *server = client->servers; server; server = server->next)
+            if (server->given) add_json(&text, servers++ ? ",?" : "?", server->url);
+        add(&text, "]}");
+        /* With padding, one write replaces the content, so a crash cannot leave half of it. */
+        while (!text.failed && text.size < client->record_size) add(&text, " ");
+        client->record_size = text.size;
+        if (text.failed || !write_locked_file(client->record_file, text.data, text.size)) seats = 0;
+    }
+    if (!seats) remove_record(client);
+    free(text.data);
+}

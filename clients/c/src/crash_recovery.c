@@ -1,0 +1,123 @@
+/* ---- Checkouts that first use or free the seats of this user's crashed processes ---- */
+
+#define NOT_EXCHANGED (-1)
+
+/* Return the known server whose URL is this JSON string, or NULL. */
+static struct server *find_recorded_server(struct client *client, const char *url) {
+    lock();
+    struct server *server = client->servers;
+    while (server && !json_equals(url, server->url)) server = server->next;
+    unlock();
+    return server;
+}
+
+/* Return a server that this client shares with the record's writer on this machine, or NULL. */
+static struct server *find_common_server(struct client *client, const char *record) {
+    char machine[INSTALLATION_ID_SIZE], recorded[INSTALLATION_ID_SIZE];
+    struct server *server = NULL;
+    if (!json_string(json_member(record, "machine"), recorded, sizeof recorded) ||
+        strcmp(recorded, read_installation_id(machine)))
+        return NULL;
+    for (const char *url = json_first(json_member(record, "servers")); url && !server;
+         url = json_next(url))
+        server = find_recorded_server(client, url);
+    return server;
+}
+
+/* Return the first of the recorded seats that covers the request, or NULL. */
+static const char *find_replaceable(const struct acquire_request *acquire, const char *seat) {
+    char feature[FEATURE_SIZE];
+    for (; seat && acquire->features == 1; seat = json_next(seat))
+        if (json_string(json_member(seat, "feature"), feature, sizeof feature) &&
+            !strcmp(feature, find_granted(acquire, seat)->feature) &&
+            json_number(json_member(seat, "count"), 0) >= (double)acquire->wants->count)
+            return seat;
+    return NULL;
+}
+
+/* Request the seats in exchange for a recorded one. Returns a result code and sets `acquire->why`,
+   or returns NOT_EXCHANGED if the pool denies that. */
+static int exchange_seat(struct session *session, struct acquire_request *acquire,
+                         const char *seat) {
+    struct acquire_request attempt = *acquire;
+    struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+    char token[TOKEN_SIZE];
+    if (!json_string(json_member(seat, "token"), token, sizeof token)) return NOT_EXCHANGED;
+    lock();
+    if (home) session->client->preferred = home;
+    unlock();
+    attempt.instead_of = token;
+    attempt.wait_s = attempt.place_at = 0;
+    int code = acquire_seats(session, &attempt);
+    if (code && code != LICRAFT_UNAVAILABLE) return NOT_EXCHANGED;
+    acquire->why = attempt.why;
+    if (!code || acquire->wait_s <= 0) return code;
+    acquire->instead_of = token;
+    code = acquire_seats(session, acquire);
+    acquire->instead_of = NULL;
+    session->on_poll = NULL;
+    return code;
+}
+
+/* Check in the recorded seats other than `except`. Returns whether the pool has accepted that. */
+static int check_in_recorded(struct session *session, struct server *server, const char *seat,
+                             const char *except) {
+    char token[TOKEN_SIZE];
+    int good = 1;
+    for (; seat && good; seat = json_next(seat)) {
+        if (seat == except || !json_string(json_member(seat, "token"), token, sizeof token))
+            continue;
+        struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+        char *body = build_checkin_body(token);
+        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S);
+        free(body);
+    }
+    return good;
+}
+
+/* Go through the records in `names` that no process has locked. Given a request, exchange the first
+   seat that covers it, as `exchange_seat` does. Given NULL, check in all seats. */
+static int recover_seats(struct session *session, const struct text *names,
+                         struct acquire_request *acquire) {
+    int code = NOT_EXCHANGED, is_done = 0;
+    for (size_t at = 0; names->data && at < names->size && !is_done;
+         at += strlen(names->data + at) + 1) {
+        struct text content = {0};
+        char path[PATH_SIZE];
+        intptr_t file;
+        if (names->data[at] == '.' || !format_record_path(names->data + at, path)) continue;
+        const char *record = read_file(path, &content) ? json_validate(content.data) : NULL;
+        const char *seats = json_first(json_member(record, "seats"));
+        const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
+        struct server *server = seat || !acquire ? find_common_server(session->client, record) : NULL;
+        if (server && lock_file(path, &file) > 0) {
+            if (seat) code = exchange_seat(session, acquire, seat);
+            int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
+            if (has_ended) remove_file(path);
+            unlock_file(file);
+            is_done = seat || !has_ended;
+        }
+        free(content.data);
+    }
+    return code;
+}
+
+/* Run `acquire_seats` in a new session. An exchange of abandoned seats comes first, because a
+   checkin would give them to a waiting request. */
+static int check_out(struct client *client, struct acquire_request *acquire) {
+    struct session session;
+    struct text names = {0};
+    char directory[PATH_SIZE];
+    if (client->unreachable.code) return (acquire->why = client->unreachable).code;
+    if (!acquire->instead_of && format_record_path("", directory)) list_directory(directory, &names);
+    int code = session_open(&session, client)
+                   ? recover_seats(&session, &names, acquire)
+                   : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
+    if (code == NOT_EXCHANGED) {
+        recover_seats(&session, &names, NULL);
+        code = acquire_seats(&session, acquire);
+    }
+    session_close(&session);
+    free(names.data);
+    return code;
+}

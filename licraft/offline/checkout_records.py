@@ -1,0 +1,204 @@
+"""Files with the tokens of running checkouts, so that a crashed process's seats can be recovered.
+
+Every process that relies on the seats keeps the file locked. A file that can be locked exclusively
+therefore belongs to processes that are gone, also after a reboot. Whoever finds it may use its
+tokens as their owner would have, so servers need not take anyone's word for a crash.
+
+The C client uses the same files. `licraft exec` loads this module, so it imports little. No
+failure here affects a checkout: without a record, the seats expire after their TTL.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import sys
+from contextlib import suppress
+
+from licraft.offline.storage_directory import state_directory
+
+TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+LONG_TTL_S = 60.0
+"""Only seats with a longer TTL are recorded. Others expire soon, and cost no disk access."""
+MAX_RECORDED = 100
+"""The most checkouts in one record, which is rewritten at each change."""
+_FIRST_INHERITED_FD = 100
+"""Above the descriptors that shell scripts and make(1) use."""
+
+
+class RecordedSeat:
+    """A checkout in a record. `url` is that of the server that holds it."""
+
+    def __init__(self, feature: str, count: int, url: str, token: str) -> None:
+        self.feature = str(feature)
+        self.count = int(count)
+        self.url = str(url)
+        self.token = str(token)
+
+
+class CheckoutRecord:
+    """The record of one client in this process. Its file exists only while it lists seats."""
+
+    def __init__(self, servers: Sequence[str]) -> None:
+        self._servers = list(servers)
+        self._machine = ""
+        self._fd = -1
+        self._pid = 0
+        self._content = b""
+        self.path = ""
+
+    def save(self, seats: Sequence[RecordedSeat]) -> None:
+        """Replace the recorded seats. There is no fsync, which would make checkouts slow."""
+        if self._pid != os.getpid():
+            self.path = ""  # After a fork, the file is the parent's.
+        with suppress(OSError):
+            if seats:
+                self._write(seats)
+            elif path := self.path:
+                self.path = ""
+                _remove_and_close(path, self._fd)
+
+    def _write(self, seats: Sequence[RecordedSeat]) -> None:
+        if not self.path:
+            self._create()
+        fields = {"machine": self._machine, "servers": self._servers, "seats": [*map(vars, seats)]}
+        # With padding, one write replaces the content, so a crash cannot leave half of it.
+        content = json.dumps(fields).encode().ljust(len(self._content))
+        if content != self._content:
+            os.lseek(self._fd, 0, os.SEEK_SET)
+            os.write(self._fd, content)
+            self._content = content
+
+    def _create(self) -> None:
+        directory = _find_directory()
+        if not os.path.isabs(directory):
+            raise FileNotFoundError("this user has no home directory")
+        if not os.path.isdir(directory):
+            os.makedirs(directory, 0o700, exist_ok=True)
+        path = os.path.join(directory, f"{os.urandom(16).hex()}.json")
+        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            _lock(fd, shared=True)
+        except OSError:
+            _remove_and_close(path, fd)
+            raise
+        self._machine = self._machine or _read_installation_id()
+        self._fd = fd
+        self._pid = os.getpid()
+        self._content = b""
+        self.path = path
+
+
+class AbandonedRecord:
+    """The record of a process that has ended without checking in."""
+
+    def __init__(self, path: str, servers: Sequence[str], seats: Sequence[RecordedSeat]) -> None:
+        self.path = path
+        self.servers = frozenset(servers)
+        self.seats = seats
+        self._fd: int | None = None
+
+    def __enter__(self) -> bool:
+        """Lock the record, and return False if another process is recovering its seats."""
+        self._fd = _open_unless_locked(self.path)
+        return self._fd is not None
+
+    def __exit__(self, *_: object) -> None:
+        if self._fd is not None:
+            os.close(self._fd)
+            self._fd = None
+
+    def remove(self) -> None:
+        """Delete the locked record, once its checkouts have ended."""
+        if self._fd is not None:
+            _remove_and_close(self.path, self._fd)
+            self._fd = None
+
+
+def find_abandoned_records(servers: Sequence[str] | None = None) -> list[AbandonedRecord]:
+    """List this machine's abandoned records, or those of clients that used one of `servers`."""
+    directory = _find_directory()
+    try:
+        names = sorted(os.listdir(directory))
+    except OSError:
+        return []
+    records = filter(None, (_read_if_abandoned(os.path.join(directory, name)) for name in names))
+    return [each for each in records if servers is None or not each.servers.isdisjoint(servers)]
+
+
+def share_record_lock(path: str) -> None:
+    """Keep a record locked until this process and all that it starts have exited. POSIX only."""
+    import fcntl
+
+    with open(path, "rb") as file:
+        _lock(file.fileno(), shared=True)
+        fcntl.fcntl(file, fcntl.F_DUPFD, _FIRST_INHERITED_FD)
+
+
+def _read_if_abandoned(path: str) -> AbandonedRecord | None:
+    try:
+        # The owner of an empty file may be about to lock it.
+        if not os.path.getsize(path) or (fd := _open_unless_locked(path)) is None:
+            return None
+        with open(fd, "rb") as file:
+            fields = json.load(file)
+        if fields["machine"] != _read_installation_id():
+            return None
+        seats = [
+            RecordedSeat(s["feature"], s["count"], s["url"], s["token"]) for s in fields["seats"]
+        ]
+        return AbandonedRecord(path, fields["servers"], seats)
+    except (OSError, ValueError, LookupError, TypeError):
+        return None
+
+
+def _find_directory() -> str:
+    # A home directory may be shared by machines that do not see each other's locks.
+    return os.path.join(state_directory(), "checkouts", socket.gethostname().lower())
+
+
+def _read_installation_id() -> str:
+    """Return what distinguishes Linux machines that have the same host name."""
+    try:
+        with open("/etc/machine-id", "rb") as file:
+            return file.read(32).decode(errors="replace")
+    except OSError:
+        return ""
+
+
+def _open_unless_locked(path: str) -> int | None:
+    try:
+        fd = os.open(path, os.O_RDWR)
+    except OSError:
+        return None
+    try:
+        _lock(fd, shared=False)
+    except OSError:
+        os.close(fd)
+        return None
+    return fd
+
+
+def _lock(fd: int, *, shared: bool) -> None:
+    if sys.platform == "win32":
+        import msvcrt
+
+        msvcrt.locking(fd, msvcrt.LK_NBLCK, 1)
+    else:
+        import fcntl
+
+        fcntl.flock(fd, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+
+
+def _remove_and_close(path: str, fd: int) -> None:
+    # Windows cannot delete an open file, and an unlocked one must not list seats.
+    with suppress(OSError):
+        os.unlink(path) if sys.platform != "win32" else os.ftruncate(fd, 0)
+    with suppress(OSError):
+        os.close(fd)
+        if sys.platform == "win32":
+            os.unlink(path)

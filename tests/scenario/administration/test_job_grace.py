@@ -1,0 +1,59 @@
+"""The pool's default grace for `licraft exec`: an hour in new pools, 10 s in upgraded ones."""
+
+import pytest
+
+from licraft.core import state_version
+from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.pool import PoolSettings
+from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
+from licraft.testing import InProcessPool
+
+
+def shown_grace(pool):
+    return pool.server("alpha").admin.views.pool_status().grace
+
+
+async def set_grace(pool, grace_s):
+    handlers = pool.server("alpha").admin.change_handlers
+    return await handlers.update_pool_settings(PoolSettings(grace=grace_s))
+
+
+async def test_new_pool_gives_an_hour_until_the_grace_is_set():
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 9})
+        assert (await pool.checkout("alpha", CheckoutRequest("cad")))[1].grace == 3600
+        REQUESTER.set(AdminRequester("ann", "10.0.0.9"))
+        await set_grace(pool, 0.0)
+        assert (await pool.checkout("alpha", CheckoutRequest("cad")))[1].grace == 0
+        record = pool.server("alpha").state.audit.recent[-1]
+        assert (record.before, record.after) == ("grace 3600", "grace 0")
+        pool.crash("beta")
+        pool.start("beta")
+        await pool.advance(10.0)
+        assert shown_grace(pool) == 0
+
+
+@pytest.mark.parametrize("version", [1, 5])
+async def test_upgraded_pool_keeps_ten_seconds(monkeypatch, version):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    async with InProcessPool(3) as pool:
+        monkeypatch.undo()
+        for name in pool.names:
+            assert (await set_grace(pool, 60.0)).status == 409
+            pool.crash(name)
+            pool.start(name)
+            await pool.advance(10.0)
+            assert shown_grace(pool) == 10
+        assert (await set_grace(pool, 60.0)).grace == 60
+
+
+async def test_grace_is_restored_and_imported_from_a_backup():
+    async with InProcessPool(1) as pool:
+        await set_grace(pool, 120.0)
+        backup = await pool.server("alpha").admin.backups.create_backup()
+    async with InProcessPool(1) as pool:
+        await pool.server("alpha").admin.backups.restore(backup)
+        assert shown_grace(pool) == 120
+    async with InProcessPool(1) as pool:
+        done = await pool.server("alpha").admin.settings_restorer.apply_settings(backup)
+        assert (done.changes, shown_grace(pool)) == (["grace: 2m (was: 1h)"], 120)
