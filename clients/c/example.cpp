@@ -5,7 +5,6 @@
 #include <iostream>
 #include <memory>
 #include <stdexcept>
-#include <string>
 
 struct Close {
     void operator()(licraft_client *client) const {
@@ -20,24 +19,25 @@ using Client = std::unique_ptr<licraft_client, Close>;
 using Seat = std::unique_ptr<licraft_seat, Close>;
 
 Client open() {
-    licraft_error why;
-    Client client(licraft_open(nullptr, &why));
-    if (!client) throw std::runtime_error(why.text);
+    Client client(licraft_new());
+    if (!client) throw std::bad_alloc();
+    licraft_set(client.get(), "grace", "3600");
     return client;
 }
 
-Seat checkout(const Client &client, const std::string &feature, double wait_s = 0) {
-    licraft_error why;
-    Seat seat(licraft_checkout(client.get(), feature.c_str(), 1, wait_s, nullptr, &why));
-    if (!seat) throw std::runtime_error(why.text);
-    return seat;
+// Call this before each unit of work. In an outage, it pauses for up to `grace` seconds.
+void ensure(const Seat &seat) {
+    licraft_report report = licraft_report();
+    report.size = sizeof report;
+    if (!licraft_held(seat.get(), -1, &report)) throw std::runtime_error(report.text);
 }
 
 int main() {
     try {
         Client client = open();
-        Seat seat = checkout(client, "cad", 10);
-        if (licraft_valid(seat.get(), nullptr)) std::cout << "working with a seat of cad\n";
+        Seat seat(licraft_request(client.get(), "cad", 1, nullptr, 10000, 0));
+        ensure(seat);
+        std::cout << "working with a seat of cad\n";
     } catch (const std::runtime_error &refusal) {
         std::cerr << "no license: " << refusal.what() << "\n";
         return 1;

@@ -4,31 +4,38 @@ module licraft
     use iso_c_binding
     implicit none
 
-    type, bind(c) :: licraft_error
-        integer(c_int) :: code = 0
-        character(kind=c_char) :: text(500) = c_null_char
+    type, bind(c) :: licraft_report
+        integer(c_int32_t) :: size = 696
+        integer(c_int32_t) :: event, code, held
+        integer(c_int64_t) :: tag, left_ms, ttl_ms
+        integer(c_int32_t) :: place, license_days
+        character(kind=c_char) :: server(136), text(512)
     end type
 
     interface
-        type(c_ptr) function licraft_open(settings, error) bind(c)
-            import :: c_ptr, licraft_error
-            type(c_ptr), value :: settings
-            type(licraft_error) :: error
+        type(c_ptr) function licraft_new() bind(c)
+            import :: c_ptr
         end function
 
-        type(c_ptr) function licraft_checkout(client, feature, count, wait_s, version, error) bind(c)
-            import :: c_ptr, c_char, c_long, c_double, licraft_error
+        integer(c_int32_t) function licraft_set(client, name, text) bind(c)
+            import :: c_ptr, c_char, c_int32_t
+            type(c_ptr), value :: client
+            character(kind=c_char), intent(in) :: name(*), text(*)
+        end function
+
+        type(c_ptr) function licraft_request(client, features, count, version, wait_ms, tag) bind(c)
+            import :: c_ptr, c_char, c_int32_t, c_int64_t
             type(c_ptr), value :: client, version
-            character(kind=c_char), intent(in) :: feature(*)
-            integer(c_long), value :: count
-            real(c_double), value :: wait_s
-            type(licraft_error) :: error
+            character(kind=c_char), intent(in) :: features(*)
+            integer(c_int32_t), value :: count
+            integer(c_int64_t), value :: wait_ms, tag
         end function
 
-        integer(c_int) function licraft_valid(seat, error) bind(c)
-            import :: c_ptr, c_int, licraft_error
+        integer(c_int32_t) function licraft_held(seat, wait_ms, report) bind(c)
+            import :: c_ptr, c_int32_t, c_int64_t, licraft_report
             type(c_ptr), value :: seat
-            type(licraft_error) :: error
+            integer(c_int64_t), value :: wait_ms
+            type(licraft_report) :: report
         end function
 
         subroutine licraft_close(client) bind(c)
@@ -42,17 +49,16 @@ program example
     use licraft
     implicit none
     type(c_ptr) :: client, seat
-    type(licraft_error) :: why
+    type(licraft_report) :: report
 
-    client = licraft_open(c_null_ptr, why)
-    seat = c_null_ptr
-    if (c_associated(client)) then
-        seat = licraft_checkout(client, "cad" // c_null_char, 1_c_long, 10.0_c_double, c_null_ptr, why)
-    end if
-    if (.not. c_associated(seat)) then
-        print '(500a)', "no license: ", why%text(:index_of_end(why%text))
-    else if (licraft_valid(seat, why) == 1) then
+    client = licraft_new()
+    if (licraft_set(client, "grace" // c_null_char, "3600" // c_null_char) /= 0) stop 1
+    seat = licraft_request(client, "cad" // c_null_char, 1, c_null_ptr, 10000_c_int64_t, 0_c_int64_t)
+    ! Call this before each unit of work. In an outage, it pauses for up to `grace` seconds.
+    if (licraft_held(seat, -1_c_int64_t, report) == 1) then
         print '(a)', "working with a seat of cad"
+    else
+        print '(513a)', "no license: ", report%text(:index_of_end(report%text))
     end if
     call licraft_close(client)
 

@@ -3,28 +3,36 @@
 Python applications that can install packages should use `licraft.client` instead.
 """
 
-from ctypes import CDLL, Structure, byref, c_char, c_char_p, c_double, c_int, c_long, c_void_p
+import ctypes
+from ctypes import c_char, c_char_p, c_int32, c_int64, c_uint32, c_uint64, c_void_p
 
 
-class Error(Structure):
-    """Mirrors `licraft_error` in licraft.h."""
+class Report(ctypes.Structure):
+    """Mirrors `licraft_report` in licraft.h, without the members that are not needed here."""
 
-    _fields_ = [("code", c_int), ("text", c_char * 500)]
+    _fields_ = [
+        ("size", c_uint32),
+        ("event", c_int32),
+        ("others", c_int64 * 22),
+        ("text", c_char * 512),
+    ]
 
 
-licraft = CDLL("./liblicraft.so")
-licraft.licraft_open.restype = c_void_p
-licraft.licraft_open.argtypes = [c_void_p, c_void_p]
-licraft.licraft_checkout.restype = c_void_p
-licraft.licraft_checkout.argtypes = [c_void_p, c_char_p, c_long, c_double, c_char_p, c_void_p]
-licraft.licraft_valid.argtypes = [c_void_p, c_void_p]
+licraft = ctypes.CDLL("./liblicraft.so")
+licraft.licraft_new.restype = c_void_p
+licraft.licraft_set.argtypes = [c_void_p, c_char_p, c_char_p]
+licraft.licraft_request.restype = c_void_p
+licraft.licraft_request.argtypes = [c_void_p, c_char_p, c_int32, c_char_p, c_int64, c_uint64]
+licraft.licraft_held.argtypes = [c_void_p, c_int64, c_void_p]
 licraft.licraft_close.argtypes = [c_void_p]
 
-why = Error()
-client = licraft.licraft_open(None, byref(why))
-seat = client and licraft.licraft_checkout(client, b"cad", 1, 10.0, None, byref(why))
-if seat and licraft.licraft_valid(seat, None):
+report = Report(size=ctypes.sizeof(Report))
+client = licraft.licraft_new()
+licraft.licraft_set(client, b"grace", b"3600")
+seat = licraft.licraft_request(client, b"cad", 1, None, 10000, 0)
+# Call this before each unit of work. In an outage, it pauses for up to `grace` seconds.
+if licraft.licraft_held(seat, -1, ctypes.byref(report)):
     print("working with a seat of cad")
 else:
-    print("no license:", why.text.decode())
+    print("no license:", report.text.decode())
 licraft.licraft_close(client)

@@ -22,6 +22,7 @@ int main(void) {
 
     licraft_client *client = licraft_new();
     licraft_set(client, "vendor_key", vendor_key);
+    licraft_set(client, "grace", "3600"); /* in an outage, licraft_held pauses this long */
     licraft_seat *seat = licraft_request(client, "cad", 1, NULL, 0, 0);
 
     if (licraft_held(seat, -1, &report)) show_license(seat);

@@ -17,11 +17,11 @@ from integration.helpers.exec_jobs import (
     wait_for_exit,
     wait_for_line,
 )
-from support.real.pool_fixtures import make_pool as make_pool
 from support.real.processes import wait_for
 
 from licraft.client import Client, NoSeatsAvailable, SeatLost
 
+pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
 SLEEPER = "-- sh -c 'echo runs; sleep 600; :'"
@@ -55,7 +55,7 @@ def test_restarted_application_gets_its_seat_back_before_the_queue(make_pool, co
     pool = make_pool({"cad": 1}, ttl_s=3600)
     under_exec = f"exec {EXEC} {SLEEPER}"
     in_python = f'exec {sys.executable} -c "$PROGRAM"'
-    in_c = f"(echo take cad 1 0; sleep 600) | {commands} | sed -u '2s/^ok/runs/'"
+    in_c = f"(echo checkout 0 cad 1 0; sleep 600) | {commands} | sed -u 's/^checkout 0/runs/'"
     with ThreadPoolExecutor() as threads, Client([*pool.urls.values()], pool.client) as client:
         waiter = None
         for turn, script in enumerate([under_exec, in_c, in_python, in_c, under_exec]):
@@ -85,7 +85,7 @@ def test_seat_is_recovered_only_when_the_last_process_of_the_job_is_gone(
         *parents, survivor = process_tree_pids(process.pid)
         kill(*reversed(parents))
         assert pool.licraft("release", "cad", token=pool.client).returncode == 2
-        with start(pool, f"echo take cad 1 0 | {commands}") as second:
+        with start(pool, f"echo checkout 0 cad 1 0 | {commands}") as second:
             assert "none left" in wait_for_exit(second)[1]
         kill(survivor)
         (record,) = tmp_path.glob("state/**/*.json")
