@@ -6438,9 +6438,10 @@ static int check_in_recorded(struct session *session, struct server *server, con
 }
 
 /* Go through the records in `names` that no process has locked. Given a request, exchange the first
-   seat that covers it, as `exchange_seat` does. Given NULL, check in all seats. */
+   seat that covers it, as `exchange_seat` does. Given NULL, check in all seats. `may_remove` allows
+   deleting the records that were dealt with. */
 static int recover_seats(struct session *session, const struct text *names,
-                         struct acquire_request *acquire) {
+                         struct acquire_request *acquire, int may_remove) {
     int code = NOT_EXCHANGED, is_done = 0;
     for (size_t at = 0; names->data && at < names->size && !is_done;
          at += strlen(names->data + at) + 1) {
@@ -6451,11 +6452,12 @@ static int recover_seats(struct session *session, const struct text *names,
         const char *record = read_file(path, &content) ? json_validate(content.data) : NULL;
         const char *seats = json_first(json_member(record, "seats"));
         const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
-        struct server *server = seat || !acquire ? find_common_server(session->client, record) : NULL;
+        struct server *server =
+            seat || !acquire ? find_common_server(session->client, record) : NULL;
         if (server && lock_file(path, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
             int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
-            if (has_ended) remove_file(path);
+            if (has_ended && may_remove) remove_file(path);
             unlock_file(file);
             is_done = seat || !has_ended;
         }
@@ -6471,13 +6473,17 @@ static int check_out(struct client *client, struct acquire_request *acquire) {
     struct text names = {0};
     char directory[PATH_SIZE];
     if (client->unreachable.code) return (acquire->why = client->unreachable).code;
-    if (!acquire->instead_of && format_record_path("", directory)) list_directory(directory, &names);
+    if (!acquire->instead_of && format_record_path("", directory))
+        list_directory(directory, &names);
     int code = session_open(&session, client)
-                   ? recover_seats(&session, &names, acquire)
+                   ? recover_seats(&session, &names, acquire, 1)
                    : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
     if (code == NOT_EXCHANGED) {
-        recover_seats(&session, &names, NULL);
+        recover_seats(&session, &names, NULL, 0);
         code = acquire_seats(&session, acquire);
+        session.on_poll = NULL;
+        /* After a denial the records stay, because a down server may have missed the checkin. */
+        if (!code) recover_seats(&session, &names, NULL, 1);
     }
     session_close(&session);
     free(names.data);

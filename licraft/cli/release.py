@@ -104,7 +104,7 @@ def _check_in_abandoned_seats(client: Client, feature: str) -> list[str]:
             if is_locked and any(seat.feature == feature for seat in record.seats):
                 response = check_in([seat.token for seat in record.seats])
                 released += response.released
-                if all(response.unknown):  # The token of another pool has no ID.
+                if not response.unknown:  # Their server may be down, or in another pool.
                     record.remove()
     return released
 
@@ -133,8 +133,8 @@ def _select_checkouts(
             if own_seats and not (id or host)
             else ""
         )
-        if hint:
-            hint += " (no crashed application has left a record of them)"
+        if not (id or host):
+            hint += "; no crashed application's seat could be freed here"
         raise CommandError(
             sanitize_for_terminal(f"{own_client.user} has no seat of {feature} {where}{hint}")
         )

@@ -45,8 +45,13 @@ class CrashRecovery:
                     return granted
             if is_locked:
                 break
-        await self._check_in(records)
-        return await self._requester.check_out_all(request)
+        checked_in = await self._check_in(records)
+        granted = await self._requester.check_out_all(request)
+        # After a denial the records stay, because a down server may have missed the checkin.
+        for record in checked_in:
+            with record:
+                record.remove()
+        return granted
 
     async def _exchange(self, seat: RecordedSeat, request: Wish) -> list[HeldCheckout]:
         """Return the checkout that replaces `seat`, or none if the pool denies that."""
@@ -61,13 +66,17 @@ class CrashRecovery:
                 raise
         return await self._requester.check_out_all(request)
 
-    async def _check_in(self, records: Sequence[AbandonedRecord]) -> None:
+    async def _check_in(self, records: Sequence[AbandonedRecord]) -> list[AbandonedRecord]:
+        """Check in the seats of `records`, and return those that the pool has responded to."""
+        done: list[AbandonedRecord] = []
         for record in records:
             with record as is_locked:
                 for seat in record.seats if is_locked else ():
                     if not await self._manager.check_in([seat.token], self._url_of(seat)):
-                        return
-                record.remove()
+                        return done
+                if is_locked:
+                    done.append(record)
+        return done
 
     def _url_of(self, seat: RecordedSeat) -> str:
         """Return where to send a seat's token. A file never adds a server to the client's list."""

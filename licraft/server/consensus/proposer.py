@@ -21,6 +21,7 @@ from licraft.core.codec import encode_command, encode_entry, join_encoded_comman
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import Command, LogEntry, unwrap_audited
 from licraft.core.log.events import AppliedEntry
+from licraft.core.log.settings_commands import SetPool
 from licraft.core.pool.state import PoolState
 from licraft.errors import NotExecuted, OutcomeUnknown, Overloaded, ProposalError, TooLarge
 from licraft.replication.engine import MAX_COMMAND_BYTES, Engine
@@ -306,7 +307,10 @@ def _minimum_state_version(command: Command) -> int:
 
     For a command wrapped in `Audited`, the inner command is considered.
     """
-    return max(command.SINCE, unwrap_audited(command).SINCE)
+    inner = unwrap_audited(command)
+    if isinstance(inner, SetPool) and inner.grace_s is not None:
+        return 6  # An older encoding would silently drop the field.
+    return max(command.SINCE, inner.SINCE)
 
 
 def _consume_exception(pending_outcome: asyncio.Future[CommandOutcome]) -> None:

@@ -100,6 +100,21 @@ def test_seat_is_recovered_only_when_the_last_process_of_the_job_is_gone(
         assert list(record.parent.iterdir()) == []
 
 
+def test_seat_of_a_down_server_is_recovered_when_it_returns(make_pool, commands):
+    pool = make_pool({"cad": 1}, ttl_s=3600)
+    with start(pool, f"exec {EXEC} {SLEEPER}", "gamma") as process:
+        wait_for_line(process, "runs")
+        kill(*session_pids(process.pid))
+    pool.kill("gamma")
+    with start(pool, f"echo checkout 0 cad 1 0 | {commands}") as in_c:
+        assert "checkout 0" not in wait_for_exit(in_c)[1]
+    assert pool.licraft("exec", "cad", "--", "true").returncode != 0
+    assert pool.licraft("release", "cad").returncode != 0
+    pool.start("gamma")
+    pool.wait_ready()
+    assert pool.licraft("exec", "cad", "--wait", "20", "--", "true").returncode == 0
+
+
 def test_jobs_pause_for_the_latest_grace_of_the_pool(make_pool):
     pool = make_pool({"cad": 4}, servers=1, ttl_s=4)
     with (

@@ -297,7 +297,9 @@ class AdminChangeHandlers:
         contacts = tuple((feature, to_safe_line(text)) for feature, text in named.items())
         public = request.public, request.public_names
         muted, to = (None if v is None else tuple(v) for v in (request.muted, request.mail_to))
-        command = SetPool(request.ttl, request.shown_as, contacts, *public, muted, to)
+        command = SetPool(
+            request.ttl, request.shown_as, contacts, *public, muted, to, request.grace
+        )
         outcome = await self.commit(command)
         if isinstance(outcome, Problem):
             return outcome
