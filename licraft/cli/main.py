@@ -43,7 +43,7 @@ HELP_SECTIONS = {
         "machine-id": "Print this machine's ID, for a node-locked license.",
         "booking": "Book seats for a job before it starts.",
         "ask": "Ask a colleague to release a seat.",
-        "release": "Release a seat that you left on another machine.",
+        "release": "Release your seat after a crash, or on another machine.",
         "revoke": "Revoke checkouts (administrator).",
     },
     "Licenses and policies": {

@@ -37,7 +37,7 @@ _MAX_CHECKOUTS_SHOWN = 10
 def release(
     pool_options: PoolOptions, feature: str, host: str | None, id: str | None, no_wait: bool
 ) -> None:
-    """Release a seat that you left on another machine, or in a crashed application.
+    """Release your seat after a crash, or on another machine.
 
     If the ttl is over a minute, the seats of your crashed applications on this machine are freed at
     once. If there are any, no other seat is released.

@@ -17,7 +17,7 @@ from licraft.cli.common.connection.fast_http import FastResponse
 from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.terminal.messages import format_seats, print_message
 from licraft.cli.common.views.held_seat_messages import print_release_request, warn_time_limit
-from licraft.cli.exec.supervisor import WATCHED_SIGNALS
+from licraft.cli.exec.supervisor import FALLBACK_GRACE_S, WATCHED_SIGNALS
 from licraft.client import AsyncClient, Client, Seat, Seats
 from licraft.client._argument_validation import SeatCallbacks
 from licraft.client._checkout_requests import rejects_field
@@ -26,7 +26,6 @@ from licraft.client.checkout import build_single_feature_request, is_unknown_fie
 from licraft.client.place import report_queue_position
 from licraft.client.seats import HeldCheckout
 from licraft.client.transport import ReceivedResponse
-from licraft.core.job_grace import LEGACY_GRACE_S
 from licraft.errors import ClientError, Denied
 from licraft.schema.checkouts import Authorization, ClientInfo
 
@@ -123,7 +122,7 @@ def choose_grace_s(checkout: HeldCheckout, given_s: float | None) -> float:
     """Return the value of --grace, or else the pool's latest default."""
     if given_s is not None:
         return given_s
-    return LEGACY_GRACE_S if checkout.pool_grace_s is msgspec.UNSET else checkout.pool_grace_s
+    return FALLBACK_GRACE_S if checkout.pool_grace_s is msgspec.UNSET else checkout.pool_grace_s
 
 
 def reacquire_with_grace(client: Client, seats: Seats, grace_s: float | None) -> None:
@@ -138,7 +137,7 @@ def reacquire_with_grace(client: Client, seats: Seats, grace_s: float | None) ->
 
 def _set_grace(client: AsyncClient, checkout: HeldCheckout, grace_s: float | None) -> None:
     # The pool's setting may still change, so even with 0 the client must call `_reacquire`.
-    checkout.grace_s = LEGACY_GRACE_S if grace_s is None else grace_s
+    checkout.grace_s = FALLBACK_GRACE_S if grace_s is None else grace_s
     checkout.reacquire = partial(_reacquire, client, checkout, grace_s)
 
 

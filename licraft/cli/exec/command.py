@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import click
+from click.core import ParameterSource
 
 from licraft.cli.common.parameters.feature_arguments import (
     call_with_feature_counts,
@@ -20,6 +21,7 @@ from licraft.cli.common.parameters.param_types import CountParam, DurationParam
 from licraft.cli.common.parameters.repeated_options import WrapperCommand, check_repeated_options
 from licraft.cli.common.terminal.errors import report_checkout_failure
 from licraft.cli.exec.runner import DEFAULT_KILL_AFTER_S, run_with_seats
+from licraft.cli.exec.supervisor import FALLBACK_GRACE_S
 from licraft.errors import ClientError
 from licraft.util.exit_statuses import DENIED
 
@@ -76,6 +78,7 @@ class _ExecCommand(WrapperCommand):
 @click.option(
     "--grace",
     type=DurationParam(),
+    default=FALLBACK_GRACE_S,
     metavar="TIME",
     help="How long CMD stays suspended, waiting for new seats, after its seats expire; "
     "default: the pool's grace (`licraft pool set`).",
@@ -142,6 +145,8 @@ def exec(
     licraft exec pro --or lite -- render scene.xml
     """
     validate_alternatives([feature, *more], alternatives)
+    if click.get_current_context().get_parameter_source("grace") is ParameterSource.DEFAULT:
+        grace = None
 
     def run_with(requested_seats: dict[str, int]) -> int:
         return run_with_seats(

@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from typing import BinaryIO, NoReturn
 
 NOT_EXECUTABLE, NOT_FOUND = 126, 127
+FALLBACK_GRACE_S = 10.0
+"""The default of --grace for offline seats, and with servers that report none."""
 TERMINATE = b"\0"
 """The control byte that asks the supervisor to terminate the command.
 

@@ -12,7 +12,6 @@ from datetime import date
 from enum import StrEnum
 
 from licraft.core.command_outcomes import CommandOutcome
-from licraft.core.job_grace import LEGACY_GRACE_S, NEW_POOL_GRACE_S
 from licraft.core.licenses.license import NO_LICENSE, LicenseFile
 from licraft.core.licenses.named_users import NamedUserList
 from licraft.core.pool.administrators import Administrator
@@ -37,6 +36,10 @@ from licraft.core.site_records.uplink import Uplink
 from licraft.core.state_version import added_in_version
 
 _UNIX_EPOCH_DAY = date(1970, 1, 1).toordinal()
+
+NEW_POOL_GRACE_S = 3600.0
+UPGRADED_POOL_GRACE_S = 10.0
+"""The grace of jobs in a pool from before state version 6, until it is set."""
 
 
 class ServerStatus(StrEnum):
@@ -295,7 +298,7 @@ class PoolState:
     site_gaps: tuple[SiteGap, ...] = field(default=(), metadata=added_in_version(5))
     """The gaps that usage statements declare for replaced, written-off and removed sites."""
     ldap_login: LdapLogin = field(default=LdapLogin(), metadata=added_in_version(5))
-    grace_s: float = field(default=LEGACY_GRACE_S, metadata=added_in_version(6))
+    grace_s: float = field(default=UPGRADED_POOL_GRACE_S, metadata=added_in_version(6))
     """The stored value of `job_grace_s`."""
 
     @property

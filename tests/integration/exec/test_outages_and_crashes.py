@@ -4,6 +4,7 @@ import os
 import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -17,7 +18,7 @@ from integration.helpers.exec_jobs import (
     wait_for_exit,
     wait_for_line,
 )
-from support.real.processes import wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.client import Client, NoSeatsAvailable, SeatLost
 
@@ -113,6 +114,13 @@ def test_seat_of_a_down_server_is_recovered_when_it_returns(make_pool, commands)
     pool.start("gamma")
     pool.wait_ready()
     assert pool.licraft("exec", "cad", "--wait", "20", "--", "true").returncode == 0
+
+
+def test_new_pool_gives_an_hour_before_its_last_server_has_started(tmp_path):
+    with closing(ServerPool(tmp_path / "pool")) as pool:
+        pool.start("alpha", "beta")
+        pool.wait_ready("alpha", "beta")
+        assert pool.get("alpha", "/v1/pool")["grace"] == 3600
 
 
 def test_jobs_pause_for_the_latest_grace_of_the_pool(make_pool):

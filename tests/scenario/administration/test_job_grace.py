@@ -33,17 +33,6 @@ async def test_new_pool_gives_an_hour_until_the_grace_is_set():
         assert shown_grace(pool) == 0
 
 
-async def test_new_pool_gives_an_hour_before_its_last_server_has_started():
-    pool = InProcessPool(3)
-    try:
-        pool.start("alpha")
-        pool.start("beta")
-        await pool.advance(10.0)
-        assert (pool.server("alpha").state.version, shown_grace(pool)) == (1, 3600)
-    finally:
-        await pool.__aexit__(None, None, None)
-
-
 @pytest.mark.parametrize("version", [1, 5])
 async def test_upgraded_pool_keeps_ten_seconds(monkeypatch, version):
     monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)

@@ -11,7 +11,6 @@ from typing import Final, cast
 import msgspec
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.job_grace import LEGACY_GRACE_S
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.license_expiry import UpcomingExpiry
 from licraft.core.licenses.license_terms import parse_terms
@@ -52,7 +51,7 @@ class ResponseBuilder:
         self._servers = cast(ServerList, msgspec.Raw(b"null"))
         self._version = -1
         self._public_url = ""
-        self.grace_s = LEGACY_GRACE_S
+        self.grace_s = 0.0
         """A copy of `PoolState.job_grace_s`, which every grant and renewal reports."""
         self.site: LeasedSeats | None = None
         """Set if the pool is a site, whose lease limits every response."""

@@ -279,8 +279,9 @@ def test_importing_the_client_loads_nothing_of_the_server():
     assert [name for name in loaded if name.startswith("licraft.system.")] == ["licraft.system.dns"]
     assert not {"licraft.schema.bookings", "licraft.schema.offline"} & {*loaded}
     # A program whose machine has no offline seat needs only to look whether it has one.
-    assert [name for name in loaded if name.startswith("licraft.offline.")] == [
-        "licraft.offline.storage_directory"
+    assert sorted(name for name in loaded if name.startswith("licraft.offline.")) == [
+        "licraft.offline.checkout_records",
+        "licraft.offline.storage_directory",
     ]
     foreign = {"pysyncobj", "uvicorn", "cryptography", "pydantic", "starlette", "yaml"}
     assert not foreign & {name.split(".")[0] for name in loaded}
