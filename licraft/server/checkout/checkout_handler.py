@@ -419,7 +419,8 @@ class CheckoutHandler:
                 problem, detail=problem.detail + hint, summary=summary
             )
         self._denials.record_refusal(strip_generated_id(request.client_request), problem, paid)
-        if self._replicated.state.ttl_s > LONG_TTL_S:
+        # Only licraft's own clients record their tokens, and they all send a process ID.
+        if self._replicated.state.ttl_s > LONG_TTL_S and request.client and request.client.pid:
             problem = add_crash_hint(problem, request.client_request.feature)
         contact = self._replicated.state.contact_for(request.client_request.feature)
         if contact and problem.status in (403, 404, 409):
