@@ -277,6 +277,11 @@ class PoolState:
 
     In a backup, the last one is the pool that was backed up.
     """
+    has_own_holder_keys: bool = field(default=False, metadata=added_in_version(6))
+    """Whether the keys of offline checkouts depend on the instance, and not only on the pool key.
+
+    They do unless the pool could issue keys under an earlier version.
+    """
     ldap: LdapState = field(default_factory=LdapState, metadata=added_in_version(4))
     named_users: dict[str, NamedUserList] = field(
         default_factory=dict, metadata=added_in_version(4)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, STALE, CommandOutcome
 from licraft.core.counting import admission
-from licraft.core.log.commands import Reclaim, RenewLease, ServerDown, ServerUp
+from licraft.core.log.commands import KeepSeats, Reclaim, RenewLease, ServerDown, ServerUp
 from licraft.core.log.events import AllocationsChanged, Event, ServerCameUp
 from licraft.core.pool import flap_damping
 from licraft.core.pool.state import PoolState, ServerStatus
@@ -25,6 +25,8 @@ from licraft.core.rules import (
     seat_borrowing,
 )
 from licraft.core.rules.registry import rule_for
+
+_OWN_HOLDER_KEYS_SINCE = 6
 
 
 @rule_for(ServerUp)
@@ -56,6 +58,8 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     state.version = max(before, min(s.max_state_version for s in state.servers.values()))
     if state.version >= flap_damping.SINCE:
         server.penalty = flap_damping.penalty_after_start(server.penalty)
+    if before < KeepSeats.SINCE and state.version >= _OWN_HOLDER_KEYS_SINCE:
+        state.has_own_holder_keys = True
     server.slow_disk = False
     server.lease_serial = server.requests = server.down_index = 0
     server.results = ()

@@ -8,10 +8,7 @@ cannot affect them.
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import hmac
 import math
-from base64 import b32encode
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 from operator import attrgetter
@@ -69,11 +66,11 @@ from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
+from licraft.server.checkout.model.holder_keys import derive_holder_key, is_holder_key
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S, QuotaClaimer
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
-from licraft.server.consensus.pool_key import extract_key_seed
 from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.denials import DenialTracker
@@ -98,7 +95,6 @@ from licraft.util.text_input import sanitize_name
 from licraft.util.value_parsing import format_duration
 
 _RESPONSE_TIMEOUT_S = 10.0
-_REPLICATION_LAG_S = 1.0
 _OFFLINE_RULE_CODES = (DenialCode.EXCLUDED, DenialCode.LIMIT_REACHED, DenialCode.NOT_LICENSED)
 """The denials that can come from the rules for offline use, which no checkout has recorded."""
 _OFFLINE_S = attrgetter("max_offline_s")
@@ -418,12 +414,14 @@ class OfflineCheckoutHandler:
 
     async def renew(self, id: str, request: OfflineRenewal) -> OfflineSeat | Problem:
         """Extend an offline checkout. The current rules may allow less time than requested."""
-        if not self._is_holder_key(id, request.key):
+        if not is_holder_key(self._state, id, request.key):
             return _WRONG_KEY_ERROR
         await self._policy_evaluator.wait_until_loaded()
         if not await self._context.wait_until(lambda: self._is_counted(id), RECOUNT_TIMEOUT_S):
             return self._responses.recount_error()
         holding = await self._find_pool_held_seats(id)
+        if isinstance(holding, Problem):
+            return holding
         if holding is None or holding.written_off or holding.purpose is not HoldPurpose.OFFLINE:
             return _ENDED_ERROR
         if holding.held_for and not self._is_same_machine(holding, request.machine):
@@ -442,7 +440,7 @@ class OfflineCheckoutHandler:
             return _ENDED_ERROR
         if not self._is_same_machine(holding, request.machine):  # Another machine renewed first.
             return _wrong_machine_error(holding)
-        return self._issue_offline_ticket(id, holding, request.machine)
+        return self._issue_offline_ticket(id, holding, request.machine, request.key)
 
     def _is_counted(self, id: str) -> bool:
         """Return False while the counters that judge an extension of `id` are being rebuilt."""
@@ -506,7 +504,7 @@ class OfflineCheckoutHandler:
 
     async def check_in(self, id: str, request: OfflineReturn) -> Problem | None:
         """Check in offline seats before they expire. Return None on success."""
-        if not self._is_holder_key(id, request.key):
+        if not is_holder_key(self._state, id, request.key):
             return _WRONG_KEY_ERROR
         # The client goes on using its seats after `no_quorum`, so nothing may be proposed before
         # that denial.
@@ -522,12 +520,17 @@ class OfflineCheckoutHandler:
         detail = "the return has not been committed yet, but may still be: repeat it"
         return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
 
-    async def _find_pool_held_seats(self, id: str) -> PoolHeldSeats | None:
+    async def _find_pool_held_seats(self, id: str) -> PoolHeldSeats | Problem | None:
         """Look up offline seats in the replicated state by id.
 
-        Wait briefly if they are not found, in case this server lags behind the Raft log.
+        A client deletes seats that are not found, so a commit first proves that this server does
+        not lag behind the Raft log.
         """
-        await self._context.wait_until(lambda: id in self._state.pool_held, _REPLICATION_LAG_S)
+        if id not in self._state.pool_held:
+            if (denial := self._responses.check_can_serve()) is not None:
+                return denial
+            if isinstance(await self._commit_command(EndRights(self._context.name, ())), Problem):
+                return self._responses.commit_error()
         return self._state.pool_held.get(id)
 
     def list_seats(self) -> OfflineList:
@@ -763,7 +766,7 @@ class OfflineCheckoutHandler:
     # -- signed tickets -----------------------------------------------------------------------
 
     def _issue_offline_ticket(
-        self, id: str, holding: PoolHeldSeats, fingerprint: list[str]
+        self, id: str, holding: PoolHeldSeats, fingerprint: list[str], holder_key: str = ""
     ) -> OfflineSeat:
         version, options = self._license_manager.terms_for_checkout(id, holding.feature)
         group, product = self._find_proving_code(id, holding), holding.product
@@ -786,7 +789,7 @@ class OfflineCheckoutHandler:
             holding.requested_count,
             self._state.pool,
             key.public,
-            self._derive_holder_key(id),
+            holder_key or derive_holder_key(self._state, id),
             holding.held_for.split() or fingerprint,
             self._state.time_s,
             until_s,
@@ -826,16 +829,6 @@ class OfflineCheckoutHandler:
         return self._pricing.find_proving_price(
             holding.feature, holding.count, product, vendors, is_held=True
         )
-
-    def _derive_holder_key(self, id: str) -> str:
-        """Derive the secret that a client needs to renew or check in its offline checkout."""
-        made = hmac.new(
-            extract_key_seed(self._state.secret), f"offline {id}".encode(), hashlib.sha256
-        ).digest()
-        return b32encode(made[:10]).decode().lower()
-
-    def _is_holder_key(self, id: str, key: str) -> bool:
-        return hmac.compare_digest(self._derive_holder_key(id).encode(), key.encode())
 
 
 _WRONG_KEY_ERROR = Problem(404, DenialCode.NOT_FOUND, "this pool has no such offline checkout")
