@@ -18,8 +18,9 @@ COPY packaging/container/ready /usr/local/bin/ready
 # The UID is fixed at 7700, so that the server's files on the host can be owned by it.
 RUN groupadd --gid 7700 licraft \
     && useradd --uid 7700 --gid 7700 --home-dir /var/lib/licraft --shell /usr/sbin/nologin licraft \
-    && install -d -o licraft -g licraft -m 700 /var/lib/licraft
+    && install -d -o licraft -g licraft -m 700 /var/lib/licraft /var/lib/licraft-marker
 ENV PATH=/opt/licraft/bin:$PATH \
+    XDG_STATE_HOME=/var/lib/licraft-marker \
     LICRAFT_DATA_DIR=/var/lib/licraft \
     LICRAFT_LICENSE_FILE=/var/lib/licraft/pool.lic
 USER 7700:7700

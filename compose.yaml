@@ -21,10 +21,10 @@ services:
     <<: *server
     profiles: [machine]
     container_name: licraft
-    volumes: ["server:/var/lib/licraft", "/etc/licraft:/run/secrets:ro,z"]
+    volumes: ["server:/var/lib/licraft", "markers:/var/lib/licraft-marker", "/etc/licraft:/run/secrets:ro,z"]
   alpha:
     <<: *server
-    volumes: ["alpha:/var/lib/licraft"]
+    volumes: ["alpha:/var/lib/licraft", "markers:/var/lib/licraft-marker"]
     secrets:
       - {source: alpha.yaml, target: server.yaml}
       - alpha.crt
@@ -36,7 +36,7 @@ services:
       - pool.secret
   beta:
     <<: *server
-    volumes: ["beta:/var/lib/licraft"]
+    volumes: ["beta:/var/lib/licraft", "markers:/var/lib/licraft-marker"]
     secrets:
       - {source: beta.yaml, target: server.yaml}
       - beta.crt
@@ -48,7 +48,7 @@ services:
       - pool.secret
   gamma:
     <<: *server
-    volumes: ["gamma:/var/lib/licraft"]
+    volumes: ["gamma:/var/lib/licraft", "markers:/var/lib/licraft-marker"]
     secrets:
       - {source: gamma.yaml, target: server.yaml}
       - gamma.crt
@@ -59,7 +59,8 @@ services:
       - client.token
       - pool.secret
 
-volumes: {server: {}, alpha: {}, beta: {}, gamma: {}}
+# `markers` records which servers have had data, so that they wait if their volume is empty.
+volumes: {server: {}, alpha: {}, beta: {}, gamma: {}, markers: {}}
 
 secrets:
   alpha.yaml: {file: pool/alpha.yaml}

@@ -67,6 +67,8 @@ def _restart_empty(pool: Cluster) -> None:
         node.kill()
         (pool.folder / f"{name}.lic").unlink(missing_ok=True)
     shutil.rmtree(pool.folder / "data")
+    for marker in pool.folder.glob("*.formed"):
+        marker.unlink()
     for node in pool.nodes.values():
         node.start()
     wait_until_deployed(pool, {})

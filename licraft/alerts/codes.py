@@ -61,6 +61,15 @@ CODES: dict[str, AlertType] = {
         description="The server cannot reach a quorum and has lost its lease. Start the missing "
         "servers, or check the network.",
     ),
+    "server_data_missing": AlertType(
+        "servers",
+        "critical",
+        local=True,
+        messages=("is waiting for its data",),
+        description="A server is down because its data directory is empty (see "
+        ":ref:`missing-data`). Only `licraft status` and `licraft check` report this, for "
+        "the servers whose URLs they are given.",
+    ),
     "server_refused": AlertType(
         "servers",
         "critical",
@@ -269,6 +278,23 @@ CODES: dict[str, AlertType] = {
         description="The data directory was copied or restored. If it came from a backup, the "
         "server has forgotten later changes, such as offline checkouts (see "
         ":doc:`/operate/backup`).",
+    ),
+    "marker_missing": AlertType(
+        "files",
+        "warning",
+        local=True,
+        messages=("could form a new pool",),
+        description="The server cannot record that it has data, so it would not notice a missing "
+        "disk (see :ref:`missing-data`).",
+    ),
+    "journal_repaired": AlertType(
+        "files",
+        "warning",
+        local=True,
+        messages=("discarded the unreadable end of its journal",),
+        description="After a crash, the pool's only server found the end of its journal "
+        "unreadable. An interrupted write loses nothing, but a faulty disk may have lost the "
+        "last changes. Check the disk, the license and the offline seats, and restart the server.",
     ),
     "secret_readable": AlertType(
         "files",

@@ -24,6 +24,7 @@ from licraft.alerts.alerts import (
 )
 from licraft.alerts.pool_alerts import collect_alerts, collect_health_items
 from licraft.alerts.verdict import judge_health, read_verdict, sort_by_severity
+from licraft.cli.common.connection.waiting_servers import find_waiting_servers
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import DENIED, OK, UNAVAILABLE, CommandError
 from licraft.cli.common.terminal.output import print_json, sanitize_for_terminal
@@ -135,7 +136,8 @@ def _collect_alerts(pool_options: PoolOptions) -> tuple[list[Concern], PoolView 
             view, found, unreachable = _collect_server_alerts(pool_options)
     except PoolUnavailable as error:
         return [make_alert("pool_unreachable", str(error))], None
-    return deduplicate_alerts([*found, *unreachable]), view
+    waiting = find_waiting_servers(pool_options, view)
+    return deduplicate_alerts([*found, *unreachable, *waiting]), view
 
 
 def _collect_server_alerts(

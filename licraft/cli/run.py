@@ -34,6 +34,7 @@ from licraft.config.settings import MAX_SERVERS, Settings
 from licraft.core.site_records.uplink import ParentConnection
 from licraft.daemon.child_processes import build_run_command
 from licraft.daemon.config_alerts import warn_if_unreachable_over_ipv6
+from licraft.daemon.data_guard import DataGuard
 from licraft.daemon.file_watcher import take_snapshots
 from licraft.daemon.multiprocess import (
     WorkerProcess,
@@ -81,6 +82,9 @@ def run(config: Path, processes: int, check: bool) -> None:
 
     Ctrl-C or SIGTERM stops the server gracefully: it first hands over its unused seats and the
     leadership, and it needs no recovery period after its next start.
+
+    A server that has run before waits if its data directory is empty, until the data is back or
+    you run `licraft pool allow-empty`.
 
     Licenses, access tokens, certificates and vendor keys are reloaded a few seconds after their
     files change, or after a minute if a file may be incomplete. SIGHUP reloads them immediately,
@@ -144,14 +148,18 @@ async def serve(config: Path, settings: Settings, sibling: WorkerProcess | None 
     # files.
     changed = asyncio.Event()
     loop.add_signal_handler(signal.SIGHUP, changed.set)
-    starting = asyncio.ensure_future(start_server_and_api(config, settings, sibling))
+    # The data of a machine's additional servers is in the data directory of the first.
+    guard = DataGuard(config, sibling.machine if sibling else settings)
+    starting = asyncio.ensure_future(_start_with_data(config, settings, sibling, guard))
     stopping = asyncio.ensure_future(stop.wait())
     await asyncio.wait([starting, stopping], return_when=asyncio.FIRST_COMPLETED)
     if not starting.done():
         starting.cancel()
         await asyncio.wait([starting])
         return signals == {signal.SIGUSR2}
-    running, api, files = starting.result()
+    if (started := starting.result()) is None:
+        return signals <= {signal.SIGUSR2}
+    running, api, files = started
     running.server.admin.process_control.files = files
     tasks: set[asyncio.Task[object]] = set()
 
@@ -165,6 +173,7 @@ async def serve(config: Path, settings: Settings, sibling: WorkerProcess | None 
             request_stop(signal.SIGUSR2)
 
     spawn(files.watch_files())
+    spawn(guard.maintain_marker(files.set_marker_alerts))
     spawn(warn_if_unreachable_over_ipv6(settings))
     loop.add_signal_handler(signal.SIGHUP, lambda: spawn(files.reload()))
     if sibling is None:
@@ -194,6 +203,22 @@ async def serve(config: Path, settings: Settings, sibling: WorkerProcess | None 
     return signals == {signal.SIGUSR2}
 
 
+async def _start_with_data(
+    config: Path, settings: Settings, sibling: WorkerProcess | None, guard: DataGuard
+) -> tuple[RunningServer, ApiServer, FileReloader] | None:
+    """Wait for the server's data if it is missing, and start the server.
+
+    Return None if the data turns out to be that of several server processes, which needs a restart.
+    """
+    is_first = sibling is None or settings is sibling.machine
+    report_status = sibling.notify_supervisor if sibling else notify_systemd
+    has_waited = await guard.wait_for_data(report_status, respond=is_first)
+    if has_waited and sibling is None and list_extra_servers(settings):
+        return None
+    on_formed = guard.record_formed if is_first else None
+    return await start_server_and_api(config, settings, sibling, on_formed)
+
+
 def _make_startup_state_getter(
     ready: asyncio.Event, task: asyncio.Task[None], state: Callable[[], str]
 ) -> Callable[[], str]:
@@ -219,7 +244,10 @@ def _connect_to_parent(connection: ParentConnection) -> ParentTransport:
 
 
 async def start_server_and_api(
-    config: Path, settings: Settings, sibling: WorkerProcess | None = None
+    config: Path,
+    settings: Settings,
+    sibling: WorkerProcess | None = None,
+    on_formed: Callable[[], None] | None = None,
 ) -> tuple[RunningServer, ApiServer, FileReloader]:
     """Start a license server and its HTTP API.
 
@@ -232,7 +260,7 @@ async def start_server_and_api(
 
     snapshots = take_snapshots(settings)
     access = await retry_until_available(read_tokens)
-    running = await retry_until_available(lambda: start_server(settings))
+    running = await retry_until_available(lambda: start_server(settings, on_formed))
     running.server.sites.parent_client.connect = _connect_to_parent
     try:
         access.save_accepted_digests()

@@ -11,6 +11,7 @@ from licraft.alerts.alerts import alert_type_of, needs_attention
 from licraft.alerts.pool_alerts import collect_health_items, servers_for_display
 from licraft.alerts.verdict import read_verdict, sort_by_severity
 from licraft.cli.common.connection.fast_http import fetch_json
+from licraft.cli.common.connection.waiting_servers import find_waiting_servers
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.errors import QUORUM_HINT
@@ -79,6 +80,7 @@ def print_status(pool_options: PoolOptions) -> None:
     """Fetch and print the pool's current status."""
     seen, features = _fetch_status(pool_options)
     found, ends = collect_health_items(seen), _fetch_sites(pool_options, seen)
+    found += find_waiting_servers(pool_options, seen)
     if pool_options.as_json:
         alerts = [alert.text for alert in found if not alert_type_of(alert).advice]
         more: dict[str, object] = {"features": features, "trouble": alerts, "concerns": found}

@@ -440,7 +440,7 @@ class Settings(ConfigSection):
     witness: bool = False
     """Whether the server only votes, and holds no seats."""
     data_dir: Annotated[FilePath, Field(description="a directory for this server alone")]
-    """This server's data directory, on a local disk. It is created if it does not exist. Never
+    """This server's data directory, on a local disk. It is created at the first start. Never
     share it between servers, copy it or restore it from a backup.
     """
     api: ApiSettings

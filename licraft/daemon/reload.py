@@ -143,6 +143,7 @@ class FileReloader:
         self._failure_alerts: dict[str, Concern] = {}
         """Alerts by failed step, and for any restart that was refused since the last reload."""
         self._warnings: list[Concern] = []
+        self._marker_alerts: list[Concern] = []
         self._pass_tokens_to_health_monitor()
         self._track_api_certificate()
         if tls := settings.peer_tls:
@@ -463,6 +464,11 @@ class FileReloader:
         self._api.credentials.certificates["peer_tls.cert"] = fingerprint(loaded.cert_pem)
         self._api.credentials.certificates["peer_tls.ca"] = fingerprint(loaded.ca_pem)
 
+    async def set_marker_alerts(self, alerts: list[Concern]) -> None:
+        """Replace the alerts about the marker that guards against a start without data."""
+        self._marker_alerts = alerts
+        await self._refresh_alerts()
+
     async def _refresh_alerts(self) -> None:
         exposed = await run_in_daemon_thread(lambda: [*find_exposed_secrets(self._settings)])
         self._publish_alerts(exposed)
@@ -471,6 +477,7 @@ class FileReloader:
         """Raise alerts for failed reload steps, likely misconfigurations and exposed secrets."""
         server = self._running.server
         found = [*find_likely_mistakes(self._settings), *exposed_secrets, *self._access.alerts()]
+        found += [*self._marker_alerts, *self._running.list_journal_alerts()]
         if self._running.data_was_copied:
             text = (
                 f"{server.config.data_dir} was copied since the last start: if it was restored "

@@ -12,6 +12,7 @@ from pathlib import Path
 from licraft.config.loading import MAX_CONFIG_BYTES, parse_settings
 from licraft.errors import SettingsError, TextError
 from licraft.provisioning.backup_archive import ArchivedFile, is_archive
+from licraft.provisioning.formed_marker import MARKER_SUFFIX, PERMIT_NAME
 from licraft.provisioning.pool_directory import ConfiguredServer, list_configured_files
 from licraft.provisioning.pool_files import (
     ListedServer,
@@ -78,6 +79,9 @@ def back_up_directory(
     backup, warnings = DirectoryBackup(), {}
     try:
         for path in sorted(directory.iterdir()):
+            # These describe the servers' data directories, which a restored pool does not have.
+            if path.suffix == MARKER_SUFFIX or path.name == PERMIT_NAME:
+                continue
             if path.is_file() and not _is_backup(path):
                 backup.files[path.name] = _read_regular_file(path)
     except OSError as error:

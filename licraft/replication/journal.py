@@ -12,7 +12,8 @@ entry (index, term, length, command), a term and vote, a commit index, or a trun
 
 A frame is written only after the previous frame is synced, so a crash can leave only the last frame
 incomplete. Nothing in that frame was acknowledged, and it is discarded. Damage that reaches the
-end of the file looks the same. Corruption that is followed by a valid frame is an error.
+end of the file looks the same, so `journal_damage` records clean shutdowns. Corruption that is
+followed by a valid frame is an error.
 
 The file is never overwritten in place. Compaction writes a new file, syncs and renames it, and
 syncs the directory. Every startup does the same with the log that it has read, because an earlier
@@ -24,6 +25,7 @@ For background, see PySyncObj defects S9 and S3 in `docs/internals/engine.rst`.
 from __future__ import annotations
 
 import logging
+import os
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -90,6 +92,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         self._write_error: DataError | None = None
         self._file = -1
         self._size = 0
+        self.is_closed_cleanly = False
         try:
             content = read_file_or_none(disk, self.path)
             if content is None:
@@ -258,6 +261,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         try:
             if self._write_error is None:
                 self.sync()
+                self.is_closed_cleanly = True
         finally:
             self.close_without_sync()
 
@@ -415,7 +419,8 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
 
 REPLACE_SERVER_ADVICE = (
     "remove this server from the pool, and add it again with an empty data_dir "
-    "(`licraft server remove`, `licraft server add`)"
+    "(`licraft server remove`, `licraft server add`). If it is the pool's only server, restore a "
+    "backup (`licraft pool restore`)"
 )
 
 
@@ -437,6 +442,39 @@ def read_stored_member(directory: Path) -> MemberId | None:
     _, _, pool_size, server_size = _IDENTITY_HEAD.unpack_from(content, start)
     start += _IDENTITY_HEAD.size + pool_size
     return MemberId.parse(content[start : start + server_size].decode(errors="replace"))
+
+
+def has_stored_log(directory: Path) -> bool:
+    """Return whether a data directory has more than a server writes before it finds its pool.
+
+    This changes nothing. A damaged journal counts, because opening it reports the damage.
+    """
+    path = directory / JOURNAL_NAME
+    try:
+        content = path.read_bytes()
+    except OSError:
+        return os.path.exists(path)
+    end = 0
+    for offset, end in _iter_frames(content):
+        while offset < end:
+            kind = content[offset : offset + 1]
+            if kind == _ENTRY:
+                _, index, _, length = _ENTRY_HEAD.unpack_from(content, offset)
+                if index > 1:  # PySyncObj begins each log with one entry of its own.
+                    return True
+                offset += _ENTRY_HEAD.size + length
+            elif kind == _IDENTITY:
+                offset += _IDENTITY_HEAD.size + sum(_IDENTITY_HEAD.unpack_from(content, offset)[2:])
+            elif kind == _TERM:
+                offset += _TERM_HEAD.size + _TERM_HEAD.unpack_from(content, offset)[2]
+            else:
+                offset += _NUMBER.size
+    return not 0 < end == len(content)
+
+
+def count_intact_bytes(content: bytes) -> int:
+    """Return the length of the valid frames with which a journal file begins."""
+    return max((end for _, end in _iter_frames(content)), default=0)
 
 
 def _iter_frames(content: bytes, offset: int = 0) -> Iterator[tuple[int, int]]:

@@ -36,6 +36,7 @@ from licraft.replication.engine import (
 )
 from licraft.replication.fsync_latency import FsyncLatencyTracker
 from licraft.replication.journal import DurableJournal, read_stored_member
+from licraft.replication.journal_damage import inspect_journal, record_clean_shutdown
 from licraft.replication.member_id import MemberId, server_name_of
 from licraft.replication.peer_credentials import LoadedPeerCredentials, PeerCredentials
 from licraft.replication.peer_messages import BATCH_BYTES, MEMBERSHIP_CHANGE, REGULAR
@@ -199,6 +200,8 @@ class PySyncObjEngine(Engine):
         with contextlib.ExitStack() as on_failure:
             self._lock = DirectoryLock(config.data_dir)
             on_failure.callback(self._lock.release)
+            self.damaged_journal = inspect_journal(config.data_dir)
+            """A copy of the journal, if this start has discarded its end."""
             self._journal = DurableJournal(config.data_dir, config.pool, str(self.member))
             on_failure.callback(self._journal.close_without_sync)
             self._snapshots = SnapshotStore(config.data_dir, config.pool, config.members)
@@ -584,6 +587,8 @@ class PySyncObjEngine(Engine):
         try:
             self._wait_for_disk_writes()
             self._node._doDestroy()
+            if self._journal.is_closed_cleanly:
+                record_clean_shutdown(self._config.data_dir)
         finally:
             self._lock.release()
 

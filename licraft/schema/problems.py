@@ -28,6 +28,8 @@ RESERVED = "reserved"
 """The `cause` of a `limit_reached` denial if the unused seats are reserved for others."""
 OVER_LICENSE = "over_license"
 """The `cause` if enough seats are unused, but more are in service than the license allows."""
+DATA_MISSING = "data_missing"
+"""The `cause` of `no_quorum`, and the state in `/readyz`, while a server waits for its data."""
 RELAY_FAILED = "relay_failed"
 """The `cause` if a request for a particular server got no response from it, and changed nothing."""
 

@@ -12,21 +12,23 @@ import itertools
 import logging
 import os
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from licraft.alerts.alerts import make_alert
 from licraft.config.settings import Settings
 from licraft.core.log.commands import Member
 from licraft.errors import DataError, DiskError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
 from licraft.replication.data_directory import (
-    JOURNAL_NAME,
     DirectoryInUse,
     data_error_from_os_error,
     make_directory_durably,
 )
 from licraft.replication.directory_copy_detection import detect_copied_directory
+from licraft.replication.journal import has_stored_log
 from licraft.replication.peer_credentials import LoadedPeerCredentials
 from licraft.replication.pysyncobj_engine import (
     EngineConfig,
@@ -35,6 +37,7 @@ from licraft.replication.pysyncobj_engine import (
     exit_on_fatal_error,
     start_engine,
 )
+from licraft.schema.pool import Concern
 from licraft.server.admin.process.log_buffer_and_signals import LogBufferAndSignalSender
 from licraft.server.config import ServerConfig
 from licraft.server.consensus.replicated_state import ReplicatedState
@@ -79,6 +82,17 @@ class RunningServer:
             "peer_tls.ca", self._engine.ca_expires_s
         )
 
+    def list_journal_alerts(self) -> list[Concern]:
+        """Return an alert if the journal's end was discarded, and no other server has a copy."""
+        copy = self._engine.damaged_journal
+        if copy is None or len(self.server.state.servers) > 1:
+            return []
+        text = (
+            f"{self.server.name} discarded the unreadable end of its journal, and may have lost "
+            f"its last changes: the damaged file is kept as {copy}"
+        )
+        return [make_alert("journal_repaired", text, path=str(copy))]
+
     def raise_if_rejected_by_peers(self) -> None:
         """Raise DataError if a peer refuses this server because of the data on its disk.
 
@@ -97,18 +111,20 @@ class RunningServer:
         await self._engine.close()
 
 
-async def start_server(settings: Settings) -> RunningServer:
-    """Start one license server.
+async def start_server(
+    settings: Settings, on_formed: Callable[[], None] | None = None
+) -> RunningServer:
+    """Start one license server. `on_formed` is called once, as soon as it has its pool's data.
 
-    The server starts even if the vendor key files or the license file do not exist yet. Raises
+    The server starts even if vendor keys, LDAP files or the license file do not exist yet. Raises
     NotYetAvailableError if something else that it needs is missing but may still appear. Other
     failures raise DataError, SettingsError, LicenseError or InvariantBroken.
     """
     logging.root.addHandler(_PROCESS)
     channels = build_usable_channels(settings.notify)
-    ldap = build_usable_directory(settings.ldap)
+    ldap = build_usable_directory(settings.ldap, require_files=False)
     _prepare_data_dir(settings.data_dir)
-    is_new = not (settings.data_dir / JOURNAL_NAME).exists()
+    is_new = not has_stored_log(settings.data_dir)
     log.info("data_dir %s %s", settings.data_dir, "is new" if is_new else "has data")
     keys, missing = load_trusted_keys(settings.vendor_keys)
     for path in missing:
@@ -174,10 +190,27 @@ async def start_server(settings: Settings) -> RunningServer:
         await engine.close()
         raise
     server.admin.process_control.log_and_signals = _PROCESS
+    if on_formed is not None:
+        _call_once_formed(replicated, on_formed)
     copied = False
     with suppress(OSError):  # A full disk does not matter here.
         copied = detect_copied_directory(settings.data_dir)
     return RunningServer(server, engine, copied=copied)
+
+
+def _call_once_formed(replicated: ReplicatedState, on_formed: Callable[[], None]) -> None:
+    """Call `on_formed` now if the pool is formed, or else when this server learns that it is."""
+    is_called = False
+
+    def check(*_: object) -> None:
+        nonlocal is_called
+        if not is_called and replicated.state.is_formed:
+            is_called = True
+            on_formed()
+
+    check()
+    replicated.on_applied.append(check)
+    replicated.on_restored.append(check)
 
 
 def _read_pool_secret(path: Path | None) -> str:

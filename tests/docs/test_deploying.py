@@ -35,9 +35,15 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
         ),
         (
             "ssh alpha 'cd /etc/licraft; stat -c \"%a %U %G\" * | uniq; echo *'",
-            "640 root licraft\n"
+            "644 root licraft\n640 root licraft\nacme.alpha.formed "
             "admin.token alpha.crt alpha.key ca.crt client.token pool.secret server.yaml",
         ),
+        ("ssh alpha 'ls /var/lib/licraft-marker/licraft/servers/*'", "acme.alpha.formed"),
+        ("ssh alpha 'systemctl stop licraft; rm -r /var/lib/licraft /var/lib/licraft-marker'",),
+        ("ssh alpha systemctl start --no-block licraft",),
+        ("until ssh alpha journalctl -u licraft -n 5 | grep 'for its data'; do sleep 0.2; done",),
+        ("licraft pool allow-empty --dir pool --yes",),
+        ("licraft deploy --dir pool", "...\nalpha: updated allow-empty; started"),
         ("licraft vendor keygen vendor && cp vendor/vendor.pub pool/other.pub",),
         ("sed -i 's/vendor.pub/other.pub/' pool/alpha.yaml",),
         ("licraft deploy --dir pool", "alpha: updated other.pub and server.yaml; reloaded"),

@@ -270,6 +270,10 @@ class Deployment:
             _print_outcome(target, action.value)
         elif action is DeployAction.RELOAD or wait:
             failed = self._wait_until_files_in_use(target, reloads=action is DeployAction.RELOAD)
+            if isinstance(target, InstalledTarget) and not target.has_current_marker:
+                view = self._pool.fetch_pool_status(target.server)
+                if view is not None and view.pool_key:
+                    target.install_marker()
             _print_outcome(target, f"only partly {action.value}" if failed else action.value)
             for step in failed:
                 print_message(f"{target.server.name}: {step}")

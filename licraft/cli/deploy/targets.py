@@ -17,6 +17,7 @@ from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from enum import Enum
 from pathlib import Path
 from shlex import quote
@@ -26,6 +27,12 @@ from licraft.cli.deploy.root_shell import RootShell as RootShell
 from licraft.config.loading import parse_settings
 from licraft.config.settings import Settings
 from licraft.errors import SettingsError
+from licraft.provisioning.formed_marker import (
+    PERMIT_NAME,
+    build_marker,
+    format_marker_name,
+    is_permit_valid,
+)
 from licraft.provisioning.pool_directory import INSTALL_DIR, ConfiguredServer
 from licraft.provisioning.systemd_unit import render_unit
 from licraft.replication.data_directory import LOCK_NAME
@@ -212,6 +219,12 @@ class InstalledTarget(DeployTarget):
             INSTALL_DIR / p.relative_to(directory): p for p in server.referenced_files().values()
         }
         self._files = {at: read_bytes(p, _MAX_BYTES) for at, p in named.items() if p.exists()}
+        secret = server.referenced_files().get("pool_secret")
+        self._marker = build_marker(server.settings, directory, secret)
+        if is_permit_valid(self._marker.permit, datetime.now(UTC)):
+            self._files[INSTALL_DIR / PERMIT_NAME] = f"{self._marker.permit}\n".encode()
+        self._marker_path = INSTALL_DIR / format_marker_name(server.settings)
+        inspected = [*named, INSTALL_DIR / PERMIT_NAME, self._marker_path]
         command = server.referenced_files().get("notify.command")
         self._executables = {at for at, path in named.items() if path == command}
         unit = read_text(server.unit_path) if server.unit_path.exists() else ""
@@ -223,7 +236,7 @@ class InstalledTarget(DeployTarget):
             _INSPECT_SCRIPT.format(
                 own_unit=own_unit,
                 installed=INSTALL_DIR,
-                files=" ".join(quote(str(path)) for path in (*named, *configs, *units)),
+                files=" ".join(quote(str(path)) for path in (*inspected, *configs, *units)),
                 program=quote(program),
                 source=_COMPOSE_DIR,
                 running=_CONTAINER_STATUS_ARGS,
@@ -256,6 +269,8 @@ class InstalledTarget(DeployTarget):
             for at, data in self._files.items()
             if sums.get(str(at)) != hashlib.sha256(data).hexdigest()
         ]
+        marker_sum = hashlib.sha256(self._marker.encode()).hexdigest()
+        self.has_current_marker = sums.get(str(self._marker_path)) == marker_sum
         self.changed_files = sorted(at.name for at in self._differing)
         self.missing_files = [
             p for at, p in named.items() if not p.exists() and str(at) not in sums
@@ -345,6 +360,12 @@ class InstalledTarget(DeployTarget):
                 lines += [f"chown 0:{group} {aside}", f"chmod {mode} {aside}"]
         stop, then = self._build_service_commands(action)
         self._shell.run("\n".join([*lines, *stop, *moves, *then]))
+
+    def install_marker(self) -> None:
+        """Record next to the configuration, where the server cannot write, that it has data."""
+        path = quote(str(self._marker_path))
+        content = b64encode(self._marker.encode()).decode()
+        self._shell.run(f"printf %s '{content}' | base64 -d > {path}\nchmod 644 {path}")
 
     def _build_service_commands(self, action: DeployAction) -> tuple[list[str], list[str]]:
         """Return the shell commands that start, restart or reload the server for `action`.

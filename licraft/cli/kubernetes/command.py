@@ -74,6 +74,7 @@ def run_pod(
     from licraft.cli.kubernetes.startup import PodStartup
     from licraft.cli.run import run, start_logging
     from licraft.provisioning.directory_backup import POD_MARKER_FILE
+    from licraft.provisioning.formed_marker import format_marker_name
 
     pods = StatefulSet(pod.rpartition("-")[0], domain)
     if (ordinal := pods.ordinal(pod)) is None:
@@ -84,6 +85,8 @@ def run_pod(
     start_logging(startup.settings)
     write_config.write_text(startup.wait_until_startable(), encoding="utf-8")
     write_config.with_name(POD_MARKER_FILE).write_text(_POD_NOTE, encoding="utf-8")
+    # The pods have already decided together whether this one may start with an empty volume.
+    write_config.with_name(format_marker_name(startup.settings)).unlink(missing_ok=True)
     context.invoke(run, config=write_config)
 
 

@@ -31,6 +31,7 @@ from licraft.daemon.reload import check_startup_files
 from licraft.errors import ClientError, SettingsError
 from licraft.replication.data_directory import data_error_from_os_error
 from licraft.replication.journal import read_stored_member
+from licraft.server.ldap_settings import build_usable_directory
 from licraft.util.strict_yaml import YamlError, read_yaml
 from licraft.util.text_input import read_text
 
@@ -48,7 +49,8 @@ class PodStartup:
         self._shared_keys = _read_shared_keys(config)
         # Two servers, because some checks do not apply to a pool of one.
         self.settings = self._parse(self._render(FirstStart([ordinal, ordinal + 1], join=False)))
-        check_startup_files(self.settings)
+        check_startup_files(self.settings.model_copy(update={"ldap": None}))
+        build_usable_directory(self.settings.ldap, require_files=False)
         # The chart sets it with a variable, but a backup must be able to read the file by itself.
         self._shared_keys["data_dir"] = str(self.settings.data_dir)
         if self.settings.tokens is None:

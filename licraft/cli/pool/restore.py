@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -51,9 +52,11 @@ from licraft.provisioning.directory_backup import (
     unpack_files,
 )
 from licraft.provisioning.directory_backup import restore_directory as write_folder
+from licraft.provisioning.formed_marker import write_permit
 from licraft.provisioning.pool_directory import REMOVED_DIR
 from licraft.provisioning.pool_files import ListedServer, PlannedServer
 from licraft.schema.pool import MAX_TTL_S, PoolView
+from licraft.schema.problems import DATA_MISSING
 from licraft.util.plurals import format_count
 from licraft.util.text_input import decode_text, parse_access_tokens
 from licraft.util.value_parsing import format_duration, parse_server_url
@@ -102,6 +105,7 @@ def restore_directory(
             f"{file} does not contain the configuration of any of the pool's servers"
         )
     left_out = write_folder(directory_backup, directory, servers)
+    write_permit(directory, datetime.now(UTC))
     click.echo(
         f"wrote the pool `{backup.state.pool}` into {directory}: "
         f"{format_count(len(servers), 'server')}"
@@ -324,8 +328,8 @@ def restore(
                 advice = (
                     "uninstall the chart, delete its volumes, and run this command with --into"
                     if directory_backup.is_from_pod
-                    else "stop the servers, empty their data_dir, copy that file to them, and "
-                    "start them again"
+                    else "stop the servers, empty their data_dir, copy that file to them, run "
+                    "`licraft pool allow-empty`, and start them again"
                 )
                 raise CommandError(
                     f"the servers formed a pool without {POOL_SECRET_FILE}, so the pool key does "
@@ -342,8 +346,8 @@ def restore(
             has = "a lease" if pool_view.site else "a license"
             raise CommandError(
                 f"cannot restore: this pool already has {has}, so its seats may be in use. To"
-                " restore again, stop all servers, empty their data_dir, and start them without a"
-                " license file"
+                " restore again, stop all servers, empty their data_dir, run"
+                " `licraft pool allow-empty`, and start them without a license file"
             )
         codes = client.license(index).codes
     _restore_usage_log(pool_options, pool_view, file)
@@ -428,6 +432,8 @@ def _wait_for_servers(pool_options: PoolOptions, client: Client) -> PoolView:
             seen = client.pool()
         except PoolUnavailable as error:
             message = f"{error}. A new server exits if an old one still runs: see its log"
+            if error.cause == DATA_MISSING:
+                message = f"{error}. To restore without it, run `licraft pool allow-empty`"
         else:
             missing = [server.name for server in seen.servers if server.state != "up"]
             if seen.leader and seen.pool_key and not missing:
@@ -452,7 +458,7 @@ def _reject_server_with_old_data(server: PoolOptions) -> None:
                 "refuses servers that start empty. Either recover from it, which loses less than "
                 'a backup ("Recover from a loss of quorum" in docs/operate/backup.rst), '
                 "or stop it, "
-                "empty its data_dir, and start all servers again"
+                "empty its data_dir, run `licraft pool allow-empty`, and start all servers again"
             )
 
 

@@ -38,14 +38,17 @@ class LdapDirectory(msgspec.Struct, frozen=True):
     interval_s: float = 900.0
     timeout_s: float = 10.0
 
-    def check_usable(self) -> None:
-        """Raise SettingsError if the library is missing, or if a file cannot be used."""
+    def check_library(self) -> None:
+        """Raise SettingsError if the library is missing."""
         if find_spec("ldap3") is None:
             problem = (
                 "requires the ldap3 library, which is not installed: install licraft with its "
                 "`ldap` extra, `licraft[ldap]`"
             )
             raise SettingsError("ldap", [problem])
+
+    def check_files(self) -> None:
+        """Raise SettingsError if a file cannot be used."""
         self.read_password()
         self.create_tls_context()
 

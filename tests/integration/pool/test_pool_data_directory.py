@@ -12,10 +12,11 @@ pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def wipe_data(pool: ServerPool, *names: str):
-    """Empty the data directories of these servers."""
+    """Empty the data directories of these servers, and let them start that way."""
     for name in names:
         shutil.rmtree(data_dir(pool, name))
         data_dir(pool, name).mkdir()
+    assert pool.licraft("pool", "allow-empty").returncode == 0
 
 
 def data_dir(pool: ServerPool, name: str) -> Path:
@@ -118,6 +119,7 @@ def test_removed_server_exits_permanently_and_can_rejoin(used):
     # The generation cannot be used with a second empty directory.
     used.kill("gamma")
     data_dir(used, "gamma").rename(data_dir(used, "second"))
+    assert used.licraft("pool", "allow-empty").returncode == 0
     used.start("gamma")
     assert exit_status(used, "gamma") == 70
     assert "generation 2 of 'gamma' ran in this pool before" in log_of(used, "gamma")

@@ -110,6 +110,19 @@ def log_of(pool: ServerPool, name: str) -> str:
     return pool.processes[name].log.read_text("utf-8")
 
 
+@pytest.mark.parametrize("count", [0, 2])
+def test_all_servers_of_a_machine_start_when_its_disk_returns(machines, count):
+    pool = machines({"alpha": 2})
+    wait_until_up(pool, 2)
+    pool.stop("alpha")
+    data = pool.directory / "data/alpha"
+    disk = data.rename(data.with_suffix(".disk"))
+    start(pool, "alpha", count)
+    wait_for(lambda: pool.get("alpha", "/readyz").status == 503, 60, "it waits")
+    disk.rename(data)
+    pool.wait_ready()
+
+
 def test_a_new_pool_on_one_machine_grants_every_seat_once(machines):
     pool = machines({"alpha": 3}, ttl_s=60.0)
     urls = wait_until_up(pool, 3)

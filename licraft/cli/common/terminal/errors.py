@@ -63,6 +63,9 @@ QUORUM_HINT = (
     "more than half of the pool's servers must be running and able to reach each other: "
     "start the others"
 )
+LOST_DATA_HINT = (
+    "if the data is lost, see docs/operate/backup.rst; `licraft pool allow-empty` starts afresh"
+)
 
 _REMEDIES: tuple[tuple[type[BaseException], str, str], ...] = (
     (NoSeatsAvailable, "", "`licraft holders` shows who holds them, --wait TIME waits for seats"),
@@ -70,6 +73,7 @@ _REMEDIES: tuple[tuple[type[BaseException], str, str], ...] = (
     (UnknownFeature, "", "`licraft features` lists the features of the pool"),
     (PoolUnavailable, "site_unreached", "`licraft site list` shows the state of the sites"),
     (PoolUnavailable, "no_quorum", QUORUM_HINT),
+    (PoolUnavailable, "data_missing", LOST_DATA_HINT),
     (
         PoolUnavailable,
         "",
