@@ -38,8 +38,8 @@ from released import earlier
 from released.short_log import command_of
 
 BINARY = ("journal", "snapshot")
-NOT_KEPT = ("lock", "place")
-"""`lock` has no data, and `place` has an inode, which would mark every checkout as a backup."""
+NOT_KEPT = ("journal.closed", "lock", "place")
+"""Files without pool data. `place` has an inode, which would mark every checkout as a backup."""
 MACHINE = ["0a1b2c", "3d4e5f", "607182"]
 """The fingerprint of the machine with the offline checkout."""
 ANN = {"user": "ann", "host": "ws1", "app": "cad", "pid": 4711, "id": "c-1"}

@@ -110,7 +110,7 @@ async def test_a_server_that_lags_catches_up_by_a_snapshot(tmp_path):
         await pool.start("gamma")
         await pool.same_everywhere()
     files = {p.name for p in (tmp_path / "gamma").iterdir()}
-    assert files == {"journal", "lock", "snapshot"}
+    assert files == {"journal", "journal.closed", "lock", "snapshot"}
     assert (tmp_path / "alpha" / "journal").stat().st_size < 100_000
 
 
