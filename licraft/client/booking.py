@@ -20,6 +20,7 @@ _SLICE_S = 5.0
 _SLICE_TOLERANCE = 0.9
 """A denial after this fraction of a wait slice counts as a timeout, to allow for clock drift."""
 _MAX_ATTEMPTS = 3
+_Result = TypeVar("_Result")
 _Request = TypeVar("_Request", BookingRequest, BookingChange)
 
 
@@ -66,15 +67,21 @@ async def change_booking(
     return await _send_until_booked(change, build_path("bookings", job, "change"), request, wait_s)
 
 
-async def retry_if_outcome_unknown(send: Callable[[], Awaitable[None]]) -> None:
-    """Send an idempotent request, and repeat it a few times if its response is lost."""
-    for attempt in range(1, _MAX_ATTEMPTS + 1):
+async def retry_if_outcome_unknown(send: Callable[[], Awaitable[_Result]]) -> _Result:
+    """Send an idempotent request, and repeat it a few times while its outcome is unknown.
+
+    If a retry finds the pool unavailable, the outcome of the earlier attempt is still unknown.
+    """
+    unknown: PoolUnavailable | None = None
+    for _ in range(_MAX_ATTEMPTS):
         try:
-            await send()
-            return
+            return await send()
         except PoolUnavailable as error:
-            if error.code != "outcome_unknown" or attempt == _MAX_ATTEMPTS:
-                raise
+            if error.code != "outcome_unknown":
+                raise unknown or error from None
+            unknown = error
+    assert unknown is not None
+    raise unknown
 
 
 def _format_iso_timestamp(time: datetime) -> str:
@@ -105,21 +112,19 @@ async def _send_until_booked(
     servers know about a successful booking.
     """
     loop = asyncio.get_running_loop()
-    began_s, failed_attempts = loop.time(), 0
+    began_s = loop.time()
+
+    def send() -> Awaitable[BookingView]:
+        request.waited = loop.time() - began_s
+        request.wait = min(max(0.0, wait_s - request.waited), _SLICE_S)
+        return change("POST", path, BookingView, request)
+
     while True:
-        asked_s = loop.time()
-        request.waited = asked_s - began_s
-        left_s = max(0.0, wait_s - request.waited)
-        request.wait = min(left_s, _SLICE_S)
         try:
-            return await change("POST", path, BookingView, request)
+            return await retry_if_outcome_unknown(send)
         except TEMPORARY_DENIALS:
-            if left_s <= _SLICE_S or loop.time() < asked_s + _SLICE_TOLERANCE * _SLICE_S:
-                raise
-            failed_attempts = 0
-        except PoolUnavailable as error:
-            failed_attempts += 1
-            if error.code != "outcome_unknown" or failed_attempts == _MAX_ATTEMPTS:
+            is_early = loop.time() < began_s + request.waited + _SLICE_TOLERANCE * _SLICE_S
+            if is_early or wait_s - request.waited <= _SLICE_S:
                 raise
 
 

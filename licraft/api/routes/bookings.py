@@ -7,7 +7,7 @@ from typing import Any
 from licraft.api.access import AccessLevel
 from licraft.api.http.list_encoding import encode_rows
 from licraft.api.route_declaration import Parameter, Route, RouteWithBody
-from licraft.api.routes.common import UNAVAILABLE, after_catching_up
+from licraft.api.routes.common import UNAVAILABLE_OR_UNKNOWN, after_catching_up
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.bookings import (
     BookingChange,
@@ -44,7 +44,7 @@ ROUTES: tuple[Route, ...] = (
             403: (DenialCode.NOT_LICENSED, DenialCode.LIMIT_REACHED, DenialCode.EXCLUDED),
             404: (DenialCode.UNKNOWN_FEATURE,),
             409: (DenialCode.NO_SEATS,),
-            **UNAVAILABLE,
+            **UNAVAILABLE_OR_UNKNOWN,
         },
     ),
     Route(
@@ -79,7 +79,7 @@ ROUTES: tuple[Route, ...] = (
             ),
             404: (DenialCode.NOT_FOUND, DenialCode.UNKNOWN_FEATURE),
             409: (DenialCode.NO_SEATS,),
-            **UNAVAILABLE,
+            **UNAVAILABLE_OR_UNKNOWN,
         },
         parameters=(_ID,),
     ),
@@ -95,7 +95,7 @@ ROUTES: tuple[Route, ...] = (
         ),
         request=BookingEnd,
         responses={204: None},
-        problems={403: (DenialCode.NOT_AUTHORIZED,), **UNAVAILABLE},
+        problems={403: (DenialCode.NOT_AUTHORIZED,), **UNAVAILABLE_OR_UNKNOWN},
         parameters=(_ID,),
     ),
     Route(
@@ -106,7 +106,7 @@ ROUTES: tuple[Route, ...] = (
         summary="End any user's booking and free its seats; idempotent",
         handler=lambda server, _, parameters: server.clients.bookings.end(parameters["id"]),
         responses={204: None},
-        problems=UNAVAILABLE,
+        problems=UNAVAILABLE_OR_UNKNOWN,
         parameters=(_ID,),
     ),
 )

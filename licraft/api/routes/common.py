@@ -42,6 +42,8 @@ UNAVAILABLE = {
     503: (DenialCode.NO_QUORUM, DenialCode.RECOVERING, DenialCode.DRAINING),
 }
 """The errors of a server that cannot serve clients now; the client tries another server."""
+UNAVAILABLE_OR_UNKNOWN = {**UNAVAILABLE, 503: (*UNAVAILABLE[503], DenialCode.OUTCOME_UNKNOWN)}
+"""The same for a client's request that commits a lasting change."""
 NOT_COMMITTED = {
     429: (DenialCode.OVERLOADED,),
     503: (DenialCode.NO_QUORUM, DenialCode.DRAINING, DenialCode.OUTCOME_UNKNOWN),

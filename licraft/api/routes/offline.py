@@ -9,7 +9,12 @@ from typing import Any
 from licraft.api.access import AccessLevel
 from licraft.api.http.list_encoding import encode_rows
 from licraft.api.route_declaration import Parameter, Route, RouteWithBody
-from licraft.api.routes.common import NOT_COMMITTED, UNAVAILABLE, Limit, after_catching_up
+from licraft.api.routes.common import (
+    NOT_COMMITTED,
+    UNAVAILABLE_OR_UNKNOWN,
+    Limit,
+    after_catching_up,
+)
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.fields import RequestId
 from licraft.schema.offline import (
@@ -51,7 +56,7 @@ ROUTES: tuple[Route, ...] = (
             403: _FORBIDDEN_CODES,
             404: (DenialCode.UNKNOWN_FEATURE,),
             409: (DenialCode.NO_SEATS,),
-            **UNAVAILABLE,
+            **UNAVAILABLE_OR_UNKNOWN,
         },
     ),
     RouteWithBody(
@@ -69,7 +74,7 @@ ROUTES: tuple[Route, ...] = (
             403: _FORBIDDEN_CODES,
             404: (DenialCode.NOT_FOUND,),
             409: (DenialCode.REMOVED,),
-            **UNAVAILABLE,
+            **UNAVAILABLE_OR_UNKNOWN,
         },
         parameters=(_ID,),
     ),
@@ -88,8 +93,7 @@ ROUTES: tuple[Route, ...] = (
         responses={204: None},
         problems={
             404: (DenialCode.NOT_FOUND,),
-            **UNAVAILABLE,
-            503: (*UNAVAILABLE[503], DenialCode.OUTCOME_UNKNOWN),
+            **UNAVAILABLE_OR_UNKNOWN,
         },
         parameters=(_ID,),
     ),

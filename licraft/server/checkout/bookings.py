@@ -48,12 +48,12 @@ from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.eligibility.client_origin import act_as_holder, capture_origin
 from licraft.server.checkout.eligibility.named_users import check_named_user
 from licraft.server.checkout.eligibility.pricing import Pricing
+from licraft.server.checkout.hold_commits import HoldCommitter
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
 from licraft.server.consensus.admin_identity import wrap_with_requester
-from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream
 from licraft.server.seats.grants import GrantManager
@@ -95,6 +95,7 @@ class BookingManager:
         self._responses = responses
         self._multi_feature = multi_feature
         self._events = events
+        self._committer = HoldCommitter(context, responses)
         self._next_check_s = 0.0
         self._start_tasks: dict[_PlannedBooking, asyncio.Task[None]] = {}
 
@@ -181,7 +182,7 @@ class BookingManager:
             round(request.seconds),
             capture_origin(request.client),
         )
-        return await self._await_commit(self._context.proposer.submit(command))
+        return await self._committer.commit(request.id, command)
 
     async def _book_seats(
         self,
@@ -223,7 +224,7 @@ class BookingManager:
             job, checkout_request, since, booked, lambda way: not self._check_lease_of(way, until_s)
         )
         if isinstance(response, Problem):
-            return response
+            return self._committer.mention_pending(job, response)
         ids = [each.id for each in response.authorizations]
         held = [each for id in ids if (each := self._grants.ledger.get(id))]
         for checkout in held:
@@ -244,7 +245,7 @@ class BookingManager:
             detail = "the seats were lost before they could be booked: try again"
             return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
         future.add_done_callback(partial(self._on_seats_transferred, held))
-        return await self._await_commit(future)
+        return await self._committer.wait(job, future)
 
     def _on_seats_transferred(
         self, checkouts: Sequence[LedgerCheckout], pending_outcome: asyncio.Future[CommandOutcome]
@@ -332,7 +333,7 @@ class BookingManager:
         ):
             # The request has succeeded even if this confirmation is not committed.
             confirm = ChangeBooking(self._context.name, job, booking.index)
-            await self._await_commit(self._context.proposer.submit(confirm))
+            await self._committer.commit(job, confirm)
         return 200, self._build_view(job, booking)
 
     def _records_activity(self, booking: Booking) -> bool:
@@ -418,7 +419,7 @@ class BookingManager:
                     job, checkout_request, command, booked, duration_s=duration_s
                 )
         else:
-            done = await self._await_commit(self._context.proposer.submit(command((), {})))
+            done = await self._committer.commit(job, command((), {}))
         if isinstance(done, Problem):
             return done
         return None if done.effect is CommandEffect.DONE else self._commit_failed_error()
@@ -453,17 +454,8 @@ class BookingManager:
         """End a job's booking and free its seats. Idempotent; return None on success."""
         # Always commit, because this server may not have applied the booking yet.
         command = wrap_with_requester(EndBooking(job, HoldEndReason.RETURNED))
-        outcome = await self._await_commit(self._context.proposer.submit(command))
+        outcome = await self._committer.commit(job, command)
         return outcome if isinstance(outcome, Problem) else None
-
-    async def _await_commit(
-        self, pending_outcome: asyncio.Future[CommandOutcome]
-    ) -> CommandOutcome | Problem:
-        outcome = await wait_for_outcome(pending_outcome)
-        if pending_outcome.done() and (error := pending_outcome.exception()) is not None:
-            # It may say that a server is too old for bookings.
-            return self._responses.failover_error(DenialCode.NO_QUORUM, str(error))
-        return outcome or self._responses.commit_error()
 
     # -- starting planned bookings ------------------------------------------------------------
 
@@ -500,7 +492,10 @@ class BookingManager:
                 done = await self._book_seats(
                     job, request, booking.client, booking.duration_s, since
                 )
-            is_transient = isinstance(done, Problem) and done.code == DenialCode.NO_QUORUM
+            is_transient = isinstance(done, Problem) and done.code in (
+                DenialCode.NO_QUORUM,
+                DenialCode.OUTCOME_UNKNOWN,
+            )
             await asyncio.sleep(_CHECK_INTERVAL_S if is_transient else _RETRY_DELAY_S)
 
     # -- listing bookings ---------------------------------------------------------------------

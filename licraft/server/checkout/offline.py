@@ -30,7 +30,7 @@ from licraft.core.counting.hold_periods import (
 )
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.licensed_prices import LicensedPrice
-from licraft.core.log.commands import Command, EndKept, EndRights, ExtendKept, KeepSeats
+from licraft.core.log.commands import EndKept, EndRights, ExtendKept, KeepSeats
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
 from licraft.core.rules.quota import is_recounting
@@ -66,6 +66,7 @@ from licraft.server.checkout.eligibility.named_users import (
 )
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.eligibility.pricing import Pricing
+from licraft.server.checkout.hold_commits import HoldCommitter
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
@@ -74,7 +75,6 @@ from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S, QuotaClaimer
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
 from licraft.server.consensus.pool_key import extract_key_seed
-from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.denials import DenialTracker
 from licraft.server.events.stream import product_view
@@ -142,6 +142,7 @@ class OfflineCheckoutHandler:
         self._license_manager = license_manager
         self._code_selector = code_selector
         self._checkout = checkout
+        self._committer = HoldCommitter(context, responses)
         self._checkouts_in_progress: dict[str, asyncio.Task[tuple[int, OfflineSeat | Problem]]] = {}
 
     @property
@@ -158,6 +159,9 @@ class OfflineCheckoutHandler:
         known = self._state.pool_held.get(request.id)
         if before is None and known is not None:
             return self._respond_to_retry(known, request)
+        if before is not None and (denial := self._responses.check_can_serve()):
+            # A retry must not wait here again, because the other servers may have a quorum.
+            return denial.status, self._committer.mention_pending(request.id, denial)
         taking = before or self._start_checkout_task(request)
         if not await _wait_without_canceling(taking, _RESPONSE_TIMEOUT_S):
             problem = self._in_progress_error()
@@ -245,7 +249,7 @@ class OfflineCheckoutHandler:
         limits = self._find_policy_limits(new, request.client, rule)
         if check_offline_limit(self._state, new, limits) is not None:
             # Deny it before it takes any seats. This server may have missed a return.
-            await self._commit_command(EndRights(self._context.name, ()))
+            await self._committer.commit(request.id, EndRights(self._context.name, ()))
             full = check_offline_limit(self._state, new, limits)
             if full is not None and request.id not in self._state.pool_held:
                 return 403, self._offline_limit_error(new, full.used, rule, limits)
@@ -413,7 +417,8 @@ class OfflineCheckoutHandler:
     def _in_progress_error(self) -> Problem:
         """Build the retryable error for an offline checkout whose outcome is not yet known."""
         return self._responses.failover_error(
-            DenialCode.NO_QUORUM, "the offline checkout is still in progress: try again"
+            DenialCode.OUTCOME_UNKNOWN,
+            "the offline checkout is in progress, and may still take effect: repeat the request",
         )
 
     async def renew(self, id: str, request: OfflineRenewal) -> OfflineSeat | Problem:
@@ -431,7 +436,7 @@ class OfflineCheckoutHandler:
         extension = await self._plan_extension(id, holding, request)
         if isinstance(extension, Problem):
             return extension
-        outcome = await self._commit_command(extension)
+        outcome = await self._committer.commit(id, extension)
         if isinstance(outcome, Problem):
             return outcome
         holding = self._state.pool_held.get(id)
@@ -508,19 +513,12 @@ class OfflineCheckoutHandler:
         """Check in offline seats before they expire. Return None on success."""
         if not self._is_holder_key(id, request.key):
             return _WRONG_KEY_ERROR
-        # The client goes on using its seats after `no_quorum`, so nothing may be proposed before
-        # that denial.
-        if (denial := self._responses.check_can_serve()) is not None:
-            return denial
         # Always commit, because this server may not have applied the offline checkout yet.
         holding = self._state.pool_held.get(id)
-        outcome = await self._commit_command(
-            EndKept(id, holding.feature if holding else "", HoldEndReason.RETURNED)
+        outcome = await self._committer.commit(
+            id, EndKept(id, holding.feature if holding else "", HoldEndReason.RETURNED)
         )
-        if not isinstance(outcome, Problem):
-            return None
-        detail = "the return has not been committed yet, but may still be: repeat it"
-        return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
+        return outcome if isinstance(outcome, Problem) else None
 
     async def _find_pool_held_seats(self, id: str) -> PoolHeldSeats | None:
         """Look up offline seats in the replicated state by id.
@@ -754,11 +752,7 @@ class OfflineCheckoutHandler:
         )
         if future is None:
             return self._in_progress_error()
-        return await wait_for_outcome(future, None) or self._responses.commit_error()
-
-    async def _commit_command(self, command: Command) -> CommandOutcome | Problem:
-        outcome = await wait_for_outcome(self._context.proposer.submit(command))
-        return outcome or self._responses.commit_error()
+        return await self._committer.wait(command.id, future, None)
 
     # -- signed tickets -----------------------------------------------------------------------
 
