@@ -26,7 +26,7 @@ from licraft.reports.history.checkout_replay import (
     CheckoutReplay,
     ReplayedCheckout,
 )
-from licraft.reports.history.license_history import find_highest_count
+from licraft.reports.history.license_history import LicensedSeatHistory, find_highest_count
 from licraft.reports.history.outages import Outage, OutageLog
 from licraft.reports.log.columns import Integers
 from licraft.reports.log.log_events import CurrentCheckouts, UsageEvent, unix_ms
@@ -258,14 +258,22 @@ class UsageMeter(CheckoutReplay):
     # -- totals -------------------------------------------------------------------------------
 
     def _measure_feature(self, feature: str, today: int) -> StatementFeature:
-        licensed = self._list_licensed_seats(feature, today)
-        changes = np.array(list(licensed), np.int64)
-        limits = np.array([UNCOUNTED_SEATS if n is None else n for n in licensed.values()])
+        history = self.licensed.history_for(feature, today, strict=True)
+        licensed = self._list_licensed_seats(history)
+        corrected = self._list_licensed_seats(self.licensed.correct_history(history))
+        changes = np.array(sorted(licensed | corrected), np.int64)
         products = sorted({p for name, p in (*self._spans, *self._brief) if name == feature})
         start, end, units, _, instants = _read_rows(self._spans, feature, products, 5)
         at, held, brief_units, _, below = _read_rows(self._brief, feature, products, 5)
         use = self._sum_levels(start, end, units, instants, changes)
-        excess = use.seats - limits[np.searchsorted(changes, use.times, "right") - 1]
+        limits = _find_limits(corrected, use.times)
+        excess = use.seats - limits
+        is_excused = np.minimum(use.seats, limits) > _find_limits(licensed, use.times)
+        bounds = [*map(int, changes), self._length_ms]
+        for index in np.unique(np.searchsorted(changes, use.times[is_excused], "right")):
+            self.declare_gap(
+                "license_corrected", self._to_time(bounds[index - 1]), self._to_time(bounds[index])
+            )
         brief_excess = excess[np.searchsorted(use.times, at, "right") - 1] - below
         return StatementFeature(
             feature,
@@ -295,10 +303,10 @@ class UsageMeter(CheckoutReplay):
             _to_hours(units @ (end - start) + brief_units @ held),
         )
 
-    def _list_licensed_seats(self, feature: str, today: int) -> dict[int, int | None]:
+    def _list_licensed_seats(self, history: LicensedSeatHistory) -> dict[int, int | None]:
         """Return the licensed seats by the time from which they applied, starting at time 0."""
         found: dict[int, int | None] = {}
-        for since, seats in reversed(self.licensed.history_for(feature, today, strict=True)):
+        for since, seats in reversed(history):
             if since < self._length_ms:
                 found[int(max(0, since))] = seats
         found = dict(next(same) for _, same in groupby(found.items(), key=lambda item: item[1]))
@@ -322,6 +330,12 @@ class UsageMeter(CheckoutReplay):
         return self._begin + timedelta(milliseconds=period_ms)
 
 
+def _find_limits(licensed: Mapping[int, int | None], times: Integers) -> Integers:
+    """Return the licensed seats at each of `times`. Nothing is above an unknown number."""
+    limits: Integers = np.array([UNCOUNTED_SEATS if n is None else n for n in licensed.values()])
+    return limits[np.searchsorted(list(licensed), times, "right") - 1]
+
+
 def make_gap(kind: str, begin: datetime, end: datetime, count: int = 1) -> StatementGap:
     """Return a gap with its times in the format of a statement."""
     since, until = (format_timestamp(time.timestamp()) for time in (begin, end))
@@ -332,7 +346,7 @@ def _merge_gaps(gaps: Iterable[StatementGap]) -> list[StatementGap]:
     merged = []
     for kind, group in groupby(sorted(gaps, key=attrgetter("kind", "begin")), attrgetter("kind")):
         some = list(group)
-        if kind == "license_unknown":  # Each feature declares its own.
+        if kind in ("license_unknown", "license_corrected"):  # Each feature declares its own.
             some = list(dict.fromkeys(some))
         if len(some) > _MAX_GAPS_PER_KIND or kind == "checkouts_estimated":
             end, count = max(gap.end for gap in some), sum(gap.count for gap in some)

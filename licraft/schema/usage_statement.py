@@ -23,6 +23,7 @@ GAP_DESCRIPTIONS = {
     "restored": "the pool was restored, and all earlier usage comes from the backup",
     "checkouts_estimated": "the log has no exact start or last heartbeat for some checkouts",
     "license_unknown": "the log does not show the licensed number for all of this time",
+    "license_corrected": "a file with too few seats was soon replaced, and is disregarded",
     "site_no_log": "a site's usage log does not reach back this far: it is new or was pruned",
     "site_not_uploaded": "a site has not uploaded its usage for this time",
     "site_replaced": "a site was restored or replaced, and its earlier pool's usage is unknown",

@@ -258,6 +258,8 @@ class CheckoutReplay(ABC):
         elif event.kind == "license":
             at_ms = unix_ms(event.time) - self._period.begin_ms
             self.licensed.record_change(at_ms, event.licensed)
+            if event.text.startswith("license file "):
+                self.licensed.installations.add(at_ms)
             if event.places:
                 self._places.record_change(at_ms, event.places)
         elif event.kind == "missed":

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Mapping
+from operator import itemgetter
 
 from licraft.schema.events import SeatChange
 
@@ -13,6 +15,8 @@ LicensedSeatHistory = list[tuple[float, int | None]]
 
 The seats are None if unknown, and `UNCOUNTED_SEATS` while the feature was uncounted.
 """
+_CORRECTION_MS = 7 * 86_400_000
+"""A file that is replaced by a larger one within this time is taken for a mistake."""
 
 
 class LicenseChangeLog:
@@ -20,6 +24,8 @@ class LicenseChangeLog:
 
     def __init__(self) -> None:
         self._changes: list[tuple[int, Mapping[str, SeatChange] | None]] = []
+        self.installations: set[int] = set()
+        """The times of the changes that a new file caused, rather than a code's dates."""
 
     def record_change(self, time: int, changed: Mapping[str, SeatChange] | None) -> None:
         """Record an event that changed the number of licensed seats.
@@ -53,6 +59,25 @@ class LicenseChangeLog:
                 found.append((time, None if is_doubtful else change.after))
                 seats = change.before
         return [*found, (-math.inf, seats)]
+
+    def correct_history(self, history: LicensedSeatHistory) -> LicensedSeatHistory:
+        """Return a history without the reductions that one file made and another soon undid."""
+        steps = history[::-1]
+        for first in range(1, len(steps)):
+            began = steps[first][0]
+            before = steps[first - 1][1]
+            if began not in self.installations or not before:
+                continue
+            end = bisect_right(steps, began + _CORRECTION_MS, key=itemgetter(0))
+            restored = 0
+            for index in reversed(range(first, end)):
+                since, seats = steps[index]
+                if seats is None or since not in self.installations:
+                    restored = 0
+                else:
+                    restored = max(restored, min(before, seats))
+                    steps[index] = since, max(seats, restored)
+        return steps[::-1]
 
 
 def prevailing_seat_count(history: LicensedSeatHistory, begin: int, end: int) -> int | None:

@@ -157,3 +157,33 @@ def test_a_restore_and_a_failing_log_are_declared(measure):
         ("log_unwritable", "11-20T00", "12-01T00", 1),
         ("restored", "11-10T00", "11-12T00", 1),
     ]
+
+
+@pytest.mark.parametrize(
+    ("cause", "corrected", "above"),
+    [
+        ("license file 2 is installed", "11-06T00", 1),
+        ("license file 2 is installed", "11-13T00", 3),
+        ("cad: expired on 2026-11-04", "11-06T00", 3),
+    ],
+)
+def test_only_a_file_that_is_soon_replaced_is_disregarded(measure, cause, corrected, above):
+    use, gaps = measure(
+        [*OCTOBER, event("11-05T00", "license", text=cause, licensed={"cad": {"before": 2}})],
+        [
+            event("11-05T01", "granted", "job", count=3),
+            event("11-05T02", "returned", "job", count=3),
+        ],
+        [
+            event(
+                corrected,
+                "license",
+                text="license file 3 is installed",
+                licensed={"cad": {"after": 9}},
+            )
+        ],
+        [event("12-10T00")],
+        licensed={"cad": 9},
+    )
+    assert use.peak_above == above
+    assert gaps == ([("license_corrected", "11-05T00", corrected, 1)] if above == 1 else [])
