@@ -6,7 +6,6 @@ import hashlib
 import os
 import re
 import shlex
-import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
@@ -27,11 +26,11 @@ from licraft.cli.common.parameters.input_files import (
 )
 from licraft.cli.common.parameters.options import PoolOptions, as_json_option, with_pool_options
 from licraft.cli.common.parameters.param_types import FractionParam
+from licraft.cli.common.terminal.confirmation import after_change, is_interactive
 from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT, CommandError
 from licraft.cli.common.terminal.output import (
     Columns,
     format_seats,
-    is_stderr_terminal,
     join_names,
     print_json,
     print_message,
@@ -40,8 +39,8 @@ from licraft.cli.common.terminal.output import (
 )
 from licraft.cli.common.views.license_codes import format_pool_binding
 from licraft.cli.seats import validate_distribution
-from licraft.errors import ClientError, Denied, LicenseError, PoolUnavailable
-from licraft.schema.licenses import CodeView, Installed
+from licraft.errors import ClientError, Denied, InvalidRequest, LicenseError, PoolUnavailable
+from licraft.schema.licenses import CodeView, Installed, LicensePreview
 from licraft.schema.pool import PoolView
 from licraft.util.plurals import format_count
 from licraft.util.value_parsing import format_duration
@@ -251,7 +250,7 @@ _yes_option = click.option(
     "--yes",
     "-y",
     is_flag=True,
-    help=("Do not prompt for confirmation, even if seats would be removed."),
+    help=("Do not prompt for confirmation, even if seats would be removed or terms narrowed."),
 )
 
 
@@ -263,9 +262,12 @@ _yes_option = click.option(
     is_flag=True,
     help="Install the file even if its sequence number is too low, as it can be after add-code.",
 )
+@click.option("--force", is_flag=True, help="Install the file even if it has no usable code.")
 @_yes_option
 @with_pool_options
-def install(pool_options: PoolOptions, file: str, alone: bool, renumber: bool, yes: bool) -> None:
+def install(
+    pool_options: PoolOptions, file: str, alone: bool, renumber: bool, force: bool, yes: bool
+) -> None:
     """Install what a vendor sent on the whole pool (administrator).
 
     FILE is a license file, license codes, or a saved email with either. If FILE is `-`, it is read
@@ -276,8 +278,9 @@ def install(pool_options: PoolOptions, file: str, alone: bool, renumber: bool, y
     so in its first lines, are added to the installed ones. A node-locked license for this machine
     is saved in your license directory instead, or in the machine's if you use sudo.
 
-    If the file reduces the number of seats, now or later, the command warns you first. On a
-    terminal it also asks for confirmation.
+    If the file reduces the seats or narrows another term, now or later, the command warns you
+    first. On a terminal it also asks for confirmation. A file without a usable code is refused,
+    even with --yes. `licraft license rollback` undoes an installation.
 
     The exit status is 2 if you decline. JSON fields: `sequence` and `index`, or `path` for a
     node-locked license.
@@ -296,10 +299,11 @@ def install(pool_options: PoolOptions, file: str, alone: bool, renumber: bool, y
     with pool_options.create_client() as client:
         with prefix_license_errors(file), _explain_older_servers(text):
             try:
-                installed = _install_file(client, text, yes, alone)
+                installed = _install_file(client, text, yes, alone, force)
             except LicenseError as error:
                 text = _renumber_or_raise(file, text, error, renumber)
-                installed = _install_file(client, text, yes, alone)
+                dropped = _describe_dropped_codes(client, text)
+                installed = _install_file(client, text, yes, alone, force, dropped)
         codes: Sequence[CodeView] = ()
         with suppress(ClientError):
             codes = client.license(installed.index).codes
@@ -323,9 +327,80 @@ def _read_received_license(argument: str, *, is_text: bool) -> ReceivedLicense:
         return parse_received_license(text)
 
 
-def _install_file(client: Client, text: str, yes: bool, alone: bool) -> Installed:
-    _confirm_seat_reductions(client, text, yes, alone=alone)
-    return client.install_license(text, alone=alone)
+def _install_file(
+    client: Client, text: str, yes: bool, alone: bool, force: bool, losses: Sequence[str] = ()
+) -> Installed:
+    from licraft.licensing.license_checks import unusable_file_error
+
+    preview = _fetch_preview(client, text, alone=alone)
+    if preview.unusable and not force:
+        for line in preview.lines:
+            print_message(line)
+        raise unusable_file_error(preview.unusable)
+    _confirm_losses(LicensePreview([*preview.lines, *losses], preview.fewer or bool(losses)), yes)
+    # Older servers reject `force`, and do not need it.
+    return client.install_license(text, alone=alone, force=bool(preview.unusable))
+
+
+def _describe_dropped_codes(client: Client, text: str) -> list[str]:
+    """Name the usable codes that a renumbered file removes. It may predate their purchase."""
+    from licraft.licensing.codes import read_codes_in
+
+    kept = {(code.vendor, code.id) for code in read_codes_in(text)}
+    vendors = {vendor for vendor, _ in kept}
+    return [
+        f"{code.feature}: code {code.id} ({_format_code_seats([code])}) is not in this file, and "
+        "would be removed"
+        for code in client.license().codes
+        if code.vendor in vendors and (code.vendor, code.id) not in kept
+        if code.status in ("valid", "not_started")
+    ]
+
+
+@license.command()
+@click.option(
+    "--to",
+    metavar="NUMBER",
+    type=click.IntRange(min=1),
+    help="The number that the file had in this pool; default: the previous file.",
+)
+@_yes_option
+@with_pool_options
+def rollback(pool_options: PoolOptions, to: int | None, yes: bool) -> None:
+    """Undo the last change of the license (administrator).
+
+    This installs the codes that the pool had before, under a new sequence number. It warns and asks
+    as `licraft license install` does. A second rollback undoes the first; use --to to go further
+    back.
+
+    The exit status is 2 if you decline, and 4 if the pool does not have the file. JSON fields:
+    `sequence` and `index`.
+
+    \b
+    licraft license rollback --token-file admin.token
+    licraft license rollback --to 7
+    """
+    with pool_options.create_client() as client:
+        try:
+            preview = client.preview_license_rollback(to)
+        except Denied as error:
+            if error.code != "not_found":
+                raise
+            raise LicenseError(
+                "this server is too old to roll back a license: install the right file with "
+                "`licraft license install FILE --renumber`"
+            ) from None
+        _confirm_losses(preview.changes, yes, f"Roll back to file number {preview.to}?")
+        try:
+            installed = client.roll_back_license(preview.to)
+        except PoolUnavailable:
+            print_message(f"to retry, run `licraft license rollback --to {preview.to}`")
+            raise
+    pool_options.print_result(
+        installed,
+        f"the codes of license file number {preview.to} are installed again, as number "
+        f"{installed.sequence}",
+    )
 
 
 def _renumber_or_raise(file: str, text: str, error: LicenseError, renumber: bool) -> str:
@@ -463,9 +538,11 @@ def _add_codes(
     codes = _select_codes_to_add(texts) if texts[1:] else texts
     what = "the code is" if len(codes) == 1 else f"{len(codes)} codes are"
     with pool_options.create_client() as client, _explain_older_servers("\n".join(codes)):
-        _confirm_seat_reductions(client, "\n".join(codes), yes)
-        for text in codes:
-            installed = client.add_code(text.strip(), distribution, threshold)
+        _confirm_losses(_fetch_preview(client, "\n".join(codes)), yes)
+        if len(codes) == 1:
+            installed = client.add_code(codes[0].strip(), distribution, threshold)
+        else:
+            installed = _add_several_codes(client, codes)
         pool_options.print_result(
             installed, f"{what} in license file number {installed.sequence} of the pool"
         )
@@ -473,6 +550,20 @@ def _add_codes(
             added = {read_code(text, ()).id for text in codes}
             for line in _describe_code_replacements(client.license(installed.index).codes, added):
                 print_message(line)
+
+
+def _add_several_codes(client: Client, codes: Sequence[str]) -> Installed:
+    """Add codes in one change, so that one rollback undoes it. Older servers take one at a time."""
+    try:
+        return client.add_codes(codes)
+    except InvalidRequest as error:
+        if error.field != "add":
+            raise
+    installed = client.add_code(codes[0])
+    for done, code in enumerate(codes[1:], 1):
+        with after_change(f"the pool has {done} of the {len(codes)} codes"):
+            installed = client.add_code(code)
+    return installed
 
 
 def _print_codes(codes: Sequence[CodeView]) -> None:
@@ -543,19 +634,18 @@ def _format_install_result(text: str, pool_sequence: int, pool_code_count: int) 
     )
 
 
-def _confirm_seat_reductions(client: Client, text: str, yes: bool, *, alone: bool = False) -> None:
-    """List the features that would lose seats if the license `text` were installed.
-
-    On a terminal, ask for confirmation.
-    """
+def _fetch_preview(client: Client, text: str, *, alone: bool = False) -> LicensePreview:
     try:
-        found = client.preview_license(text, alone=alone)
+        return client.preview_license(text, alone=alone)
     except Denied:
-        return  # Older servers do not have the preview endpoint.
-    for line in found.lines:
+        return LicensePreview([], fewer=False)  # Older servers do not have the preview endpoint.
+
+
+def _confirm_losses(preview: LicensePreview, yes: bool, question: str = "Install it?") -> None:
+    """Print a preview. On a terminal, ask for confirmation if anything would be lost."""
+    for line in preview.lines:
         print_message(line)
-    asks = found.fewer and not yes and sys.stdin.isatty() and is_stderr_terminal()
-    if asks and not click.confirm("Install it?", err=True):
+    if preview.fewer and not yes and is_interactive() and not click.confirm(question, err=True):
         raise CommandError("nothing was installed")
 
 

@@ -13,6 +13,7 @@ import click
 from licraft.cli.common.parameters.input_files import display_path, read_bytes, read_text
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam
+from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.output import (
     format_age,
@@ -114,15 +115,17 @@ def check(pool_options: PoolOptions, file: str) -> int:
 @click.option(
     "--anyway", is_flag=True, help=("Install the policy even if it contains a likely mistake.")
 )
+@yes_option
 @with_pool_options
-def install(pool_options: PoolOptions, file: str, anyway: bool) -> None:
+def install(pool_options: PoolOptions, file: str, anyway: bool, yes: bool) -> None:
     """Install a policy on the whole pool (administrator).
 
     The policy's `number` must be higher than that of the installed policy. Current holders keep
     their seats, unless an `idle` or `max_time` rule reclaims them. To remove a policy,
     install one with `rules: []`.
 
-    The effect on the current checkouts is printed, as by `licraft policy check`.
+    The effect on the current checkouts is printed, as by `licraft policy check`. If checkouts have
+    already lasted longer than a `max_time` rule allows, the command asks on a terminal.
 
     \b
     licraft policy install policy.yaml --token-file admin.token
@@ -139,6 +142,8 @@ def install(pool_options: PoolOptions, file: str, anyway: bool) -> None:
             raise CommandError(
                 "nothing was installed; use --anyway to install the policy despite the warnings"
             )
+        if not yes and _announce_overdue_checkouts(client, read, preview):
+            confirm_if_interactive("Install the policy, and end these checkouts?")
         installed = client.install_policy(text, anyway=anyway)
     pool_options.print_result(installed, f"policy {installed.number} is installed on the pool")
 
@@ -366,6 +371,24 @@ def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:
         preview.sites = announce_policy(read, sites)
         preview.missing += ["those at sites"] if sites else []
     return preview
+
+
+def _announce_overdue_checkouts(client: Client, read: Policy, preview: PolicyPreview) -> bool:
+    """Name the holders whom a `max_time` rule would cut off. Return whether there may be any."""
+    from licraft.cli.common.ending_checkouts import announce_ending
+    from licraft.policies.preview import is_overdue
+
+    if "max_time" not in read.rule_types:
+        return False
+    fate = "would end after the warning time of a `max_time` rule"
+    if not read.ldap_groups:
+        now = datetime.now(UTC)
+        return announce_ending(client, select=lambda each: is_overdue(read, each, now), fate=fate)
+    # Only the servers know the groups' members, and their preview leaves out the sites.
+    effects = (each for each in preview.rules if each.rule.startswith("max_time "))
+    if names := sorted({name for each in effects for name in each.refused}):
+        print_message(f"the checkouts of {join_names(names)} {fate}")
+    return bool(names)
 
 
 def _fetch_parent_name(client: Client) -> str:

@@ -14,11 +14,16 @@ from licraft.cli.common.checkout_filters import (
     list_names,
     warn_if_incomplete,
 )
+from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.confirmation import (
+    confirm_if_interactive,
+    yes_option,
+)
 from licraft.cli.common.terminal.errors import DENIED, OK
 from licraft.cli.common.terminal.output import print_message
 from licraft.errors import ClientError, Denied, NotAuthorized
+from licraft.schema.holder_names import name_holders
 from licraft.util.exit_statuses import UNAVAILABLE
 from licraft.util.plurals import format_count
 from licraft.util.user_host_matching import is_same_host, matches_user
@@ -69,6 +74,8 @@ def revoke(
     seats are not revoked. A parent pool also revokes checkouts at its sites, and the exit status is
     3 if one of them cannot be reached.
 
+    Without --yes, the command first names the holders, and asks on a terminal.
+
     JSON field: `removed`, with the ID, or with all revoked IDs for --host or --user.
 
     \b
@@ -83,21 +90,28 @@ def revoke(
         raise click.UsageError("--feature needs --host or --user instead of a checkout ID")
     whose = " on ".join(" or ".join(names) for names in (users, hosts) if names)
     whose = f"{' or '.join(features)} by {whose}" if features else whose
-    if whose and not yes:
-        confirm_if_interactive(
-            f"Revoke all checkouts of {whose}? Their applications will lose their seats."
-        )
+    filters = combine_filters(hosts, users, features)
     with pool_options.create_client() as client:
+        if not yes and announce_ending(client, filters, select=lambda each: id in (None, each.id)):
+            confirm_if_interactive(
+                f"Revoke all checkouts of {whose}? Their applications will lose their seats."
+                if id is None
+                else "Revoke this checkout? Its application will lose its seats."
+            )
         if id is not None:
             client.remove(id)
             pool_options.print_result({"removed": id}, f"checkout {id} is revoked")
             return OK
         revoked: dict[str, AuthorizationView] = {}
         failed_sites = set[str]()
-        listing = least_complete(
-            _revoke_matching(client, checkout_filter, revoked, failed_sites)
-            for checkout_filter in combine_filters(hosts, users, features)
-        )
+        try:
+            listing = least_complete(
+                _revoke_matching(client, each, revoked, failed_sites) for each in filters
+            )
+        except ClientError:
+            if revoked:
+                print_message(f"revoked before the error: {name_holders(revoked.values())}")
+            raise
     warn_if_incomplete(listing)
     _note_unmatched_names(hosts, users, revoked.values())
     ids = list(revoked)

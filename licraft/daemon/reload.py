@@ -33,6 +33,7 @@ from licraft.daemon.token_files import (
 )
 from licraft.errors import LicenseError, LicraftError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
+from licraft.licensing.license_checks import unusable_file_error
 from licraft.licensing.license_file import explain_local_license, parse_license_file
 from licraft.replication.peer_credentials import LoadedPeerCredentials, PeerCredentials
 from licraft.schema.config_reload import FAILED, OK, SKIPPED, ReloadStep, failed_steps
@@ -370,9 +371,14 @@ class FileReloader:
             )
             if how is FileComparison.NEWER and license_manager.state.license is installed:
                 # A file that is cut off between two license codes is valid, but has fewer seats.
-                preview = await license_manager.preview(text)
+                preview = await license_manager.preview(await license_manager.plan_install(text))
+                if preview.unusable:
+                    raise unusable_file_error(preview.unusable)
                 if preview.fewer and trigger is _Trigger.CHANGE:
-                    return FAILED, f"{path} has fewer seats, so it is installed in {GRACE_S:g} s"
+                    return (
+                        FAILED,
+                        f"{path} has fewer seats or narrower terms, so it waits {GRACE_S:g} s",
+                    )
         except LicenseError as error:
             return FAILED, f"{path} was not installed: {_describe_error(error)}"
         return {

@@ -12,6 +12,7 @@ from licraft.core.licenses.license import (
     LicenseFile,
     license_code_statuses,
 )
+from licraft.errors import LicenseError
 from licraft.licensing.price_checks import find_price_faults
 
 
@@ -52,3 +53,12 @@ def find_mixed_named_users(
                     "(--replaces), or use two features"
                 )
                 break
+
+
+def unusable_file_error(reason: str) -> LicenseError:
+    """Build the error that refuses a license file without a usable code."""
+    return LicenseError(
+        f"{reason}: check that it is the right file. To install it anyway, run "
+        "`licraft license install FILE --force`",
+        cause="unusable",
+    )

@@ -9,12 +9,17 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 
 from licraft.core.prices import Price
-from licraft.policies.affected_holders import CurrentHolder, find_affected_holders
+from licraft.policies.affected_holders import (
+    CurrentHolder,
+    find_affected_holders,
+    find_overdue_holders,
+)
 from licraft.policies.ldap_membership import LdapMembership
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import Policy
 from licraft.policies.subjects import PolicyClient
 from licraft.schema.checkout_pagination import CheckoutPager
+from licraft.schema.checkouts import AuthorizationView
 from licraft.schema.events import LINGERING
 from licraft.schema.features import FeatureView, ProductView
 from licraft.schema.policies import Doubt, PolicyPreview, RuleEffect
@@ -36,15 +41,7 @@ def preview_policy(
     """
     ldap = LdapMembership()
     ldap.update(ldap_members or {})
-    holders = []
-    for each in pager.checkouts:
-        client, product = each.client, each.product or None
-        policy_client = ldap.add_groups(PolicyClient(client.user, client.host, app=client.app))
-        since = each.granted_at if _may_have_time_limit(each.id) else ""
-        sold = product.feature if product else ""
-        holders.append(CurrentHolder(each.feature, policy_client, each.count, since, sold))
-        if product:  # Rules apply under both names.
-            holders.append(CurrentHolder(product.feature, policy_client, product.count, since))
+    holders = [holder for each in pager.checkouts for holder in _list_holders(each, ldap)]
     missing = [f"those at {name}" for name, time in sorted(pager.as_of.items()) if time is None]
     missing += dict.fromkeys(f"some of {query.feature}" for query in pager.truncated)
     if seats is None:
@@ -59,6 +56,24 @@ def preview_policy(
             for rule, refused in find_affected_holders(policy, holders, moment)
         ],
     )
+
+
+def is_overdue(policy: Policy, checkout: AuthorizationView, moment: datetime) -> bool:
+    """Return whether a checkout already exceeds a `max_time` rule of a policy without LDAP."""
+    return any(find_overdue_holders(policy, _list_holders(checkout, LdapMembership()), moment))
+
+
+def _list_holders(checkout: AuthorizationView, ldap: LdapMembership) -> list[CurrentHolder]:
+    client = checkout.client
+    product = checkout.product or None
+    person = ldap.add_groups(PolicyClient(client.user, client.host, app=client.app))
+    since = checkout.granted_at if _may_have_time_limit(checkout.id) else ""
+    if product is None:
+        return [CurrentHolder(checkout.feature, person, checkout.count, since)]
+    return [  # Rules apply under both names.
+        CurrentHolder(checkout.feature, person, checkout.count, since, product.feature),
+        CurrentHolder(product.feature, person, product.count, since),
+    ]
 
 
 def _count_licensed_seats(features: Sequence[FeatureView]) -> dict[str, int]:

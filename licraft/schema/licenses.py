@@ -15,7 +15,29 @@ class LicensePreview(Struct):
     lines: list[str]
     """Reductions, later expiries and warnings, one per line; added seats are not listed."""
     fewer: bool
-    """Whether any feature would lose seats or named users, or get a worse price, now or later."""
+    """Whether any feature would lose seats, get a narrower term or a worse price, now or later, or
+    lose the distribution that an administrator has set.
+    """
+    unusable: str = ""
+    """Why the file would be refused without `force`; empty if it would not."""
+
+
+class RollbackPreview(Struct):
+    """`GET /v1/license/rollback`: what returning to an earlier license file would change."""
+
+    to: int
+    """The sequence number that the file had in this pool."""
+    available: list[int]
+    """The sequence numbers of all files to which the pool can return, newest first."""
+    changes: LicensePreview
+    """The differences from the installed file."""
+
+
+class RollbackRequest(Struct, forbid_unknown_fields=True):
+    """`POST /v1/license/rollback`: return to an earlier license file."""
+
+    to: Annotated[int, Meta(ge=1)]
+    """The sequence number that the file had in this pool."""
 
 
 class LicenseView(Struct):

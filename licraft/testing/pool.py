@@ -331,7 +331,8 @@ class InProcessPool:
             options=options,
             prices=prices,
         )
-        answer = await self.server(at or self.leader).admin.change_handlers.install_license(text)
+        handlers = self.server(at or self.leader).admin.change_handlers
+        answer = await handlers.install_license(text, force=True)  # Tests need expired licenses.
         if isinstance(answer, Problem):
             raise LicraftError(f"{answer.code}: {answer.detail}")
         sequence = answer.sequence

@@ -62,19 +62,32 @@ function useImportPlan(file, installed) {
   const policy = ready && file.policy && next(file.policy) !== next(installed.policy.text) && next(file.policy);
   const license = ready && file.license !== installed.license.text && file.license;
   const saved = ready && JSON.stringify(file.saved);
+  // A pool that has never had a license can be restored from the file, including offline and booked
+  // seats.
+  const restores = ready && !installed.license.sequence && file.saved.pool === pool.value.pool;
+  const licensePreview = usePreview("v1/license/preview", license);
+  const unusable = !restores && licensePreview.result?.unusable;
   return {
-    // A pool that has never had a license can be restored from the file, including offline and booked
-    // seats.
-    restores: ready && !installed.license.sequence && file.saved.pool === pool.value.pool,
+    restores,
     settings: { ...usePreview("v1/saved/preview", saved), body: saved },
     policy: { ...usePreview("v1/policy/preview", policy && JSON.stringify({ text: policy })), body: policy },
-    license: { ...usePreview("v1/license/preview", license), body: license },
+    license: { ...(unusable ? { error: unusable } : licensePreview), body: license },
   };
 }
 
 /** Apply an import in order: offline and booked seats, policy, license, and then the feature settings. */
 async function applyImport({ restores, settings, policy, license }) {
-  const put = (part, body) => apiRequest(`v1/${part}`, { method: "PUT", body, ...LONG_TIMEOUT });
+  let hasChanged = false;
+  const put = async (part, body) => {
+    try {
+      const response = await apiRequest(`v1/${part}`, { method: "PUT", body, ...LONG_TIMEOUT });
+      hasChanged = true;
+      return response;
+    } catch (error) {
+      if (hasChanged) error.message = `A part of the file was imported, but the next step failed: ${error.message}`;
+      throw error;
+    }
+  };
   if (restores) await put("saved", settings.body);
   if (policy.result) await put("policy", { text: policy.body, anyway: true });
   if (license.result) await put("license", license.body);

@@ -1,10 +1,10 @@
 // The dialog that installs a license file or adds license codes, after a preview of the changes.
 
-import { apiRequest, canSeeLicenseAndPolicy } from "./api.js";
+import { ApiError, apiRequest, canSeeLicenseAndPolicy } from "./api.js";
 import { ChangeForm, openDialog } from "./dialog.js";
 import { dropDraft, useDraft, usePreview } from "./draft.js";
 import { formatCount, formatDate, formatDatesIn, formatList } from "./format.js";
-import { html } from "./library.js";
+import { html, useEffect, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { describeCode, formatPrice, priceTerms } from "./products.js";
 import { usedSeats } from "./seat-counts.js";
@@ -44,6 +44,44 @@ export function parseLicenseText(text) {
   return { sequence: null, codes: [] };
 }
 
+/** Add codes in one change, so that one rollback undoes it. Older servers take one at a time. */
+async function addCodes(codes) {
+  // An older pool refuses a price code until it has the feature that pays.
+  const texts = codes.toSorted((a, b) => Boolean(a.paid_with) - Boolean(b.paid_with)).map(({ code }) => code);
+  try {
+    await apiRequest("v1/license?add=true", { method: "PUT", body: texts.join("\n"), timeoutMs: 30_000 });
+  } catch (error) {
+    if (!(error instanceof ApiError && error.field === "add")) throw error;
+    for (const code of texts) await apiRequest("v1/license/codes", { method: "POST", body: { code } });
+  }
+}
+
+const PreviewLines = ({ preview }) =>
+  preview?.lines.length > 0 &&
+  html`<ul class=${preview.fewer ? "losses bad" : "wait"}>${preview.lines.map((line) => html`<li>${formatDatesIn(line)}</li>`)}</ul>`;
+
+export const openRollbackDialog = () => openDialog(() => html`<${RollbackDialog} />`);
+
+function RollbackDialog() {
+  const [{ result, error }, setPreview] = useState({});
+  // The preview is read once, so that a retry cannot undo a rollback whose response was lost.
+  useEffect(() => {
+    apiRequest("v1/license/rollback", { timeoutMs: 30_000 }).then(
+      (found) => setPreview({ result: found }),
+      (fault) => setPreview({ error: fault instanceof ApiError ? fault.message : "No server is responding." }),
+    );
+  }, []);
+  const onConfirm = async () => {
+    const { sequence } = await apiRequest("v1/license/rollback", { method: "POST", body: { to: result.to }, timeoutMs: 30_000 });
+    return { message: `The codes of file ${result.to} are installed again, as file ${sequence}.` };
+  };
+  return html`<${ChangeForm} title="Roll back the license" submitLabel=${result && `Roll back to file ${result.to}`} dangerous=${result?.changes.fewer} onConfirm=${onConfirm}>
+    <p>This installs the codes that the pool had before the last change of its license.</p>
+    ${error && html`<p class="wait">${error}</p>`}
+    <${PreviewLines} preview=${result?.changes} />
+  <//>`;
+}
+
 export const openLicenseDialog = () => openDialog(() => html`<${LicenseDialog} />`);
 
 function LicenseDialog() {
@@ -64,12 +102,10 @@ function LicenseDialog() {
     sequence === null
       ? []
       : (installed?.codes || []).filter((code) => !given.has(code.id) && vendors.has(code.vendor));
+  const unusable = preview.result?.unusable;
   const onConfirm = async () => {
-    if (sequence !== null) await apiRequest("v1/license", { method: "PUT", body: text, timeoutMs: 30_000 });
-    else
-      // The pool refuses a price code until it has the feature that pays.
-      for (const { code } of more.toSorted((a, b) => Boolean(a.paid_with) - Boolean(b.paid_with)))
-        await apiRequest("v1/license/codes", { method: "POST", body: { code } });
+    if (sequence === null) await addCodes(more);
+    else await apiRequest(unusable ? "v1/license?force=true" : "v1/license", { method: "PUT", body: text, timeoutMs: 30_000 });
     dropDraft("license");
     const added = formatList(more.map((code) => `${describeCode(code)}${code.starts ? ` from ${formatDate(code.starts)}` : ""}`));
     return {
@@ -78,9 +114,9 @@ function LicenseDialog() {
   };
   const ready =
     installed && (preview.result || preview.error) && (sequence !== null || more.length > 0);
-  const fewer = preview.result?.fewer;
+  const fewer = preview.result?.fewer || Boolean(unusable);
   const submitLabel = sequence !== null ? `Install file ${sequence}` : `Add ${formatCount(more.length, "code")}`;
-  return html`<${ChangeForm} title="Install license" submitLabel=${ready && (fewer ? `${submitLabel} with fewer seats` : submitLabel)} dangerous=${fewer} onConfirm=${onConfirm}>
+  return html`<${ChangeForm} title="Install license" submitLabel=${ready && (fewer ? `${submitLabel} anyway` : submitLabel)} dangerous=${fewer} onConfirm=${onConfirm}>
     <label>
       Paste a license file or one or more license codes
       <textarea name="license" rows="5" spellcheck="false" placeholder="LIC1…" value=${text} onInput=${(event) => setText(unwrapEmail(event.target.value, "LIC1."))} />
@@ -92,7 +128,8 @@ function LicenseDialog() {
     ${text && !codes.length && html`<p class="wait">A license code is missing or incomplete. Copy and paste it again.</p>`}
     <${LoadStatus} resource=${resource} what="the installed license" quiet />
     ${preview.error && html`<p class="wait">${preview.error}</p>`}
-    ${fewer && html`<ul class="losses bad">${preview.result.lines.slice(0, MAX_LINES).map((line) => html`<li>${formatDatesIn(line)}</li>`)}</ul>`}
+    <${PreviewLines} preview=${preview.result} />
+    ${unusable && html`<label class="inline"><input type="checkbox" name="force" required />Install it although ${unusable}</label>`}
     ${
       installed &&
       codes.length > 0 &&

@@ -7,7 +7,7 @@ import { ClientName, isLingering } from "./client-name.js";
 import { formatCount, formatDatesIn, formatNumber, formatQuotesIn, formatTime } from "./format.js";
 import { isReachable } from "./headline.js";
 import { html } from "./library.js";
-import { openLicenseDialog } from "./license-dialog.js";
+import { openLicenseDialog, openRollbackDialog } from "./license-dialog.js";
 import { describeSeats, requested, unitsSuffix } from "./products.js";
 import { view, viewUrl } from "./router.js";
 import { ParentSummary, sitesLabel, SitesSummary } from "./sites.js";
@@ -36,6 +36,7 @@ const LicenseSummary = ({ sequence }) =>
       <li>
         ${sequence ? `License file ${sequence}` : "No license is installed"}
         ${canChange() && html`<button class="end" onClick=${openLicenseDialog}>Install license</button>`}
+        ${canChange() && sequence > 1 && html`<button onClick=${openRollbackDialog}>Roll back</button>`}
       </li>
       <${VendorFiles} />
     </ul>`;

@@ -368,7 +368,7 @@ class Driver:
             case v.InstallLicense():
                 pool.sequence += 1
                 text = wire.write_license(pool.sequence, map(self._sign, operation.codes))
-                return await admin.change_handlers.install_license(text, alone=True)
+                return await admin.change_handlers.install_license(text, alone=True, force=True)
             case v.InstallPolicy():
                 self._policies += 1
                 text = wire.write_policy(self._policies, operation.rules, operation.on_one_line)

@@ -153,7 +153,7 @@ def apply(state, operation, result, end_s):
         case v.MoveToFront():
             state = replace(state, at_front=state.at_front | {operation.target})
         case v.InstallLicense():
-            state = _note_new_codes(state, replace(state, license=operation.codes))
+            state = _install_license(state, operation.codes)
         case v.InstallPolicy():
             state = _note_new_policy(state, operation.rules)
         case v.SetClockForward():
@@ -226,6 +226,18 @@ def _list_linger_times(state, holding, claim):
 def _note_new_policy(state, rules):
     holdings = tuple(replace(each, predates_policy=each.is_checkout) for each in state.holdings)
     return _unsettle_linger(replace(state, policy=rules, holdings=holdings))
+
+
+def _install_license(state, codes):
+    """A grace period counts from the last day that any file licensed (licenses.rst)."""
+    today = state.hour // 24
+    ended = {
+        (c.feature, bool(c.paid_with), min(today, c.expires))
+        for c in state.license
+        if c.starts <= today
+    }
+    after = replace(state, license=codes, licensed_until=state.licensed_until | ended)
+    return _note_new_codes(state, after)
 
 
 def _note_new_codes(before, state):
@@ -464,7 +476,9 @@ def _list_losses(state, holding, holder):
         codes = [code for code in state.license if code.feature == feature]
         codes = [code for code in codes if bool(code.paid_with) == (feature != claim.counted)]
         last_days = [code.expires for code in codes if code.starts <= today]
-        if last_days and max(last_days) + EXPIRY_GRACE_DAYS < today:
+        kind = feature, feature != claim.counted
+        earlier = [each[2] for each in state.licensed_until if each[:2] == kind]
+        if last_days and max(last_days + earlier) + EXPIRY_GRACE_DAYS < today:
             yield "not_licensed", len(last_days) == len(codes)
 
 

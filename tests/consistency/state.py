@@ -162,6 +162,8 @@ class State:
     """If this is the state of a site whose link is down, its name."""
     plans: tuple[Plan, ...] = ()
     retired: tuple[tuple[str, int], ...] = ()
+    licensed_until: frozenset[tuple[str, bool, float]] = frozenset()
+    """For the codes of replaced files: feature, whether it is a price, and its last day here."""
     has_one_server: bool = False
 
     def __repr__(self):

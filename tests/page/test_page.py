@@ -298,7 +298,7 @@ def test_a_license_file_is_compared_before_it_is_installed(open_ui, pool):
     expect(shown.locator(".minus")).to_have_count(len(before["codes"]))
     expect(shown).to_contain_text(re.compile(r"30 seats of sim[^(]*\(2 in use now\)"))
     assert pool.get("alpha", "/v1/license")["sequence"] == before["sequence"]
-    page.locator("button.harm", has_text="with fewer seats").click()
+    page.locator("button.harm", has_text="anyway").click()
     expect(feature_row(page, "new")).to_be_visible()
     old = before["text"].replace(f"sequence: {before['sequence']}", f"sequence: {2**40}")
     assert pool.ask("alpha", "PUT", "/v1/license", content=old.encode()).status == 200

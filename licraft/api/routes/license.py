@@ -2,20 +2,35 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from collections.abc import Awaitable, Mapping
+from typing import Annotated, Literal
+
+from msgspec import Meta
 
 from licraft.api.access import AccessLevel
 from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.routes.checkouts import list_checkouts
 from licraft.api.routes.common import (
     INDEX,
     NOT_COMMITTED,
+    after_catching_up,
     wrap_with_log_index_wait,
     wrap_with_site_refresh,
 )
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import LicenseError
 from licraft.licensing.pasted_text import find_mailed_license
-from licraft.schema.licenses import CodeRequest, Installed, LicenseDocument, LicensePreview
+from licraft.schema.licenses import (
+    CodeRequest,
+    Installed,
+    LicenseDocument,
+    LicensePreview,
+    RollbackPreview,
+    RollbackRequest,
+)
+from licraft.schema.problems import Problem
+from licraft.server.license.ending_checkouts import HolderLister
+from licraft.server.license_server import LicenseServer
 from licraft.util.delivered_text import unwrap_json
 
 _ALONE_PARAMETER = Parameter(
@@ -24,6 +39,29 @@ _ALONE_PARAMETER = Parameter(
     Literal["true"],
     "Also remove the license codes of all other vendors",
     "true",
+)
+_FORCE_PARAMETER = Parameter(
+    "force",
+    "query",
+    Literal["true"],
+    "Install the file even if it has no usable code",
+    "true",
+    is_argument=False,
+)
+_ADD_PARAMETER = Parameter(
+    "add",
+    "query",
+    Literal["true"],
+    "The body has license codes instead of a file: add all of them, or none",
+    "true",
+    is_argument=False,
+)
+_TO_PARAMETER = Parameter(
+    "to",
+    "query",
+    Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,15}$(?!\n)")],
+    "The file's sequence number; by default, that of the previous file",
+    "7",
 )
 _INSTALL_ERRORS = {
     409: (DenialCode.STALE_SEQUENCE,),
@@ -38,6 +76,23 @@ def _unwrap_license(text: str) -> str:
         return find_mailed_license(text.encode()) or unwrap_json(text)
     except LicenseError:
         return text  # The handler rejects an email with several licenses.
+
+
+def _install(
+    server: LicenseServer, text: str, parameters: Mapping[str, str]
+) -> Awaitable[Installed | Problem]:
+    handlers = server.admin.change_handlers
+    if "add" in parameters:
+        return handlers.add_license_codes(text)
+    return handlers.install_license(
+        _unwrap_license(text), "alone" in parameters, "force" in parameters
+    )
+
+
+def _make_holder_lister(server: LicenseServer) -> HolderLister:
+    return lambda feature: list_checkouts(
+        server, {"sites": "true"} | ({"feature": feature} if feature else {})
+    )
 
 
 ROUTES: tuple[Route, ...] = (
@@ -59,23 +114,21 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.ADMIN,
         summary="Install a license file with a higher sequence number",
         details="The body is the license file itself.",
-        handler=lambda server, text, parameters: server.admin.change_handlers.install_license(
-            _unwrap_license(text), "alone" in parameters
-        ),
+        handler=_install,
         request=str,
         responses={200: Installed},
         problems=_INSTALL_ERRORS,
-        parameters=(_ALONE_PARAMETER,),
+        parameters=(_ALONE_PARAMETER, _FORCE_PARAMETER, _ADD_PARAMETER),
     ),
     RouteWithBody(
         name="preview_license",
         method="POST",
         path="/v1/license/preview",
         access=AccessLevel.ADMIN,
-        summary="Preview which features would lose seats with a license file or license codes",
+        summary="Preview which terms would get narrower with a license file or license codes",
         handler=wrap_with_site_refresh(
             lambda server, text, parameters: server.admin.change_handlers.preview_license(
-                _unwrap_license(text), "alone" in parameters
+                _unwrap_license(text), "alone" in parameters, _make_holder_lister(server)
             )
         ),
         request=str,
@@ -86,6 +139,39 @@ ROUTES: tuple[Route, ...] = (
             503: (DenialCode.NO_QUORUM,),
         },
         parameters=(_ALONE_PARAMETER,),
+    ),
+    Route(
+        name="preview_license_rollback",
+        method="GET",
+        path="/v1/license/rollback",
+        access=AccessLevel.ADMIN,
+        summary="Preview a return to an earlier license file",
+        handler=wrap_with_site_refresh(
+            lambda server, _, parameters: after_catching_up(
+                server,
+                lambda: server.admin.change_handlers.preview_license_rollback(
+                    int(parameters.get("to", 0)), _make_holder_lister(server)
+                ),
+            )
+        ),
+        responses={200: RollbackPreview},
+        problems={
+            409: (DenialCode.STALE_SEQUENCE,),
+            422: (DenialCode.INVALID_LICENSE,),
+            503: (DenialCode.NO_QUORUM,),
+        },
+        parameters=(_TO_PARAMETER,),
+    ),
+    RouteWithBody(
+        name="roll_back_license",
+        method="POST",
+        path="/v1/license/rollback",
+        access=AccessLevel.ADMIN,
+        summary="Install the codes of an earlier license file again; idempotent",
+        handler=lambda server, body, _: server.admin.change_handlers.roll_back_license(body),
+        request=RollbackRequest,
+        responses={200: Installed},
+        problems=_INSTALL_ERRORS,
     ),
     RouteWithBody(
         name="add_code",

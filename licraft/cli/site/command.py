@@ -12,8 +12,14 @@ from urllib.parse import urlsplit
 import click
 from msgspec.structs import replace
 
+from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
+from licraft.cli.common.terminal.confirmation import (
+    after_change,
+    confirm_if_interactive,
+    require_confirmation,
+    yes_option,
+)
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import (
     format_seats,
@@ -51,6 +57,9 @@ class _SiteGroup(click.Group):
             raise CommandError(
                 "the server is too old for sites: first upgrade all servers of its pool"
             ) from None
+
+
+_ENDS_WITH_LEASE = "would end with the site's lease"
 
 
 @click.group(cls=_SiteGroup, commands=[join, leave, list_, show])
@@ -152,9 +161,12 @@ def set_(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
         before = _limits_of(client.site(name))
         known = list_site_exceptions(client, name, before)
         settings = apply_changes(changes, before)
-        found = client.site(name, client.set_site_limits(name, settings).index)
-        features, limits = client.features(), _limits_of(found)
-        new = [line for line in list_site_exceptions(client, name, limits) if line not in known]
+        index = client.set_site_limits(name, settings).index
+        with after_change("the limits are changed"):
+            found = client.site(name, index)
+            features = client.features()
+            limits = _limits_of(found)
+            new = [line for line in list_site_exceptions(client, name, limits) if line not in known]
     print_site(pool_options, found)
     for warning in (*find_ineffective_limits(changes, limits, features), *new):
         print_message(warning)
@@ -162,13 +174,14 @@ def set_(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
 
 @site.command()
 @_name_argument
+@yes_option
 @with_pool_options
-def revoke(pool_options: PoolOptions, name: str) -> None:
+def revoke(pool_options: PoolOptions, name: str, yes: bool) -> None:
     """Revoke a site's credential (administrator).
 
     The site gets no more seats and no renewals. It can use the seats that it has until their lease
     ends. They come back then, or with a write-off. `licraft site add` gives the site a new
-    credential.
+    credential. Without --yes, the command first names the site's checkouts, and asks on a terminal.
 
     JSON fields: `site`, `index`, `freed` and `protected`.
 
@@ -176,8 +189,14 @@ def revoke(pool_options: PoolOptions, name: str) -> None:
     licraft site revoke lyon
     """
     with pool_options.create_client() as client:
+        if not yes:
+            announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
+            confirm_if_interactive(
+                f"Revoke the site {name}? It grants no seats after its lease ends."
+            )
         change = client.revoke_site(name)
-        found = client.site(name, change.index)
+        with after_change(f"the site {name} is revoked"):
+            found = client.site(name, change.index)
     pool_options.print_result(change, wrap_to_terminal(describe_site(found)))
 
 
@@ -211,6 +230,8 @@ def write_off(pool_options: PoolOptions, name: str, earlier: bool, yes: bool) ->
         found = client.site(name)
         print_message(_describe_risk(found, earlier))
         if not yes:
+            if not earlier and found.state == "connected":
+                announce_ending(client, site=name, fate="would end if others take the seats")
             require_confirmation("Write off these seats?")
         change = client.write_off_site(name, earlier=earlier)
     freed = f"{format_seats(change.freed)} of the site {name}"
@@ -255,8 +276,9 @@ def _describe_risk(site_view: SiteView, earlier: bool) -> str:
 
 @site.command()
 @_name_argument
+@yes_option
 @with_pool_options
-def remove(pool_options: PoolOptions, name: str) -> None:
+def remove(pool_options: PoolOptions, name: str, yes: bool) -> None:
     """Remove a site that holds no seats, with its limits and credential (administrator).
 
     To close a site, first run `licraft site leave` there, or set its caps to 0. It returns each
@@ -268,5 +290,12 @@ def remove(pool_options: PoolOptions, name: str) -> None:
     licraft site remove lyon
     """
     with pool_options.create_client() as client:
+        # Holders of uncounted features need no leased seats, so they do not prevent the removal.
+        if (
+            not yes
+            and client.site(name).state == "connected"
+            and announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
+        ):
+            confirm_if_interactive(f"Remove the site {name}?")
         change = client.remove_site(name)
     pool_options.print_result(change, f"removed the site {name}")

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.terminal.confirmation import after_change
 from licraft.cli.common.terminal.output import (
     join_names,
     print_json,
@@ -100,8 +101,10 @@ def join(
         resolve_proxy(proxy)
         site = replace(site, proxy=proxy.strip())
     with pool_options.create_client() as client:
-        link = wait_for_lease(client, client.join_parent(site).index, wait_s)
-        features = client.features(link.index)
+        index = client.join_parent(site).index
+        with after_change("the connection to the parent is saved"):
+            link = wait_for_lease(client, index, wait_s)
+            features = client.features(link.index)
     products = {product.name for each in features for product in each.products or ()}
     offered = sorted(products | {each.feature for each in features})
     if pool_options.as_json:

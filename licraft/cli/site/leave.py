@@ -6,7 +6,7 @@ import click
 
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
-from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
+from licraft.cli.common.terminal.confirmation import after_change, require_confirmation, yes_option
 from licraft.cli.common.terminal.output import print_message, wrap_to_terminal
 from licraft.cli.common.views.site_summary import describe_parent
 from licraft.cli.site.join import poll_parent
@@ -45,7 +45,8 @@ def leave(pool_options: PoolOptions, wait_s: float, yes: bool) -> int:
         index = client.leave_parent().index
         if wait_s and link.state in ("connected", "leaving"):
             print_message("waiting until all seats are checked in and their usage is uploaded")
-        link = poll_parent(client, index, wait_s, lambda link: link.state != "leaving")
+        with after_change("the site is leaving"):
+            link = poll_parent(client, index, wait_s, lambda link: link.state != "leaving")
     pool_options.print_result(link, wrap_to_terminal(describe_parent(link)))
     if link.state == "left":
         if link.last_contact:

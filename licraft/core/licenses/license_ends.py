@@ -8,6 +8,8 @@ from datetime import date
 
 from licraft.core.licenses.license import CodeStatus, LicenseCode
 
+MAX_GRACE_DAYS = 90
+"""The longest `expiry_grace`."""
 _USABLE = CodeStatus.VALID, CodeStatus.EXPIRED, CodeStatus.NOT_STARTED
 
 

@@ -20,6 +20,11 @@ from licraft.core.command_outcomes import (
     DenialCode,
     refused_outcome,
 )
+from licraft.core.counting.license_replacement import (
+    ignore_missing_distributions,
+    plan_own_targets,
+    record_past_license,
+)
 from licraft.core.counting.site_write_offs import (
     ALL_SEATS,
     count_withheld_after_write_offs,
@@ -64,6 +69,13 @@ def install_license(
         return refused_outcome(DenialCode.STALE_SEQUENCE, old.sequence)
     if state.version >= 5 and state.sites:
         remember_protected_prices(state)
+    state.past_licenses = record_past_license(state, new)
+    for feature, plan in plan_own_targets(state, new).items():
+        if plan.is_kept:
+            seats = state.table.features[feature]
+            seats.licensed_target = plan.licensed_target
+            if plan.target != seats.target:
+                seats.set_target_distribution(plan.target)
     state.license = new
     _clear_license_conflicts(state)
     sync_seats_with_license(state, events, new_file=True)
@@ -118,6 +130,7 @@ def sync_seats_with_license(
         state.pool_key,
         state.version,
     )
+    ignore_missing_distributions(part, granted)
     features = part.table.features
     for feature, seats in features.items():
         if feature not in granted:

@@ -178,7 +178,8 @@ def finish_server_removal(
     del state.servers[server.name]
     _record_membership_change(state)
     seat_borrowing.free_server_seats(state, server.name, events)
-    for seats in state.table.features.values():
+    # From state version 6 on, its settings are kept for a replacement with the same name.
+    for seats in state.table.features.values() if state.version < 6 else ():
         seats.limits.pop(server.name, None)
         if seats.target is not None:
             seats.target.pop(server.name, None)

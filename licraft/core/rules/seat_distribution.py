@@ -117,6 +117,10 @@ def set_borrowing_limits(
     seats.limits = {**before, server: changed}
     if changed == BorrowingLimits():
         del seats.limits[server]
+    for removed in seats.limits.keys() - {"", *state.servers}:
+        # Nobody can change a removed server's limits, so they must not block this command.
+        if _are_borrowing_limits_invalid(seats.borrowing_limits_at(removed)):
+            del seats.limits[removed]
     if not has_valid_borrowing_limits(seats):
         seats.limits = before
         return refused_outcome(DenialCode.INVALID_REQUEST)

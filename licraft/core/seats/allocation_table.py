@@ -11,7 +11,7 @@ with no negative term, so that no seat is ever in two places:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
 from typing import TypeVar
@@ -367,6 +367,14 @@ class FeatureSeats:
         for server in self.allocations if self.changing else ():
             self._set_seats_above_target(server, self.allocations[server])
 
+    def keep_settings_of(self, servers: Container[str]) -> None:
+        """Delete the targets and borrowing limits of all other servers."""
+        self.limits = {
+            name: own for name, own in self.limits.items() if not name or name in servers
+        }
+        if self.target is not None:
+            self.target = {name: count for name, count in self.target.items() if name in servers}
+
     @property
     def has_server_below_target(self) -> bool:
         """Whether any server has fewer seats than the target distribution assigns to it."""
@@ -530,6 +538,7 @@ class AllocationTable:
             if before != (seats.entitled, seats.status, seats.deployed):
                 changed.append(feature)
             decided = state_version >= 2 and (seats.retired or seats.limits)
+            decided = decided or (state_version >= 6 and seats.own_target)
             if feature not in entitlements and seats.deployed == 0 and not decided:
                 del self.features[feature]
         return changed

@@ -12,7 +12,7 @@ import inspect
 import logging
 import math
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime, time, timedelta
 from itertools import groupby
 
@@ -20,13 +20,14 @@ import msgspec
 
 from licraft.alerts.alerts import MAX_LISTED, Value, make_alert, multi_feature_alert_params
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.counting.license_replacement import record_past_license
 from licraft.core.counting.price_schedules import (
     find_expiring_prices,
     find_invalid_products,
     group_products,
     price_schedules,
 )
-from licraft.core.licenses.license import LicenseCode
+from licraft.core.licenses.license import LicenseCode, LicenseFile
 from licraft.core.licenses.license_ends import LicenseEnds, find_license_ends
 from licraft.core.licenses.license_expiry import (
     UpcomingExpiry,
@@ -53,6 +54,14 @@ _EXPIRED = -1  # Used instead of a warning's number of days.
 
 HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
 RenewFunction = Callable[[HeartbeatRequest], HeartbeatsResult | Awaitable[HeartbeatsResult]]
+
+
+@dataclass(frozen=True, slots=True)
+class GraceEnds:
+    """When checkouts end, on the pool clock: by the feature of their seats, and by product."""
+
+    seats: dict[str, float]
+    prices: dict[str, float]
 
 
 class ExpiryMonitor:
@@ -89,7 +98,8 @@ class ExpiryMonitor:
         self._expired = {
             name: day
             for name, day in find_expired_features(*which).items()
-            if day in (self._ends.seats.get(name), self._ends.prices.get(name))
+            if state.uplink is None
+            or day in (self._ends.seats.get(name), self._ends.prices.get(name))
         }
         schedules = price_schedules(*which)
         self._expiring_prices = find_expiring_prices(schedules, today)
@@ -123,6 +133,7 @@ class ExpiryMonitor:
         if catalog is not None and catalog.ends is None:
             codes = [code for code in codes if code.feature not in catalog.renewed]
         own = find_license_ends(codes, state.pool, today, state.pool_key)
+        own = own.postpone_to(state.past_licenses.ends)
         # A late renewal may start while the link is down.
         return own if catalog is None or catalog.ends is None else catalog.ends.postpone_to(own)
 
@@ -167,6 +178,23 @@ class ExpiryMonitor:
             self._grace_end_s(name, day) <= soon_s
             for ending in (self._ends.seats, self._ends.prices)
             for name, day in ending.items()
+        )
+
+    def predict_grace_ends(self, new: LicenseFile) -> GraceEnds:
+        """Return the grace periods that installing `new` would start today, or shorten."""
+        state = self.state
+        ends = find_license_ends(new.codes, state.pool, state.pool_day, state.pool_key)
+        ends = ends.postpone_to(record_past_license(state, new).ends).keep_within(state.pool_day, 0)
+
+        def find_new(days: dict[str, date], known: dict[str, date]) -> dict[str, float]:
+            return {
+                name: self._grace_end_s(name, day)
+                for name, day in days.items()
+                if day < known.get(name, date.max)
+            }
+
+        return GraceEnds(
+            find_new(ends.seats, self._ends.seats), find_new(ends.prices, self._ends.prices)
         )
 
     def _grace_end_s(self, name: str, last_day: date) -> float:
@@ -268,14 +296,18 @@ class ExpiryMonitor:
 
     def _expired_alerts(self, gone: dict[str, date]) -> list[Concern]:
         found = []
-        for day, features in _group_by_day(gone):
-            grace_end_s, until = self._grace_end_s(features[0], day), ""
+        groups: dict[tuple[date, float], list[str]] = {}
+        for name, day in sorted(gone.items()):
+            last_day = max(self._ends.seats.get(name, day), self._ends.prices.get(name, day))
+            groups.setdefault((day, self._grace_end_s(name, last_day)), []).append(name)
+        for (day, grace_end_s), features in sorted(groups.items()):
+            until = ""
             text = (
                 f"{format_truncated_list(features)}: expired on {day}: ask the vendor for a "
                 f"new code{self._describe_affected_products(features)}"
             )
             if self.state.time_s < grace_end_s:
-                until = datetime.fromtimestamp(grace_end_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
+                until = format_grace_end(grace_end_s)
                 text += f"; checkouts are renewed until {until}"
             params = multi_feature_alert_params(features) | {"day": str(day), "grace_until": until}
             found.append(make_alert("license_expiry", text, features[0], expired=1, **params))
@@ -306,11 +338,9 @@ def _end_of_day_s(day: date) -> float:
     return datetime.combine(day, time(), UTC).timestamp() + timedelta(days=1).total_seconds()
 
 
-def _group_by_day(gone: dict[str, date]) -> list[tuple[date, list[str]]]:
-    days: dict[date, list[str]] = {}
-    for feature, day in sorted(gone.items()):
-        days.setdefault(day, []).append(feature)
-    return sorted(days.items())
+def format_grace_end(end_s: float) -> str:
+    """Format the end of a grace period for people."""
+    return datetime.fromtimestamp(end_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
 def format_truncated_list(names: list[str]) -> str:

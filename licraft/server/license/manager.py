@@ -18,6 +18,7 @@ from pathlib import Path
 from licraft.alerts.alerts import make_alert, multi_feature_alert_params
 from licraft.core.codec import encode_entry
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
+from licraft.core.licenses import past_licenses
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -30,6 +31,7 @@ from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError, NotExecuted, ProposalError, TextError
 from licraft.licensing.codes import LIMITS_SINCE, describe_code, read_code
 from licraft.licensing.keys import VendorPublicKey, public_key_from_hex
+from licraft.licensing.license_checks import unusable_file_error
 from licraft.licensing.license_file import (
     explain_refused_seat_setting,
     parse_license_file,
@@ -48,12 +50,14 @@ from licraft.server.license.merge import (
     UpgradeNeededError,
     append_license_code,
     compare_with_installed,
+    explain_unusable_file,
     merge_file,
     reject_license_faults,
     reject_unsupported_codes,
+    renumber_earlier_file,
     stale_sequence_error,
 )
-from licraft.server.license.preview import preview_license_change, seats_in_use
+from licraft.server.license.preview import PlannedLicense, preview_license_change, seats_in_use
 from licraft.server.license.storage import backup_path, read_license_text, write_with_backup
 from licraft.server.license.terms import LicensedTerms, VersionAndOptions
 
@@ -203,16 +207,53 @@ class LicenseManager:
 
     # -- installing -----------------------------------------------------------------------
 
-    async def install(self, text: str, alone: bool = False) -> int:
+    async def install(self, text: str, alone: bool = False, force: bool = False) -> int:
         """Verify a license file, install it in the pool, and return the pool's new sequence number.
 
-        Other vendors' codes are kept unless `alone` is true. Raise `LicenseError` if the file is
-        rejected, and `NotExecuted` or `OutcomeUnknown` if it could not be committed.
+        Other vendors' codes are kept unless `alone` is true. A file without a usable code needs
+        `force`. Raise `LicenseError` if the file is rejected, and `NotExecuted` or `OutcomeUnknown`
+        if it could not be committed.
         """
         file = await asyncio.to_thread(read_license_file, text, self._keys, self.state.pool)
-        return await self._update_installed_file(
-            lambda pools: merge_file(pools, file, self._keys, alone)
-        )
+
+        def merge(installed: LicenseFile) -> LicenseFile:
+            merged = merge_file(installed, file, self._keys, alone)
+            if not force and (reason := explain_unusable_file(file, merged, self.state)):
+                raise unusable_file_error(reason)
+            return merged
+
+        return await self._update_installed_file(merge)
+
+    async def add_codes(self, text: str) -> int:
+        """Add all license codes in `text` in one change. Otherwise this is like `add_code`."""
+        if not text.lstrip().startswith(f"{PREFIX}."):
+            raise LicenseError(f"expected license codes, which begin with `{PREFIX}.`")
+        return await self._update_installed_file(partial(self._merge_codes_text, text=text))
+
+    async def roll_back(self, to: int) -> int:
+        """Install the codes of the pool's earlier file `to`, and return the new sequence number."""
+        return await self._update_installed_file(partial(self._restore_earlier_file, to=to))
+
+    def _restore_earlier_file(self, installed: LicenseFile, to: int) -> LicenseFile:
+        texts = self.state.past_licenses.texts
+        if not texts:
+            is_upgraded = self.state.version >= past_licenses.SINCE
+            reason = "" if is_upgraded else ", because it keeps none until all servers are upgraded"
+            raise LicenseError(
+                f"the pool has no earlier license file{reason}: install the right file with "
+                "`licraft license install FILE --renumber`"
+            )
+        if to not in texts:
+            numbers = ", ".join(map(str, texts))
+            raise LicenseError(f"the pool has no earlier license file number {to}, only {numbers}")
+        earlier = parse_license_file(texts[to], self._keys)
+        # Installed codes have been verified, possibly with another server's keys.
+        known = {code.code for code in installed.codes if code.trusted}
+        for code in earlier.codes:
+            if not code.trusted and code.code not in known:
+                raise self._untrusted_code_error(code)
+        earlier = replace(earlier, codes=tuple(replace(c, trusted=True) for c in earlier.codes))
+        return renumber_earlier_file(installed, earlier, self._keys)
 
     async def add_code(
         self, text: str, distribution: Distribution | None, threshold: float | None
@@ -234,35 +275,35 @@ class LicenseManager:
             lambda pools: self._add_license_code_if_new(pools, code)
         )
 
-    async def preview(
-        self,
-        text: str,
-        alone: bool = False,
-        use: Mapping[str, Mapping[str, int]] | None = None,
-        announce: Callable[[PoolState, LicenseFile], list[str]] | None = None,
-    ) -> LicensePreview:
-        """Describe the changes that installing a license file or license codes would make.
+    async def plan_install(self, text: str, alone: bool = False) -> PlannedLicense:
+        """Return the result of installing a license file or license codes, and change nothing.
 
-        `use` is the current use by server and feature, where it is known. Raise `LicenseError` if
-        the installation would be rejected.
+        Raise `LicenseError` if the installation would be rejected even with `force`.
         """
         self._reject_if_site()
-        state = self.state
-        if text.lstrip().startswith(f"{PREFIX}."):
-            what, make = "code", partial(self._merge_codes_text, state.license, text)
-        else:
-            what, make = "file", partial(self._merge_file_text, state.license, text, alone)
-        new, installed = await asyncio.to_thread(make), state.license
-        if new.sequence <= installed.sequence and not new.says_the_same(installed):
-            raise _stale_file_error(new, installed.sequence)
-        reject_unsupported_codes(new, state)
-        await asyncio.to_thread(reject_license_faults, new, state)
-        found = await asyncio.to_thread(
-            preview_license_change, state, new, seats_in_use(state, use), what
-        )
-        if announce is not None:
-            found.lines += await asyncio.to_thread(announce, state, new)
-        return found
+        return await self._check_plan(await asyncio.to_thread(self._merge_text, text, alone))
+
+    async def plan_rollback(self, to: int) -> PlannedLicense:
+        """Return the result of `roll_back`, and change nothing."""
+        self._reject_if_site()
+        file = await asyncio.to_thread(self._restore_earlier_file, self.state.license, to)
+        return await self._check_plan(PlannedLicense(file))
+
+    async def _check_plan(self, plan: PlannedLicense) -> PlannedLicense:
+        installed = self.state.license
+        if plan.file.sequence <= installed.sequence and not plan.file.says_the_same(installed):
+            raise _stale_file_error(plan.file, installed.sequence)
+        reject_unsupported_codes(plan.file, self.state)
+        await asyncio.to_thread(reject_license_faults, plan.file, self.state)
+        ends = await asyncio.to_thread(self.expiry.predict_grace_ends, plan.file)
+        return replace(plan, grace_ends=ends)
+
+    async def preview(
+        self, plan: PlannedLicense, use: Mapping[str, Mapping[str, int]] | None = None
+    ) -> LicensePreview:
+        """Describe a planned change. `use` is the current use by server and feature, if known."""
+        used = seats_in_use(self.state, use)
+        return await asyncio.to_thread(preview_license_change, self.state, plan, used, self._keys)
 
     def _reject_if_site(self) -> None:
         if (uplink := self.state.uplink) is not None:
@@ -271,10 +312,14 @@ class LicenseManager:
                 f"the license in the parent pool {uplink.connection.parent}"
             )
 
-    def _merge_file_text(self, installed: LicenseFile, text: str, alone: bool) -> LicenseFile:
-        """Parse a vendor's license file, and return the pool's file with it merged in."""
-        file = read_license_file(text, self._keys, self.state.pool)
-        return merge_file(installed, file, self._keys, alone)
+    def _merge_text(self, text: str, alone: bool) -> PlannedLicense:
+        """Parse a vendor's license file or codes, and merge them into the pool's file."""
+        state = self.state
+        if text.lstrip().startswith(f"{PREFIX}."):
+            return PlannedLicense(self._merge_codes_text(state.license, text), "code")
+        file = read_license_file(text, self._keys, state.pool)
+        merged = merge_file(state.license, file, self._keys, alone)
+        return PlannedLicense(merged, unusable=explain_unusable_file(file, merged, state))
 
     def _merge_codes_text(self, installed: LicenseFile, text: str) -> LicenseFile:
         """Parse the license codes in `text`, and return the pool's file with them added."""
@@ -329,12 +374,7 @@ class LicenseManager:
         what = f"the code for {describe_code(code)}, id {code.id},"
         match code.status(state.pool, state.pool_day, state.pool_key):
             case CodeStatus.BAD_SIGNATURE:
-                raise LicenseError(
-                    f"{what} is not signed by a vendor that {self._server} trusts. Was it changed, "
-                    "or is its vendor's key missing in `vendor_keys`? Add it, and reload the "
-                    "server",
-                    cause="untrusted_vendor",
-                )
+                raise self._untrusted_code_error(code)
             case CodeStatus.OTHER_POOL if code.pool in (None, state.pool):
                 raise LicenseError(
                     f"{what} is bound to the key of another pool: send the vendor the output of "
@@ -350,6 +390,14 @@ class LicenseManager:
                     f"{what} expired on {code.expires}: ask the vendor for a new one"
                 )
         return code
+
+    def _untrusted_code_error(self, code: LicenseCode) -> LicenseError:
+        return LicenseError(
+            f"the code for {describe_code(code)}, id {code.id}, is not signed by a vendor that "
+            f"{self._server} trusts. Was it changed, or is its vendor's key missing in "
+            "`vendor_keys`? Add it, and reload the server",
+            cause="untrusted_vendor",
+        )
 
     async def _commit_install(self, command: InstallLicense) -> CommandOutcome:
         if self.state.restore_parts:
@@ -413,8 +461,9 @@ class LicenseManager:
             if source == self._copy_path and file.sequence < installed.sequence:
                 comparison = FileComparison.OLDER  # It is an earlier version of the pool's file.
             if comparison is FileComparison.NEWER:
-                changes = await self.preview(text)
-                await self.install(text)
+                changes = await self.preview(await self.plan_install(text))
+                # The copy is a file that the pool has accepted before.
+                await self.install(text, force=source == self._copy_path)
                 for line in changes.lines:
                     log.warning("%s: %s", source, line)
                 log.info("%s: sequence %d is now the pool's license", source, file.sequence)

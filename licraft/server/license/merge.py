@@ -8,12 +8,14 @@ pool's file.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, date, datetime
 from enum import IntEnum
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.licenses.license import LicenseCode, LicenseFile
+from licraft.core.licenses.license import CodeStatus, LicenseCode, LicenseFile
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError
 from licraft.licensing.codes import LIMITS_SINCE, find_newer_fields, vendor_of
@@ -21,6 +23,12 @@ from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_checks import find_license_faults
 from licraft.licensing.license_file import file_numbers, parse_license_file, write_license_file
 from licraft.licensing.price_checks import raise_if_faults
+
+_UNUSABLE = {
+    CodeStatus.EXPIRED: "expired",
+    CodeStatus.OTHER_POOL: "for another pool",
+    CodeStatus.NOT_STARTED: "not started yet",
+}
 
 
 class UpgradeNeededError(LicenseError):
@@ -109,6 +117,53 @@ def append_license_code(
     ]
     named = installed.pool if installed.sequence else pool
     return _build_license_file(named, installed.sequence + 1, [*rows, (code, number)])
+
+
+def renumber_earlier_file(
+    installed: LicenseFile, earlier: LicenseFile, keys: Sequence[VendorPublicKey]
+) -> LicenseFile:
+    """Return the pool's next file with the codes of `earlier`, or `installed` if it has them.
+
+    A vendor whose codes change gets a new number. Otherwise a server that still has the unwanted
+    file in `license_file` would install it again.
+    """
+    current = _split_by_vendor(installed, keys)
+    wanted = _split_by_vendor(earlier, keys)
+    numbers = {}
+    for vendor, part in wanted.items():
+        has = current.get(vendor, part)
+        numbers[vendor] = has.number + (has.codes != part.codes)
+    if numbers == {vendor: part.number for vendor, part in current.items()}:
+        return installed
+    rows = [(code, numbers[vendor_of(code, keys)]) for code in earlier.codes]
+    return _build_license_file(earlier.pool, installed.sequence + 1, rows)
+
+
+def explain_unusable_file(file: LicenseFile, merged: LicenseFile, state: PoolState) -> str:
+    """Return why a vendor's `file` has nothing that this pool can use, or else "".
+
+    Codes that start later are usable, unless the pool gives up valid ones for them.
+    """
+    if merged.sequence <= state.license.sequence or state.is_restore_pending:
+        return ""
+    # After an outage, the pool clock lags, and catches up with a new code's start date.
+    wall_day = datetime.fromtimestamp(state.median_wall_clock_s, UTC).date()
+
+    def find_status(code: LicenseCode) -> CodeStatus:
+        day = max(state.pool_day, min(wall_day, code.starts or date.min))
+        return code.status(state.pool, day, state.pool_key)
+
+    statuses = Counter(map(find_status, file.codes))
+    kept = {code.code for code in merged.codes}
+    removed = {find_status(code) for code in state.license.codes if code.code not in kept}
+    if CodeStatus.VALID in statuses or (
+        CodeStatus.NOT_STARTED in statuses and CodeStatus.VALID not in removed
+    ):
+        return ""
+    reasons = ", ".join(
+        f"{statuses[each]} {text}" for each, text in _UNUSABLE.items() if statuses[each]
+    )
+    return f"no code in this file is valid in this pool today ({reasons})"
 
 
 def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import date, timedelta
 from itertools import islice, pairwise
+from operator import attrgetter
 from typing import NamedTuple
 
+from licraft.core.counting.license_replacement import plan_own_targets
 from licraft.core.counting.price_schedules import (
     PriceCodes,
     PriceSchedule,
@@ -24,16 +26,20 @@ from licraft.core.licenses.license import (
     CodeStatus,
     LicenseFile,
     license_code_statuses,
+    licensed_seat_counts,
 )
 from licraft.core.licenses.license_expiry import (
     SeatSchedule,
+    group_codes_by_feature,
     licensed_seat_schedules,
     seats_on_date,
 )
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_counts import SEAT, UNIT
+from licraft.core.seat_distribution import format_distribution
 from licraft.errors import TextError
 from licraft.licensing.codes import LIMITS_SINCE
+from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.lint import lint_pool_license_codes
 from licraft.licensing.price_checks import find_price_warnings
 from licraft.licensing.prices import format_prices, is_ever_cheaper, levels_more
@@ -41,10 +47,13 @@ from licraft.licensing.quoting import one_line
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import read_policy
 from licraft.schema.licenses import LicensePreview
+from licraft.server.license.expiry import GraceEnds
+from licraft.server.license.narrower_terms import describe_narrower_terms
 from licraft.util.plurals import format_count
 
 _MAX_LISTED = 20
 """The maximum number of items that are listed individually."""
+_MAX_LOSSES = 200
 _MAX_SCHEDULE_STEPS = 4
 _MAX_OPTION_SETS = 5
 
@@ -56,38 +65,55 @@ class _Licensed(NamedTuple):
     products: Mapping[str, list[str]]
 
 
-def preview_license_change(
-    state: PoolState, new: LicenseFile, used: Mapping[str, int], description: str
-) -> LicensePreview:
-    """Compare the seats of the installed license with those of `new`, for today and all later days.
+@dataclass(frozen=True, slots=True)
+class PlannedLicense:
+    """The pool's license file as it would be after a change."""
 
-    The result lists features that would have fewer seats or a worse price on any day, features for
-    which only some seats expire, likely mistakes in the new codes, and new policy warnings. `used`
-    gives the seats in use by feature. `description` is the messages' word for `new`: "file" or
-    "code".
+    file: LicenseFile
+    description: str = "file"
+    """The word for the change in messages: "file" or "code"."""
+    unusable: str = ""
+    """Why the change must be forced, if it must."""
+    grace_ends: GraceEnds = field(default_factory=lambda: GraceEnds({}, {}))
+
+
+def preview_license_change(
+    state: PoolState, plan: PlannedLicense, used: Mapping[str, int], keys: Sequence[VendorPublicKey]
+) -> LicensePreview:
+    """Compare the installed license with a planned one, for today and all later days.
+
+    The result lists features that would have fewer seats, narrower terms or a worse price on any
+    day, settings that would be replaced, features for which only some seats expire, likely mistakes
+    in the new codes, and new policy warnings. `used` gives the seats in use by feature.
     """
+    new = plan.file
+    description = plan.description
     pool, today, key, rules = state.pool, state.pool_day, state.pool_key, state.version
     before = licensed_seat_schedules(state.license, pool, today, key, rules)
     after = licensed_seat_schedules(new, pool, today, key, rules)
     old_prices, prices = (price_schedules(file, pool, today, key) for file in (state.license, new))
     had, has = _licensed_today(before, old_prices, today), _licensed_today(after, prices, today)
+    newly_counted = find_newly_counted_at_sites(state, new)
     less, later = [], []
     for feature in sorted(before.keys() | after.keys()):
         old, its = (_cap_schedule(each.get(feature, ((today, 0),))) for each in (before, after))
         if _reduces_seats(old, its):
             unit = UNIT if feature in had.products else SEAT
-            line = _describe_reduction(feature, old, its, used.get(feature, 0), description, unit)
+            is_ending = feature in plan.grace_ends.seats or feature in newly_counted
+            staying = 0 if is_ending else used.get(feature, 0)
+            line = _describe_reduction(feature, old, its, staying, description, unit)
             paid = format_prices(prices_on_date(prices.get(feature, ()), today))
             less.append(f"{line}; it can be paid for instead: {paid}" if paid else line)
         elif old != its and any(0 < then < now for (_, now), (_, then) in pairwise(its)):
             later.append(f"{feature}: {_format_seat_schedule(its)}")
     less += _describe_fewer_named_users(state, new, description)
     less += _describe_worse_prices(old_prices, prices, description)
-    lines = less + later
-    more = len(lines) - _MAX_LISTED
-    lines[_MAX_LISTED:] = (
-        [f"{format_count(more, 'more feature')}: `licraft license diff FILE`"] if more > 0 else []
+    less += describe_narrower_terms(state, new, keys, description)
+    less += _describe_replaced_targets(state, new, description)
+    lines = _truncate(less, _MAX_LOSSES, "more reduction") + _truncate(
+        later, _MAX_LISTED, "more feature"
     )
+    lines += islice(_describe_dropped_settings(state, new), _MAX_LISTED)
     known = frozenset(code.code for code in state.license.codes)
     mine = [
         code for code in new.codes if code.status(pool, today, key) is not CodeStatus.OTHER_POOL
@@ -99,7 +125,52 @@ def preview_license_change(
     warnings = find_price_warnings(new, pool, today, key)
     lines += islice((line for line in warnings if line not in warned), _MAX_LISTED)
     lines += islice(_warn_about_similar_names(had.seats, has.seats), _MAX_LISTED)
-    return LicensePreview([*lines, *_new_policy_warnings(state, had, has)], bool(less))
+    return LicensePreview(
+        [*lines, *_new_policy_warnings(state, had, has)], bool(less), plan.unusable
+    )
+
+
+def _truncate(lines: list[str], limit: int, noun: str) -> list[str]:
+    if len(lines) <= limit:
+        return lines
+    return [
+        *lines[:limit],
+        f"{format_count(len(lines) - limit, noun)}: `licraft license diff FILE`",
+    ]
+
+
+def find_newly_counted_at_sites(state: PoolState, new: LicenseFile) -> set[str]:
+    """Return the uncounted features that become counted, so that a site may end checkouts."""
+    if not state.sites:
+        return set()
+    which = (state.pool, state.pool_day, state.pool_key, state.version)
+    before = licensed_seat_counts(state.license, *which)
+    after = licensed_seat_counts(new, *which)
+    return {name for name, n in after.items() if 0 < n < UNCOUNTED_SEATS <= before.get(name, 0)}
+
+
+def _describe_replaced_targets(
+    state: PoolState, new: LicenseFile, description: str
+) -> Iterator[str]:
+    """Yield a line for each distribution that an administrator has set, and `new` overrides."""
+    for feature, plan in plan_own_targets(state, new).items():
+        if plan.before and not plan.is_kept and plan.target != plan.before:
+            was = format_distribution(plan.before.items())
+            now = format_distribution((plan.target or {}).items()) or "none"
+            yield (
+                f"{feature}: the distribution is {now} with this {description}, instead of the "
+                f"administrator's; to set it again, run `licraft seats distribute {feature} {was}`"
+            )
+
+
+def _describe_dropped_settings(state: PoolState, new: LicenseFile) -> Iterator[str]:
+    """Yield a line for each unsigned setting of the installed file that `new` leaves out."""
+    after = group_codes_by_feature(new)
+    for feature, codes in group_codes_by_feature(state.license).items():
+        for name, label in (("distribution", "distribution"), ("threshold", "borrowing threshold")):
+            read = attrgetter(name)
+            if feature in after and any(map(read, codes)) and not any(map(read, after[feature])):
+                yield f"{feature}: the installed file sets a {label}, and this file does not"
 
 
 def seats_in_use(

@@ -62,6 +62,7 @@ from licraft.schema.licenses import (
     LicenseDocument,
     LicensePreview,
     LicenseView,
+    RollbackPreview,
 )
 from licraft.schema.named_users import NamedUserChange, NamedUsersView
 from licraft.schema.notifications import NoticeList
@@ -438,14 +439,22 @@ class FakeLicenseServer:
     async def restore(self, request: SavedPool) -> None:
         self.installed.append(request.state)
 
-    async def install_license(self, text: str, alone: bool = False) -> Installed | Problem:
+    async def install_license(self, text: str, alone=False, force=False) -> Installed | Problem:
         self.installed.append(text)
         if text.startswith("stale"):
             return Problem(409, "stale_sequence", "not newer", sequence=7)
         return Installed(sequence=8, index=99)
 
-    async def preview_license(self, text: str, alone: bool = False) -> LicensePreview | Problem:
+    async def preview_license(
+        self, text: str, alone=False, list_holders=None
+    ) -> LicensePreview | Problem:
         return LicensePreview([], fewer=False)
+
+    async def preview_license_rollback(self, to=0, list_holders=None):
+        return RollbackPreview(6, [6], LicensePreview([], fewer=False))
+
+    async def roll_back_license(self, request):
+        return Installed(sequence=8, index=99)
 
     async def add_license_code(self, request: CodeRequest) -> Installed | Problem:
         self.installed.append(request.code)

@@ -4,10 +4,15 @@ import os
 import pty
 import subprocess
 import sys
+import time
 
+import pytest
 from support.real.processes import ServerPool
 
+from licraft.client import Client
+from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import write_keys
+from licraft.licensing.license_file import write_license_file
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -99,3 +104,56 @@ def test_install_reports_no_merge_without_codes_of_other_vendors(make_pool):
     # The pool's number stays ahead of the only remaining vendor's.
     said = install(pool.license_text({"cad": 180}, sequence=3))
     assert said == "license file number 3 is installed; the pool's file has number 9\n"
+
+
+def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(make_pool):
+    pool = make_pool({"cad": 5}, servers=1)
+
+    def list_features():
+        return [code["feature"] for code in pool.get("alpha", "/v1/license")["codes"]]
+
+    foreign = read_code(make_code(pool.key, feature="sim", count=9, pool="other"), ())
+    (pool.directory / "wrong.lic").write_text(write_license_file(None, 40, [foreign]))
+    refused = pool.licraft("license", "install", "wrong.lic", "--yes")
+    assert (refused.returncode, "--force" in refused.stderr) == (4, True)
+    pool.licraft("license", "install", "wrong.lic", "--force")
+    assert list_features() == ["sim"]
+    assert (
+        "number 1 are installed again, as number 41" in pool.licraft("license", "rollback").stdout
+    )
+    added = [make_code(pool.key, feature=name, count=1, id=f"{name}-1") for name in ("cam", "sim")]
+    pool.licraft("license", "add-code", " ".join(added))
+    (pool.directory / "next.lic").write_text(
+        pool.license_text({"cad": 9, "cam": 9, "sim": 9}, sequence=2)
+    )
+    status, said = at_a_terminal(pool, "n\n", "license", "install", "next.lic", "--renumber")
+    assert (status, "code cam-1 (1 seat) is not in this file" in said) == (2, True)
+    pool.licraft("license", "rollback")
+    assert list_features() == ["cad"]
+
+
+@pytest.mark.gate
+def test_commands_name_the_checkouts_that_they_would_end_and_ask(make_pool, monkeypatch):
+    pool = make_pool({"sim": 5}, servers=1)
+    monkeypatch.setenv("LICRAFT_OFFLINE", str(pool.directory / "offline"))
+    policy = "number: 1\nrules:\n- {max_time: cad, time: 1s, warn: 0s}\n"
+    (pool.directory / "policy.yaml").write_text(policy)
+    with Client(pool.urls["alpha"], token=pool.admin, user="ann", host="ws1") as client:
+        client.add_code(make_code(pool.key, feature="cad", named_users=2))
+        client.add_site("lyon")
+        seat = client.checkout("cad")
+        offline = client.take_offline("sim")
+        time.sleep(1.0)  # The checkout must be older than the policy's limit.
+        for words in (
+            ("revoke", seat.id),
+            ("revoke", "--host", "ws1"),
+            ("named-users", "remove", "cad", "ANN"),
+            ("offline", "write-off", offline.id),
+            ("policy", "install", "policy.yaml", "--anyway"),
+        ):
+            status, said = at_a_terminal(pool, "n\n", *words)
+            assert (status, "ann@ws1" in said, "[y/N]" in said) == (1, True, True), said
+        assert at_a_terminal(pool, "n\n", "site", "revoke", "lyon")[0] == 1
+        assert len(client.authorizations().authorizations) == 1
+        assert not client.offline()[0].written_off
+        assert pool.licraft("revoke", seat.id).returncode == 0

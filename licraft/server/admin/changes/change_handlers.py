@@ -8,7 +8,8 @@ The command is recorded in the audit log with the requester's name.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import TypeVar
 
 from msgspec import UNSET, UnsetType
@@ -61,7 +62,13 @@ from licraft.schema.features import (
     DistributionRequest,
     FeatureView,
 )
-from licraft.schema.licenses import CodeRequest, Installed, LicensePreview
+from licraft.schema.licenses import (
+    CodeRequest,
+    Installed,
+    LicensePreview,
+    RollbackPreview,
+    RollbackRequest,
+)
 from licraft.schema.policies import PolicyInstalled, PolicyRequest
 from licraft.schema.pool import PoolSettings, PoolView
 from licraft.schema.problems import Problem
@@ -73,7 +80,10 @@ from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.consensus.admin_identity import wrap_with_requester
 from licraft.server.consensus.pool_time import PoolTimeEstimator
 from licraft.server.context import ServerContext
+from licraft.server.license.ending_checkouts import HolderLister, describe_ending_checkouts
+from licraft.server.license.expiry import format_truncated_list
 from licraft.server.license.manager import LicenseManager
+from licraft.server.license.preview import PlannedLicense
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import ReportedCheckout
 from licraft.server.seats.ledger_sync import LedgerSync
@@ -124,26 +134,61 @@ class AdminChangeHandlers:
 
     # -- license ---------------------------------------------------------------------------
 
-    async def install_license(self, text: str, alone: bool = False) -> Installed | Problem:
+    async def install_license(
+        self, text: str, alone: bool = False, force: bool = False
+    ) -> Installed | Problem:
         """Verify a license file and install it in the pool.
 
         With `alone`, only this file is installed. Otherwise other vendors' licenses are kept.
+        A file without a usable code needs `force`.
         """
-        return await self._run_license_install(lambda: self._license_manager.install(text, alone))
+        return await self._run_license_install(
+            lambda: self._license_manager.install(text, alone, force)
+        )
 
-    async def preview_license(self, text: str, alone: bool = False) -> LicensePreview | Problem:
+    async def add_license_codes(self, text: str) -> Installed | Problem:
+        """Add several license codes to the installed file, all or none."""
+        return await self._run_license_install(lambda: self._license_manager.add_codes(text))
+
+    async def roll_back_license(self, request: RollbackRequest) -> Installed | Problem:
+        """Install the codes of an earlier license file again."""
+        return await self._run_license_install(lambda: self._license_manager.roll_back(request.to))
+
+    async def preview_license(
+        self, text: str, alone: bool = False, list_holders: HolderLister | None = None
+    ) -> LicensePreview | Problem:
         """List the changes that a license file or license codes would make if installed."""
+        plan = partial(self._license_manager.plan_install, text, alone)
+        return await self._preview_license_change(plan, list_holders)
+
+    async def preview_license_rollback(
+        self, to: int = 0, list_holders: HolderLister | None = None
+    ) -> RollbackPreview | Problem:
+        """List the changes that a rollback would make, by default to the previous file."""
+        available = list(self._context.state.past_licenses.texts)
+        to = to or max(available, default=0)
+        plan = partial(self._license_manager.plan_rollback, to)
+        found = await self._preview_license_change(plan, list_holders)
+        return found if isinstance(found, Problem) else RollbackPreview(to, available, found)
+
+    async def _preview_license_change(
+        self, make_plan: Callable[[], Awaitable[PlannedLicense]], list_holders: HolderLister | None
+    ) -> LicensePreview | Problem:
+        """Describe a change. Without `list_holders`, checkouts at sites are left out."""
         if refusal := self._context.check_pool_formed():
             return refusal
         try:
-            return await self._license_manager.preview(
-                text,
-                alone,
-                {self._context.name: self._grants.ledger.in_use},
-                announce=announce_license_change,
-            )
+            plan = await make_plan()
         except LicenseError as error:
             return self._license_error_response(error)
+        state = self._context.state
+        use = {self._context.name: self._grants.ledger.in_use}
+        found = await self._license_manager.preview(plan, use)
+        list_holders = list_holders or partial(self._views.list_checkouts, user=None, server=None)
+        ending = await describe_ending_checkouts(state, plan, list_holders)
+        at_sites = await asyncio.to_thread(announce_license_change, state, plan.file)
+        lines = [*ending, *found.lines, *at_sites]
+        return LicensePreview(lines, found.fewer or bool(ending), found.unusable)
 
     async def add_license_code(self, request: CodeRequest) -> Installed | Problem:
         """Add a license code to the installed license file."""
@@ -300,10 +345,11 @@ class AdminChangeHandlers:
         command = SetPool(request.ttl, request.shown_as, contacts, *public, muted, to)
         outcome = await self.commit(command)
         if isinstance(outcome, Problem):
-            return outcome
+            return self.report_partial_change(outcome, [] if day is None else ["old_ca_expires"])
         if outcome.effect is not CommandEffect.DONE:
             least_s = LEASES_PER_TTL * self._context.state.lease_s
             detail = f"the ttl must be at least {LEASES_PER_TTL} times the lease: {least_s:g} s"
+            detail += "" if day is None else "; only old_ca_expires was changed"
             return Problem(409, DenialCode.INVALID_REQUEST, detail, field="ttl")
         return self._views.pool_status()
 
@@ -651,6 +697,16 @@ class AdminChangeHandlers:
         return await self._await_change(
             self._submit_audited_command(command), _INSTALL_S if tried_out else _COMMIT_S
         )
+
+    def report_partial_change(self, error: Problem, done: Sequence[str]) -> Problem:
+        """Return the error for a request whose earlier steps, listed in `done`, took effect."""
+        if not done:
+            return error
+        detail = (
+            f"the request was carried out in part ({format_truncated_list(list(done))}), so repeat "
+            f"it. Its next step failed: {error.detail}"
+        )
+        return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
 
     async def _check_can_commit(self) -> Problem | None:
         """Return an error response if this server cannot accept changes now, otherwise None.

@@ -176,6 +176,7 @@ def build_catalog(state: PoolState, keys: Sequence[VendorPublicKey]) -> ParentCa
         refused_from=_find_later_refusals(state),
     )
     ends = find_license_ends(state.license.codes, state.pool, state.pool_day, state.pool_key)
+    ends = ends.postpone_to(state.past_licenses.ends)
     shared.ends = ends.keep_within(state.pool_day, _HORIZON.days)
     text = msgspec.json.encode(shared).decode()
     uncounted = tuple(sorted({c.feature for c in valid if c.is_uncounted} & features.keys()))

@@ -1,0 +1,49 @@
+"""Names the checkouts that a command would end, before it asks for confirmation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from licraft.cli.common.checkout_filters import CheckoutFilter
+from licraft.cli.common.terminal.output import print_message
+from licraft.errors import Denied, InvalidRequest
+from licraft.schema.holder_names import name_holders
+from licraft.util.plurals import format_count
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from licraft.client import Client
+    from licraft.schema.checkouts import AuthorizationView
+
+_ALL_CHECKOUTS = CheckoutFilter(None, None, None)
+
+
+def announce_ending(
+    client: Client,
+    filters: Iterable[CheckoutFilter] = (_ALL_CHECKOUTS,),
+    *,
+    select: Callable[[AuthorizationView], bool] = lambda _: True,
+    site: str | None = None,
+    fate: str = "would end",
+) -> bool:
+    """Print the selected checkouts by feature. Return False if there are certainly none."""
+    try:
+        lists = [each.fetch(client, "checkouts", site) for each in filters]
+    except (Denied, InvalidRequest):
+        return True  # The change itself reports an unknown name.
+    found = {c.id: c for listing in lists for c in listing.authorizations if select(c)}
+    by_feature: dict[str, list[AuthorizationView]] = {}
+    for checkout in found.values():
+        by_feature.setdefault((checkout.product or checkout).feature, []).append(checkout)
+    for feature, some in sorted(by_feature.items()):
+        print_message(
+            f"{feature}: {format_count(len(some), 'checkout')} {fate}: {name_holders(some)}"
+        )
+    is_partial = any(
+        each.truncated or each.unreached or None in each.as_of.values() for each in lists
+    )
+    if is_partial:
+        print_message("the list of affected checkouts may be incomplete")
+    return bool(found) or is_partial
