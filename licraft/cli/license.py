@@ -25,7 +25,7 @@ from licraft.cli.common.parameters.input_files import (
     read_license,
 )
 from licraft.cli.common.parameters.options import PoolOptions, as_json_option, with_pool_options
-from licraft.cli.common.parameters.param_types import FractionParam
+from licraft.cli.common.parameters.param_types import CountParam, FractionParam
 from licraft.cli.common.terminal.confirmation import after_change, is_interactive
 from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT, CommandError
 from licraft.cli.common.terminal.output import (
@@ -361,7 +361,7 @@ def _describe_dropped_codes(client: Client, text: str) -> list[str]:
 @click.option(
     "--to",
     metavar="NUMBER",
-    type=click.IntRange(min=1),
+    type=CountParam(1),
     help="The number that the file had in this pool; default: the previous file.",
 )
 @_yes_option

@@ -9,6 +9,11 @@ import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.terminal.confirmation import (
+    after_change,
+    confirm_if_interactive,
+    yes_option,
+)
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import format_seats, print_message, sanitize_for_terminal
 from licraft.cli.common.views.site_listings import (
@@ -31,9 +36,15 @@ _MAX_CHECKOUTS_SHOWN = 10
 @click.option("--host", metavar="HOST", help="Release all your checkouts of FEATURE on HOST.")
 @click.option("--id", metavar="ID", help="Release this checkout; `licraft holders` lists the IDs.")
 @click.option("--no-wait", is_flag=True, help="Do not wait until the seats are free.")
+@yes_option
 @with_pool_options
 def release(
-    pool_options: PoolOptions, feature: str, host: str | None, id: str | None, no_wait: bool
+    pool_options: PoolOptions,
+    feature: str,
+    host: str | None,
+    id: str | None,
+    no_wait: bool,
+    yes: bool,
 ) -> None:
     """Release a seat that you left on another machine.
 
@@ -56,6 +67,12 @@ def release(
         client.feature(feature)  # Raises an error if the feature does not exist.
         note_omitted_sites(client, "your seats")
         chosen = _select_checkouts(client.own_seats(feature), feature, own_client, host, id)
+        if not yes:
+            apps = (
+                f"{each.client.app or 'an application'} on {_format_host(each)}" for each in chosen
+            )
+            question = f"End the checkout of {', '.join(apps)}? It may exit without saving."
+            confirm_if_interactive(sanitize_for_terminal(question))
         released = [
             each for seat in chosen if (each := _release_checkout(client, seat)) is not None
         ]
@@ -65,7 +82,8 @@ def release(
         )
         what = f"{format_seats(seats, feature)} on {_format_host(chosen[0])}"
         if not no_wait:
-            _wait_until_seats_free(client, feature, released)
+            with after_change(f"released {what}"):
+                _wait_until_seats_free(client, feature, released)
     later = ": free once the application there has been notified" if no_wait and released else ""
     ids = [each.checkout for each in chosen]
     pool_options.print_result(

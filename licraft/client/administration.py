@@ -63,7 +63,14 @@ from licraft.schema.features import (
 from licraft.schema.fields import MAX_LICENSE_BYTES
 from licraft.schema.history import History
 from licraft.schema.ldap_groups import LdapGroupList, LdapMemberList, LdapSyncRequest
-from licraft.schema.licenses import CodeRequest, Installed, LicenseDocument, LicensePreview
+from licraft.schema.licenses import (
+    CodeRequest,
+    Installed,
+    LicenseDocument,
+    LicensePreview,
+    RollbackPreview,
+    RollbackRequest,
+)
 from licraft.schema.named_users import NamedUserChange, NamedUserRequest, NamedUsersView
 from licraft.schema.policies import (
     PolicyDocument,
@@ -293,30 +300,54 @@ class AsyncAdminMethods(ABC):
             "GET", with_log_index("/v1/license", index), LicenseDocument
         )
 
-    async def install_license(self, text: str, *, alone: bool = False) -> Installed:
+    async def install_license(
+        self, text: str, *, alone: bool = False, force: bool = False
+    ) -> Installed:
         """Install a license file on the pool.
 
-        If `alone` is true, the license codes of all other vendors are removed. Raises LicenseError
-        with code `stale_sequence` or `invalid_license`.
+        If `alone` is true, the license codes of all other vendors are removed. A file without a
+        usable code needs `force`. Raises LicenseError with code `stale_sequence` or
+        `invalid_license`.
         """
+        return await self._put_license(text, alone=alone, force=force)
+
+    async def add_codes(self, codes: Iterable[str]) -> Installed:
+        """Add several license codes in one change, all or none. See `add_code`."""
+        return await self._put_license("\n".join(codes), add=True)
+
+    async def _put_license(self, text: str, **flags: bool) -> Installed:
         content = text.encode()
         if len(content) > MAX_LICENSE_BYTES:
             raise InvalidRequest(f"license file: more than {MAX_LICENSE_BYTES} bytes", "too_large")
-        path, kind = with_query("/v1/license", alone="true" if alone else None), "application/yaml"
+        path = with_query("/v1/license", **{name: "true" for name, on in flags.items() if on})
         return await self._send_request(
-            "PUT", path, Installed, content, changes=True, content_type=kind
+            "PUT", path, Installed, content, changes=True, content_type="application/yaml"
         )
 
     async def preview_license(self, text: str, *, alone: bool = False) -> LicensePreview:
-        """Report which features would lose seats if this license text were installed.
+        """Report which terms would get narrower if this license text were installed.
 
         The text is a license file or license codes. Nothing is installed.
 
-        In the result, `lines` is a description for people, and `fewer` is true if seats would be
-        lost, now or later. Raises the same errors as `install_license`.
+        In the result, `lines` is a description for people, and `fewer` is true if anything would
+        be lost, now or later. `unusable` says why `install_license` would need `force`. Otherwise
+        this raises the same errors as that method.
         """
         path = with_query("/v1/license/preview", alone="true" if alone else None)
         return await self._send_request("POST", path, LicensePreview, text.encode(), changes=True)
+
+    async def preview_license_rollback(self, to: int | None = None) -> RollbackPreview:
+        """Describe a rollback to the license file number `to`, by default the previous file.
+
+        Nothing is changed. Raises LicenseError if the pool does not have that file.
+        """
+        path = with_query("/v1/license/rollback", to=None if to is None else str(to))
+        return await self._send_request("GET", path, RollbackPreview)
+
+    async def roll_back_license(self, to: int) -> Installed:
+        """Install the codes of the pool's earlier license file number `to` again. Idempotent."""
+        path = "/v1/license/rollback"
+        return await self._send_mutating_request("POST", path, Installed, RollbackRequest(to))
 
     async def policy(self, index: int = 0) -> PolicyDocument:
         """Return the installed policy (the feature access rules). Its `number` is 0 if there is
@@ -823,6 +854,9 @@ class AdminMethods(ABC):
     audit = make_blocking(AsyncAdminMethods.audit)
     license = make_blocking(AsyncAdminMethods.license)
     preview_license = make_blocking(AsyncAdminMethods.preview_license)
+    preview_license_rollback = make_blocking(AsyncAdminMethods.preview_license_rollback)
+    roll_back_license = make_blocking(AsyncAdminMethods.roll_back_license)
+    add_codes = make_blocking(AsyncAdminMethods.add_codes)
     install_license = make_blocking(AsyncAdminMethods.install_license)
     policy = make_blocking(AsyncAdminMethods.policy)
     rules = make_blocking(AsyncAdminMethods.rules)

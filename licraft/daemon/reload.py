@@ -371,7 +371,7 @@ class FileReloader:
             )
             if how is FileComparison.NEWER and license_manager.state.license is installed:
                 # A file that is cut off between two license codes is valid, but has fewer seats.
-                preview = await license_manager.preview(await license_manager.plan_install(text))
+                preview = await license_manager.preview(text)
                 if preview.unusable:
                     raise unusable_file_error(preview.unusable)
                 if preview.fewer and trigger is _Trigger.CHANGE:

@@ -1,5 +1,5 @@
 """A released import path for the HTTP bodies in `licraft.schema.licenses`."""
 
-from licraft.schema.licenses import LicensePreview
+from licraft.schema.licenses import LicensePreview, RollbackPreview
 
-__all__ = ["LicensePreview"]
+__all__ = ["LicensePreview", "RollbackPreview"]

@@ -300,8 +300,17 @@ def test_a_license_file_is_compared_before_it_is_installed(open_ui, pool):
     assert pool.get("alpha", "/v1/license")["sequence"] == before["sequence"]
     page.locator("button.harm", has_text="anyway").click()
     expect(feature_row(page, "new")).to_be_visible()
-    old = before["text"].replace(f"sequence: {before['sequence']}", f"sequence: {2**40}")
-    assert pool.ask("alpha", "PUT", "/v1/license", content=old.encode()).status == 200
+    page.get_by_role("button", name="Roll back").click()
+    expect(page.locator(".losses")).to_contain_text("new: 8 seats now, none with this file")
+    page.get_by_role("button", name=f"Roll back to file {before['sequence']}").click()
+    expect(page.get_by_text("are installed again")).to_be_visible()
+    assert pool.get("beta", "/v1/license")["codes"] == before["codes"]
+    foreign = make_code(pool.vendor, feature="cad", count=7, pool="other")
+    page.get_by_role("button", name="Install license").click()
+    page.get_by_label("Paste a license file").fill(
+        f"sequence: {2**41}\ncodes:\n- code: {foreign}\n"
+    )
+    expect(page.get_by_label("Install it although no code")).to_have_attribute("required", "")
 
 
 # -- accessibility ------------------------------------------------------------------------

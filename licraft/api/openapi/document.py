@@ -233,6 +233,8 @@ EXAMPLES: dict[str, Any] = {
     "LicenseDocument": {"sequence": 7, "text": _LICENSE_TEXT, "codes": []},
     "Installed": {"sequence": 7, "index": 812},
     "LicensePreview": {"lines": ["cad: 170 seats now, 20 with this file"], "fewer": True},
+    "RollbackPreview": {"to": 6, "available": [6, 5], "changes": {"lines": [], "fewer": False}},
+    "RollbackRequest": {"to": 6},
     "CodeRequest": {"code": "LIC1.eyJjb3VudCI6MTB9.c2lnbmF0dXJl", "distribution": "alpha:10"},
     "ClockAnswer": {"clock": "2026-11-21T12:00:00Z", "index": 812},
     "LeaderRequest": {"server": "beta"},

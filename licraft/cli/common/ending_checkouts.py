@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from licraft.cli.common.checkout_filters import CheckoutFilter
 from licraft.cli.common.terminal.output import print_message
-from licraft.errors import Denied, InvalidRequest
+from licraft.errors import Denied, InvalidRequest, PoolUnavailable
 from licraft.schema.holder_names import name_holders
 from licraft.util.plurals import format_count
 
@@ -33,6 +33,9 @@ def announce_ending(
         lists = [each.fetch(client, "checkouts", site) for each in filters]
     except (Denied, InvalidRequest):
         return True  # The change itself reports an unknown name.
+    except PoolUnavailable:
+        print_message("the affected checkouts cannot be listed")
+        return True
     found = {c.id: c for listing in lists for c in listing.authorizations if select(c)}
     by_feature: dict[str, list[AuthorizationView]] = {}
     for checkout in found.values():

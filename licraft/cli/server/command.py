@@ -212,7 +212,8 @@ def remove(
     The server stops granting seats, and its clients fail over to the other servers. Its seats
     return to the pool after `lease` + `ttl`, when no client can still be using them. The removal is
     then complete, and you can stop its process. The other servers reject its certificate unless you
-    reuse its name.
+    reuse its name. Its part of any distribution and its borrowing limits are kept for a
+    replacement with the same name.
 
     JSON fields: `name`, `state` and `index`.
 

@@ -14,6 +14,7 @@ from enum import StrEnum
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.licenses.license import NO_LICENSE, LicenseFile
 from licraft.core.licenses.named_users import NamedUserList
+from licraft.core.licenses.past_licenses import PastLicenses
 from licraft.core.pool.administrators import Administrator
 from licraft.core.pool.alerts import TrackedAlert
 from licraft.core.pool.audit import AuditTail
@@ -294,6 +295,7 @@ class PoolState:
     site_gaps: tuple[SiteGap, ...] = field(default=(), metadata=added_in_version(5))
     """The gaps that usage statements declare for replaced, written-off and removed sites."""
     ldap_login: LdapLogin = field(default=LdapLogin(), metadata=added_in_version(5))
+    past_licenses: PastLicenses = field(default_factory=PastLicenses, metadata=added_in_version(6))
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

@@ -67,7 +67,7 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         return refused_outcome(DenialCode.INVALID_REQUEST)
     features = saved.table.features
     for seats in features.values():
-        _drop_settings_of_unknown_servers(state, seats)
+        seats.keep_settings_of(state.servers)
     events += map(AllocationsChanged, features | state.table.features)
     state.table, state.pool_held = saved.table, saved.pool_held
     state.bookings = {
@@ -136,7 +136,7 @@ def restore_backup_part(
     ):
         return refused_outcome(DenialCode.INVALID_REQUEST)
     for seats in new.values():
-        _drop_settings_of_unknown_servers(state, seats)
+        seats.keep_settings_of(state.servers)
     features |= new
     changed = dict.fromkeys(new)
     for id, holding in part.pool_held.items():
@@ -246,14 +246,6 @@ def _copy_booking_with_new_index(state: PoolState, booking: Booking) -> Booking:
     copy = replace(booking, features=features, index=index, planned_index=0, active_s=0)
     record_activity(state, copy)
     return copy
-
-
-def _drop_settings_of_unknown_servers(state: PoolState, seats: FeatureSeats) -> None:
-    seats.limits = {
-        name: limits for name, limits in seats.limits.items() if not name or name in state.servers
-    }
-    if seats.target is not None:
-        seats.target = {n: count for n, count in seats.target.items() if n in state.servers}
 
 
 def _are_valid_feature_settings(

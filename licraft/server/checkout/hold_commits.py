@@ -39,12 +39,13 @@ class HoldCommitter:
         timeout_s: float | None = COMMIT_TIMEOUT_S,
     ) -> CommandOutcome | Problem:
         """Return the outcome of a submitted command, or an error."""
-        if submitted.done() and (error := submitted.exception()) is not None:
-            # It was never proposed, for example because a server is too old for it.
-            return self._responses.failover_error(DenialCode.NO_QUORUM, str(error))
+        # A command fails at once if it is never proposed, as when a server is too old for it.
+        refusal = submitted.exception() if submitted.done() else None
         self._pending[submitted] = id
         submitted.add_done_callback(self._pending.pop)
         outcome = await wait_for_outcome(submitted, timeout_s)
+        if refusal is not None:
+            return self._responses.failover_error(DenialCode.NO_QUORUM, str(refusal))
         if outcome is not None:
             is_stale = outcome.effect is CommandEffect.STALE
             return self._responses.commit_error() if is_stale else outcome

@@ -298,7 +298,11 @@ class LicenseManager:
         ends = await asyncio.to_thread(self.expiry.predict_grace_ends, plan.file)
         return replace(plan, grace_ends=ends)
 
-    async def preview(
+    async def preview(self, text: str) -> LicensePreview:
+        """Describe what installing a license file or license codes would change."""
+        return await self.describe_plan(await self.plan_install(text))
+
+    async def describe_plan(
         self, plan: PlannedLicense, use: Mapping[str, Mapping[str, int]] | None = None
     ) -> LicensePreview:
         """Describe a planned change. `use` is the current use by server and feature, if known."""
@@ -461,7 +465,7 @@ class LicenseManager:
             if source == self._copy_path and file.sequence < installed.sequence:
                 comparison = FileComparison.OLDER  # It is an earlier version of the pool's file.
             if comparison is FileComparison.NEWER:
-                changes = await self.preview(await self.plan_install(text))
+                changes = await self.preview(text)
                 # The copy is a file that the pool has accepted before.
                 await self.install(text, force=source == self._copy_path)
                 for line in changes.lines:

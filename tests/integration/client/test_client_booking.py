@@ -5,7 +5,7 @@ from integration.helpers.client_fakes import Reply
 from integration.helpers.client_responses import GRANT
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 
-from licraft.client import Client, InvalidRequest
+from licraft.client import Client, InvalidRequest, PoolUnavailable
 
 REFUSAL = {
     "status": 400,
@@ -39,6 +39,15 @@ def test_retry_without_the_booking_happens_only_once(pool):
     with Client(pool.urls) as client, pytest.raises(InvalidRequest, match="unknown field"):
         client.checkout("cad")
     assert len(alpha.calls(GRANT)) == 2
+
+
+def test_a_refused_retry_does_not_hide_an_unknown_outcome(pool):
+    codes = "outcome_unknown", *["no_quorum"] * 20
+    replies = (Reply(503, {"status": 503, "code": code, "detail": code}) for code in codes)
+    pool.members[0].plan("/v1/bookings", *replies)
+    with Client(pool.urls[0]) as client, pytest.raises(PoolUnavailable) as caught:
+        client.book("4711", {"cad": 1}, 60)
+    assert caught.value.code == "outcome_unknown"
 
 
 def test_invalid_booking_name_is_refused(pool, monkeypatch):

@@ -194,6 +194,7 @@ def test_b11_b12_b25_b26_a_code_is_added_at_any_server_and_deployed_by_its_crite
     said = pool.licraft("license", "add-code", newer, at=second)
     assert said.stderr == (
         "licraft: cam: 6 seats now, 2 with this code\n"
+        "licraft: cam: with this code, version 2026 SP1 instead of any version\n"
         "licraft: cam: only 2 of 8 seats are valid: a code for version 2026 SP1 replaces the codes"
         " for no version\n"
     )

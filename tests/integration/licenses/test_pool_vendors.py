@@ -112,7 +112,7 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
     def list_features():
         return [code["feature"] for code in pool.get("alpha", "/v1/license")["codes"]]
 
-    foreign = read_code(make_code(pool.key, feature="sim", count=9, pool="other"), ())
+    foreign = read_code(make_code(pool.vendor, feature="sim", count=9, pool="other"), ())
     (pool.directory / "wrong.lic").write_text(write_license_file(None, 40, [foreign]))
     refused = pool.licraft("license", "install", "wrong.lic", "--yes")
     assert (refused.returncode, "--force" in refused.stderr) == (4, True)
@@ -121,7 +121,9 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
     assert (
         "number 1 are installed again, as number 41" in pool.licraft("license", "rollback").stdout
     )
-    added = [make_code(pool.key, feature=name, count=1, id=f"{name}-1") for name in ("cam", "sim")]
+    added = [
+        make_code(pool.vendor, feature=name, count=1, id=f"{name}-1") for name in ("cam", "sim")
+    ]
     pool.licraft("license", "add-code", " ".join(added))
     (pool.directory / "next.lic").write_text(
         pool.license_text({"cad": 9, "cam": 9, "sim": 9}, sequence=2)
@@ -139,7 +141,7 @@ def test_commands_name_the_checkouts_that_they_would_end_and_ask(make_pool, monk
     policy = "number: 1\nrules:\n- {max_time: cad, time: 1s, warn: 0s}\n"
     (pool.directory / "policy.yaml").write_text(policy)
     with Client(pool.urls["alpha"], token=pool.admin, user="ann", host="ws1") as client:
-        client.add_code(make_code(pool.key, feature="cad", named_users=2))
+        client.add_code(make_code(pool.vendor, feature="cad", named_users=2))
         client.add_site("lyon")
         seat = client.checkout("cad")
         offline = client.take_offline("sim")

@@ -3,12 +3,14 @@
 import asyncio
 
 import pytest
+from support.virtual.scenario_helpers import fate_of
 
 from licraft.core import state_version
+from licraft.core.log.commands import KeepBooking
 from licraft.schema.bookings import BookingChange, BookingEnd, BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.server.seats import transfer
-from licraft.testing import InProcessPool
+from licraft.testing import InProcessPool, late
 from licraft.util.clock import format_timestamp
 
 HOUR_S = 3600.0
@@ -362,6 +364,20 @@ async def test_nothing_is_booked_before_all_servers_are_upgraded(pool, monkeypat
         assert (status, refused.code) == (503, "no_quorum")
         assert "every server of the pool is upgraded" in refused.detail
         assert await unbooked_checkout_status(pool, pool.leader, 2) == 201, "the seats are free"
+
+
+async def test_a_booking_that_may_still_commit_is_not_reported_as_failed(pool):
+    async with pool:
+        await pool.install({"cad": 9})
+        pool.log.fate = fate_of(KeepBooking, late(6.0))
+        assert (await book(pool, "alpha", {"cad": 2}))[1].code == "outcome_unknown"
+        await pool.advance(10.0)
+        assert pool_held_count(pool) == 2
+        pool.log.isolate("gamma")
+        bookings = pool.server("gamma").clients.bookings
+        assert (await bookings.end("4711")).code == "outcome_unknown"
+        retry = await bookings.end("4711")
+        assert (retry.code, "may still take effect" in retry.detail) == ("no_quorum", True)
 
 
 async def test_events_report_the_checkouts_of_job_steps(pool):

@@ -221,6 +221,16 @@ async def test_policy_limits_offline_checkouts_by_user_duration_and_count(pool):
         assert await checkout(pool, pool.running[2], count=7), "the refused seat is free again"
 
 
+async def test_an_undecided_checkout_says_so_and_its_retry_fails_over(pool):
+    async with pool:
+        await pool.install({"cad": 9})
+        pool.log.isolate("gamma")
+        for code in ("outcome_unknown", "no_quorum"):
+            _, error = await checkout_offline(pool, "gamma", id="one")
+            assert (error.code, "may still take effect" in error.detail) == (code, True)
+        assert (await checkout_offline(pool, "alpha", id="one"))[0] == 201
+
+
 async def test_a_return_that_may_still_commit_is_not_reported_as_failed(pool):
     """After `no_quorum`, the machine would go on using a seat that the pool then frees."""
     async with pool:

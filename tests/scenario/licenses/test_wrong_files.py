@@ -183,7 +183,7 @@ async def test_an_administrators_distribution_survives_added_codes_and_wrong_fil
 
 
 async def test_a_replacement_server_gets_the_settings_of_its_name():
-    async with a_pool(3, ttl_s=12.0) as pool:
+    async with a_pool(3, raft=True, lease_s=1.0, ttl_s=4.0) as pool:
         await pool.install({"cad": 10})
         state = pool.server("alpha").state
         old = state.servers["gamma"]
@@ -191,10 +191,10 @@ async def test_a_replacement_server_gets_the_settings_of_its_name():
         await admin(pool).set_borrowing_limits("cad", BorrowingRequest(server="gamma", floor=3))
         pool.crash("gamma")
         await admin(pool).remove_server("gamma")
-        await pool.advance(30.0)
+        await pool.until(lambda: "gamma" not in pool.server("alpha").state.servers)
         pool.forget("gamma")
         await admin(pool).add_server(ServerRequest("gamma", old.api, old.peer))
         pool.join("gamma", 2)
-        await pool.advance(20.0)
+        await pool.advance(10.0)
         gamma = pool.server("alpha").admin.views.get_feature("cad").servers["gamma"]
         assert (gamma.target, gamma.allocated, gamma.floor) == (8, 8, 3)

@@ -79,7 +79,7 @@ class Company:
     async def install_license(self, server: LicenseServer) -> object:
         """Install the vendor's next license."""
         text = self.vendor.issue(server.state.pool_key)
-        return await server.admin.change_handlers.install_license(text, alone=True)
+        return await server.admin.change_handlers.install_license(text, alone=True, force=True)
 
     async def install_policy(self, server: LicenseServer, *, has_limits: bool = True) -> object:
         """Install a new policy."""

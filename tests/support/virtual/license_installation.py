@@ -18,7 +18,8 @@ def file_of(pool, *codes):
 
 async def install(pool, *codes):
     await pool.until(pool.serving)
-    answer = await pool.server("alpha").admin.change_handlers.install_license(file_of(pool, *codes))
+    text = file_of(pool, *codes)
+    answer = await pool.server("alpha").admin.change_handlers.install_license(text, force=True)
     assert isinstance(answer, Installed), answer
     await pool.advance(2.0)
 

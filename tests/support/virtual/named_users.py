@@ -20,7 +20,9 @@ def sign(pool, key=None, feature="cad", **fields):
 async def install(pool, *codes):
     pool.sequence += 1
     text = write_license_file(None, pool.sequence, codes)
-    answer = await pool.server(pool.leader).admin.change_handlers.install_license(text, alone=True)
+    answer = await pool.server(pool.leader).admin.change_handlers.install_license(
+        text, alone=True, force=True
+    )
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 

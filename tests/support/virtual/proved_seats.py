@@ -48,7 +48,7 @@ class Site:
         pool.sequence += 1
         text = write_license_file(None, pool.sequence, [read_code(code, keys) for code in codes])
         answer = await pool.server(pool.leader).admin.change_handlers.install_license(
-            text, alone=True
+            text, alone=True, force=True
         )
         assert not isinstance(answer, Problem), answer
         await pool.advance(settle_s)

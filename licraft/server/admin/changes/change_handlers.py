@@ -183,7 +183,7 @@ class AdminChangeHandlers:
             return self._license_error_response(error)
         state = self._context.state
         use = {self._context.name: self._grants.ledger.in_use}
-        found = await self._license_manager.preview(plan, use)
+        found = await self._license_manager.describe_plan(plan, use)
         list_holders = list_holders or partial(self._views.list_checkouts, user=None, server=None)
         ending = await describe_ending_checkouts(state, plan, list_holders)
         at_sites = await asyncio.to_thread(announce_license_change, state, plan.file)

@@ -69,7 +69,7 @@ class SettingsRestorer:
         for text, command in steps:
             outcome = await self._change_handlers.commit(command) if command else None
             if isinstance(outcome, Problem):
-                return outcome
+                return self._change_handlers.report_partial_change(outcome, done.changes)
             if outcome is None:
                 done.left_out.append(text)
             elif outcome.effect is CommandEffect.DONE:
@@ -93,6 +93,9 @@ class SettingsRestorer:
         current = extract_backup(replace(state, pool_held={}, bookings={}))
         products = {code.feature for code in state.license.codes if code.price}
         steps = list(_diff_pool_settings(current, saved, licensed | products))
+        for each in (current, saved):
+            for seats in each.table.features.values():
+                seats.keep_settings_of(each.servers)
         for name, seats in saved.table.features.items():
             is_uncounted = name in licensed and state.table.features[name].is_unlimited
             if name in licensed and not is_uncounted:
