@@ -138,7 +138,7 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
 def test_commands_name_the_checkouts_that_they_would_end_and_ask(make_pool, monkeypatch):
     pool = make_pool({"sim": 5}, servers=1)
     monkeypatch.setenv("LICRAFT_OFFLINE", str(pool.directory / "offline"))
-    policy = "number: 1\nrules:\n- {max_time: cad, time: 1s, warn: 0s}\n"
+    policy = "number: 1\nrules:\n- {max_time: cad, for: everyone, time: 1s}\n"
     (pool.directory / "policy.yaml").write_text(policy)
     with Client(pool.urls["alpha"], token=pool.admin, user="ann", host="ws1") as client:
         client.add_code(make_code(pool.vendor, feature="cad", named_users=2))
