@@ -181,9 +181,27 @@ CODES: dict[str, AlertType] = {
         description="`licraft check` cannot reach any server. Check that the servers are running, "
         "and that their URLs are correct.",
     ),
+    "no_granting_server": AlertType(
+        "servers",
+        "critical",
+        "licraft server list",
+        messages=("no server can grant seats",),
+        description="The pool has a quorum, but every server is drained, recovering, down or a "
+        "witness. Undrain or start a server. A recovering server resumes by itself.",
+    ),
+    "no_usable_seats": AlertType(
+        "licenses",
+        "critical",
+        "licraft features",
+        messages=("no seats can be granted",),
+        description="No feature has seats that a server could grant. The `causes` are "
+        "`unlicensed` (no valid license code), `retired`, `withheld` (after a restore), "
+        "`unallocated` (the seats are in the free pool, and no server may borrow) or "
+        "`not_leased` (a site without seats or contact). A full pool does not raise this alert.",
+    ),
     "restore_pending": AlertType(
         "licenses",
-        "info",
+        "critical",
         "licraft pool restore FILE",
         messages=("a backup is being restored",),
         description="A restore has started but not finished. If the command was interrupted, run "
@@ -702,6 +720,16 @@ CODES: dict[str, AlertType] = {
         "grants seats again when it reaches the parent, or a peer that knows the age.",
     ),
     # Advice
+    "two_servers": AlertType(
+        "servers",
+        "info",
+        "licraft server add NAME HOST:APIPORT:PEERPORT --witness",
+        advice=True,
+        messages=("a pool of two servers tolerates no failure",),
+        description="A quorum is more than half of the servers, so a pool of two stops when "
+        "either fails. Add a third server or a :ref:`witness <witness>`. Commands such as "
+        "`licraft status` show this advice; the pool sends no notification for it.",
+    ),
     "often_full": AlertType(
         "full",
         "info",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from licraft.alerts.alerts import deduplicate_alerts, make_alert, needs_attention
@@ -49,8 +51,8 @@ def is_electing_leader(pool: PoolView) -> bool:
 def collect_health_items(pool: PoolView) -> list[Concern]:
     """Return all alerts, planned maintenance and recommendations for a pool.
 
-    The list has the items that the responding server reports, plus one if the pool has no leader
-    and one for each server that is not up.
+    The list has the items that the responding server reports, plus one if the pool has no leader,
+    one for each server that is not up, and advice on the number of servers.
     """
     found = list(alerts_in_pool_view(pool))
     if is_electing_leader(pool):
@@ -64,7 +66,24 @@ def collect_health_items(pool: PoolView) -> list[Concern]:
         if server.state != "up" and server.name not in covered:
             code = _STATE_CODES.get(server.state, "server_unhealthy")
             found.append(make_alert(code, f"server {server.name} is {server.state}", server.name))
+    found += advise_on_pool_size([server.witness for server in list_voting_servers(pool)])
     return deduplicate_alerts(found)
+
+
+def advise_on_pool_size(is_witness: Sequence[bool]) -> list[Concern]:
+    """Return advice if a pool has two servers. `is_witness` has an entry for each server."""
+    if len(is_witness) != 2:
+        return []
+    # With a second witness, the pool would still depend on the only server that holds seats.
+    remedy = "that holds seats" if any(is_witness) else "or a witness"
+    text = (
+        "a pool of two servers tolerates no failure, because its quorum needs both: "
+        f"add a third server {remedy}"
+    )
+    advice = make_alert("two_servers", text)
+    return [
+        replace(advice, fix=advice.fix.removesuffix(" --witness")) if any(is_witness) else advice
+    ]
 
 
 def collect_alerts(pool: PoolView) -> list[Concern]:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from licraft.alerts.pool_alerts import advise_on_pool_size
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.next_steps import (
     NextStep,
@@ -17,6 +18,7 @@ from licraft.cli.common.terminal.next_steps import (
     quote_path,
     steps_to_start_servers,
 )
+from licraft.cli.common.terminal.output import print_message
 from licraft.config.settings import MAX_SERVERS, validate_public_url
 from licraft.provisioning.pool_files import (
     PEER_PORT_OFFSET,
@@ -154,6 +156,8 @@ def init(
         click.echo(f"The load balancer needs {directory / 'ca.crt'} to verify the servers.")
     elif https:
         click.echo(f"All clients also need {directory / 'ca.crt'}: set LICRAFT_CA to its path.")
+    for advice in advise_on_pool_size([server.witness for server in servers]):
+        print_message(advice.text)
 
 
 def _mark_witnesses(

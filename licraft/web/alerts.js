@@ -39,8 +39,8 @@ function notificationsLink() {
   return canChange() && link("Test notifications", { page: "settings" });
 }
 
-function licenseAction({ code }) {
-  if (code === "restore_pending") return null;
+function licenseAction({ code, params }) {
+  if (code === "restore_pending" || (code === "no_usable_seats" && params.causes !== "unlicensed")) return null;
   if (canChange() && !pool.value.site) return html`<button onClick=${openLicenseDialog}>Install license</button>`;
   return link("Show features", { sort: "ends" });
 }

@@ -66,6 +66,8 @@ export function headline() {
 /** What the critical alerts mean for users, by code. */
 const CONSEQUENCES = {
   no_license: "All checkouts are denied.",
+  no_granting_server: "New checkouts are failing.",
+  no_usable_seats: "New checkouts are denied.",
   parent_not_reached: "No seats are granted until it answers.",
   parent_lease_expiry: "Checkouts are denied until it is renewed.",
   parent_refused: "This site runs on its own until its lease ends.",
@@ -151,5 +153,7 @@ export function statisticsLine() {
   if (!pool.value.leader) return `${up} of ${all} servers reachable. ${inUse}`;
   const first = up < all ? `${up} of ${all} servers are up` : `All ${all} servers are up`;
   const tolerance = failureTolerance(servers) > 0 ? `can tolerate ${formatCount(failureTolerance(servers), "failure")}` : "cannot tolerate a failure";
-  return `${staleSince.value ? "Last known state: " : ""}${first}, and the pool ${tolerance}. ${inUse}`;
+  const third = servers.some(({ witness }) => witness) ? "that holds seats" : "or a witness";
+  const advice = all === 2 ? ` It needs a third server ${third}.` : "";
+  return `${staleSince.value ? "Last known state: " : ""}${first}, and the pool ${tolerance}.${advice} ${inUse}`;
 }

@@ -73,6 +73,19 @@ def test_only_healthy_servers_count_toward_failure_tolerance(open_ui, pool):
     expect(page.get_by_text("are up, and the pool cannot tolerate a failure.")).to_be_visible()
 
 
+def test_a_drained_pool_of_two_is_not_healthy_and_needs_a_witness(open_ui, make_pool):
+    pair = make_pool({"cad": 4}, servers=2)
+    for name in pair.names:
+        assert pair.licraft("server", "drain", name, "--no-wait").returncode == 0
+
+    def respond(route):
+        route.fulfill(json=pair.get("alpha", "/v1/pool").body)
+
+    page = open_ui(before=lambda page: page.route("**/v1/pool", respond))
+    expect(headline(page)).to_contain_text("No server can grant seats.")
+    expect(page.get_by_text("It needs a third server or a witness.")).to_be_visible()
+
+
 def test_the_web_ui_polls_when_the_event_stream_limit_is_reached(open_ui):
     def reject_event_stream(page):
         page.route("**/v1/events*", lambda route: route.fulfill(status=429, json={}))

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import click
 from msgspec import structs
 
+from licraft.alerts.pool_alerts import advise_on_pool_size, list_voting_servers
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
@@ -159,6 +160,9 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
                 *_steps_after_add(directory, planned, list_command, [s.name for s in present]),
             ]
         )
+    others = [s.witness for s in seen.servers if s.name != name and s.state != "removing"]
+    for advice in advise_on_pool_size([*others, witness]):
+        print_message(advice.text)
 
 
 @server.command()
@@ -228,7 +232,10 @@ def remove(
             f"Remove {name} permanently? It cannot return with its current data."
         )
     with pool_options.create_client() as client:
+        remaining = [s.witness for s in list_voting_servers(client.pool()) if s.name != name]
         answer = client.remove_server(name)
+        for advice in advise_on_pool_size(remaining):
+            print_message(advice.text)
         if directory and (moved := archive_removed_server_files(directory, name)):
             print_message(f"moved {', '.join(moved)} to {directory / REMOVED_DIR}")
         state = answer.state

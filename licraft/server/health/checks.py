@@ -25,6 +25,7 @@ from licraft.server.health.gossip import HealthGossip, HealthReport
 from licraft.server.health.ldap_alerts import ldap_alerts
 from licraft.server.health.named_user_alerts import NamedUserAlerts
 from licraft.server.health.notifier import Notifier
+from licraft.server.health.outage_alerts import outage_alerts
 from licraft.server.health.server_alerts import ServerAlerts
 from licraft.server.health.site_alerts import ParentAlerts, site_alerts
 from licraft.server.license.expiry import format_truncated_list
@@ -61,6 +62,7 @@ class HealthChecks:
         leased_seats: LeasedSeats,
     ) -> None:
         self._context = context
+        self._lease = lease
         self._license_manager = license_manager
         self._audit_log = audit_log
         self._pool_time = pool_time
@@ -124,6 +126,8 @@ class HealthChecks:
             *self._old_ca_alerts(),
             *(alert for _, report in self.gossip.peer_reports() for alert in report.alerts or ()),
         ]
+        if self._lease.is_valid():  # Otherwise, this server's copy of the state may be stale.
+            found = [*outage_alerts(self._context.state, found), *found]
         return deduplicate_alerts(_merge_ca_alerts(found))
 
     def current_advice(self) -> list[Concern]:

@@ -98,7 +98,9 @@ async def test_a_server_that_is_being_removed_is_never_shown_as_down():
         while "gamma" in servers(pool):
             view, state = pool.server("alpha").admin.views.pool_status(), pool.server("alpha").state
             was_down = was_down or state.servers["gamma"].down_index > 0
-            assert [concern.text for concern in collect_health_items(view)] == [
+            *alerts, advice = collect_health_items(view)
+            assert advice.code == "two_servers"
+            assert [alert.text for alert in alerts] == [
                 "server gamma is being removed:"
                 " it will leave the pool once no client relies on its seats"
             ]

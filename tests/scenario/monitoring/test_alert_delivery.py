@@ -37,6 +37,7 @@ TESTED_ELSEWHERE = (
     *("no contact with the parent", "until its parent pool", "so checkouts are denied"),
     *("was written off", "the certificate authority in", "the file was modified"),
     *("cannot write the audit log", "cannot read the audit log", "no leader"),
+    *("no server can grant seats", "no seats can be granted", "a backup is being restored"),
 )
 """Alerts that other files test."""
 
