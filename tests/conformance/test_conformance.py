@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support.real.processes import untrusted_vendor_key
+from support.real.processes import SHORT_LEASE_S, untrusted_vendor_key
 
 from conformance import local_scenarios, scenarios
 from conformance.projects import (
@@ -39,7 +39,9 @@ def skip_unless_available(name):
 
 
 def run_scenarios(make_pool, programs, environ, *plays):
-    with closing(scenarios.ScenarioPool(make_pool(), programs, environ)) as stage:
+    with closing(
+        scenarios.ScenarioPool(make_pool(lease_s=SHORT_LEASE_S), programs, environ)
+    ) as stage:
         for scenario in (*plays, scenarios.all_servers_killed):
             scenario(stage)
             print(f"\n{scenario.__name__}: {', '.join(programs)}", end="")

@@ -9,7 +9,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
-from support.real.processes import wait_for
+from support.real.processes import SHORT_LEASE_S, wait_for
 
 from conformance.projects import ROOT, environment, key_line, missing_tools, new_project, shell
 from conformance.scenarios import PATIENCE_S, key_of
@@ -71,7 +71,7 @@ def csharp_fixture(place):
 @pytest.fixture(name="pool")
 def pool_fixture(make_pool):
     """One server with three seats of cad that it can prove."""
-    pool = make_pool(servers=1)
+    pool = make_pool(servers=1, lease_s=SHORT_LEASE_S)
     pool_key = json.loads(pool.licraft("pool", "request", "--json").stdout)["pool_key"]
     options = {"edition": "pro", "region": "eu"}
     code = make_code(pool.vendor, feature="cad", count=3, options=options, pool_key=pool_key)

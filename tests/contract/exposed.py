@@ -8,7 +8,6 @@ import pickle
 import socket
 import struct
 import threading
-import time
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -19,6 +18,7 @@ from typing import Any, Protocol
 from pysyncobj import SyncObj, SyncObjConf
 from stock_bench import StockMachine
 from support.network.loopback import free_ports
+from support.polling import wait_for
 from sync_bench import Recorder
 
 from licraft.provisioning.certificate_authority import create_ca, issue_certificate
@@ -48,13 +48,6 @@ class Exposed(Protocol):
     def member_count(self) -> int:
         """The number of voting members."""
         ...
-
-
-def wait_for(condition: Callable[[], object], timeout_s: float = 20.0):
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, "the condition did not come true in time"
-        time.sleep(0.005)
 
 
 # Stock PySyncObj.

@@ -14,10 +14,11 @@ from pathlib import Path
 import pysyncobj.tcp_connection
 import pysyncobj.transport
 import pytest
-from exposed import guarded_exposed, intruder, stock_exposed, stock_frame, wait_for
+from exposed import guarded_exposed, intruder, stock_exposed, stock_frame
 from pysyncobj.tcp_connection import CONNECTION_STATE
 from stock_bench import GUARDED, StockBench, bench_for, deliver_messages, submit
-from support.network.loopback import free_ports, until
+from support.network.loopback import free_ports
+from support.polling import until, wait_for
 from sync_bench import Bench
 
 from licraft.replication import peer_transport

@@ -10,16 +10,9 @@ import tracemalloc
 
 import pytest
 from executable_pickle import program, was_executed
-from exposed import (
-    Exposed,
-    StockExposed,
-    exposed_server,
-    intruder,
-    stock_frame,
-    stock_frame_of,
-    wait_for,
-)
+from exposed import Exposed, StockExposed, exposed_server, intruder, stock_frame, stock_frame_of
 from stock_bench import GUARDED, bench_for
+from support.polling import wait_for
 from sync_bench import ALPHA
 
 from licraft.errors import LicraftError

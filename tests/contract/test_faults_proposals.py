@@ -9,7 +9,8 @@ import pytest
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjConsumer, replicated
 from pysyncobj.node import Node
 from stock_bench import GUARDED, StockBench, StockMachine, bench_for, snapshot_chunks, submit
-from support.network.loopback import free_addresses, until
+from support.network.loopback import free_addresses
+from support.polling import until
 from sync_bench import ALPHA, GAMMA, Bench, Recorder, Wire, acknowledge
 
 from licraft.errors import NotExecuted, OutcomeUnknown

@@ -14,7 +14,7 @@ from importlib import util
 from pathlib import Path
 
 import pytest
-from support.real.processes import ServerPool
+from support.real.processes import SHORT_LEASE_S, ServerPool
 
 pytestmark = pytest.mark.gate
 
@@ -175,7 +175,7 @@ def test_a_program_holds_a_seat(make_pool, language, tmp_path):
 
 def test_a_program_keeps_its_seat_when_its_server_is_killed(make_pool, tmp_path):
     skip_unless_available("Java")
-    pool = make_pool({"cad": 1})
+    pool = make_pool({"cad": 1}, lease_s=SHORT_LEASE_S)
     environ = generate("Java", pool, tmp_path)
     shutil.copy(HERE / "Hold.java", tmp_path)
     command = LANGUAGES["Java"].run.replace("Seat", "Hold").rstrip()

@@ -11,7 +11,7 @@ from docs.page import Command, File, steps
 from docs.reader import fits
 
 from kubernetes.containers import ROOT
-from kubernetes.control_plane import wait_for
+from kubernetes.control_plane import wait_for_cluster
 from kubernetes.node import Node
 
 CHART = ROOT / "packaging/helm/licraft"
@@ -86,7 +86,7 @@ class Administrator:
             assert is_right or "licraft status" in command.text, f"line {command.line}: {printed}"
             return is_right
 
-        wait_for(prints_as_documented, f"the output in line {command.line}", 60)
+        wait_for_cluster(prints_as_documented, f"the output in line {command.line}", 60)
 
     def upgrade(self, options, **more):
         return self.run(f"helm upgrade licraft {CHART} --reset-then-reuse-values {options}", **more)
@@ -115,10 +115,10 @@ class Administrator:
                 "trouble"
             ]
 
-        wait_for(is_healthy, f"a healthy pool of {replicas}")
+        wait_for_cluster(is_healthy, f"a healthy pool of {replicas}")
 
     def wait_for_log(self, pod, text):
-        wait_for(lambda: text in self.node.log(pod), f"{text!r} in the log of {pod}")
+        wait_for_cluster(lambda: text in self.node.log(pod), f"{text!r} in the log of {pod}")
 
     def start_holders(self, on):
         """Start pods like the page's example application, until the server `on` has clients."""
@@ -144,6 +144,6 @@ class Administrator:
             assert {line for log in logs.values() for line in log.splitlines()} <= {"held"}
             return all(logs[name] != before[name] for name in logs)
 
-        wait_for(all_have_reported, "the holders")
+        wait_for_cluster(all_have_reported, "the holders")
         held = HOLDERS * len(self.holders)
-        wait_for(lambda: sum(self.seats_in_use().values()) == held, f"{held} seats in use")
+        wait_for_cluster(lambda: sum(self.seats_in_use().values()) == held, f"{held} seats in use")

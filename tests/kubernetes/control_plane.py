@@ -6,9 +6,10 @@ import secrets
 import ssl
 import subprocess
 import sys
-import time
 from contextlib import ExitStack, closing
 from http.client import HTTPException, HTTPSConnection
+
+from support.polling import wait_for
 
 from kubernetes.containers import DIE_WITH_PARENT, Network
 
@@ -28,13 +29,9 @@ _ADMISSION = {
 }
 
 
-def wait_for(condition, what, timeout_s=TIMEOUT_S):
-    """Wait until `condition` returns a true value, and return that value."""
-    deadline = time.monotonic() + timeout_s
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.2)  # Leave the processor to the cluster between polls.
-    return result
+def wait_for_cluster(condition, what, timeout_s=TIMEOUT_S):
+    """Poll slowly, to leave the processor to the cluster. Return the first true value."""
+    return wait_for(condition, timeout_s, what, poll_s=0.2)
 
 
 class ControlPlane(ExitStack):
@@ -70,7 +67,7 @@ class ControlPlane(ExitStack):
             "--admission-control-config-file=admission.json",
             "--enable-priority-and-fairness=false",
         )
-        wait_for(lambda: api_server.poll() or self._is_ready(), "kube-apiserver")
+        wait_for_cluster(lambda: api_server.poll() or self._is_ready(), "kube-apiserver")
         assert api_server.returncode is None, (self.directory / "kube-apiserver.log").read_text()
         self._start(
             "kube-controller-manager",

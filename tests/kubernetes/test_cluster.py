@@ -8,7 +8,7 @@ import pytest
 
 from kubernetes.administrator import CHART, administer
 from kubernetes.containers import ROOT
-from kubernetes.control_plane import ControlPlane, wait_for
+from kubernetes.control_plane import ControlPlane, wait_for_cluster
 from licraft.cli.kubernetes.desired import DesiredPool
 
 pytestmark = pytest.mark.gate
@@ -35,7 +35,9 @@ def test_pool_survives_its_documented_lifecycle_without_losing_a_seat(admin):
     admin.follow("licraft status")
     admin.wait_until_healthy(3)
     # The pods were founders together, so the seats are spread evenly.
-    wait_for(lambda: all(s["allocated"] >= 33 for s in admin.pool()["servers"]), "the seats")
+    wait_for_cluster(
+        lambda: all(s["allocated"] >= 33 for s in admin.pool()["servers"]), "the seats"
+    )
     instances, first_pods = admin.pool()["instances"], admin.server_pods()
     secrets = [node.secret(name) for name in ("licraft-credentials", "licraft-peer-tls")]
     admin.follow("kubectl wait")
@@ -43,7 +45,7 @@ def test_pool_survives_its_documented_lifecycle_without_losing_a_seat(admin):
 
     # A new license reaches the running pods.
     admin.follow("helm upgrade")
-    wait_for(lambda: admin.pool()["license"]["sequence"] == 2, "the new license")
+    wait_for_cluster(lambda: admin.pool()["license"]["sequence"] == 2, "the new license")
     assert admin.server_pods() == first_pods
 
     # A new setting restarts every pod.
@@ -75,7 +77,9 @@ def test_pool_survives_its_documented_lifecycle_without_losing_a_seat(admin):
     # Both the founders and the new member know which pool their data belongs to.
     for pod in ("licraft-0", "licraft-1"):
         read = f"kubectl exec {pod} -- cat /var/lib/licraft/data/pool-instance || true"
-        wait_for(lambda read=read: admin.run(read) == instances[-1]["id"], f"the ID on {pod}")
+        wait_for_cluster(
+            lambda read=read: admin.run(read) == instances[-1]["id"], f"the ID on {pod}"
+        )
 
     admin.follow("kubectl create secret")
 
@@ -160,7 +164,9 @@ def test_later_revisions_neither_renew_the_bootstrap_permission_nor_revert_secre
 
     installed = read_bootstrap()
     assert installed.is_allowed(datetime.now(UTC), 0)
-    wait_for(lambda: (datetime.now(UTC) - installed.allowed_at).total_seconds() > 1, "a new time")
+    wait_for_cluster(
+        lambda: (datetime.now(UTC) - installed.allowed_at).total_seconds() > 1, "a new time"
+    )
     rotated = {"credentials": "client.token", "peer-tls": "ca.crt"}
     for secret, key in rotated.items():
         path = f"/api/v1/namespaces/validation/secrets/guarded-licraft-{secret}"
@@ -184,5 +190,5 @@ def test_installed_release_rejects_a_new_pool_name_and_a_bare_scale_down(
     assert "immutable" not in control_plane.run(f"{kubectl} get secrets -l {GUARDED} -o yaml")
     assert "set pool=guarded" in helm("upgrade guarded", "--set pool=other", status=1)
     scale = f"{kubectl} scale statefulset/guarded-licraft --dry-run=server --replicas"
-    wait_for(lambda: "helm upgrade" in control_plane.run(f"{scale}=2 || true"), "the guard")
+    wait_for_cluster(lambda: "helm upgrade" in control_plane.run(f"{scale}=2 || true"), "the guard")
     control_plane.run(f"{scale}=0 && {scale}=3")

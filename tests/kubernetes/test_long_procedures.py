@@ -3,7 +3,7 @@
 import pytest
 
 from kubernetes.administrator import CHART, administer
-from kubernetes.control_plane import ControlPlane, wait_for
+from kubernetes.control_plane import ControlPlane, wait_for_cluster
 
 pytestmark = pytest.mark.soak
 
@@ -37,7 +37,7 @@ def test_pool_that_lost_most_volumes_is_restored_from_the_survivor(admin):
     admin.wait_for_log("licraft-0", "a new pool needs your permission")
     waiting = admin.server_pods()
     admin.follow("bootstrap.allowedAt")
-    wait_for(lambda: admin.pool().get("instances"), "the new pool")
+    wait_for_cluster(lambda: admin.pool().get("instances"), "the new pool")
     assert admin.pool()["instances"][-1] not in instances
     assert waiting.items() <= admin.server_pods().items()
     assert not admin.page

@@ -36,9 +36,9 @@ def pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerPool]:
         servers.install({"cad": 12, "sim": 30, "x%2Fy ?&#": 5})
         for at, (user, count) in enumerate([("ann", 5), ("bob", 4), (XSS_NAME, 3)]):
             client = {"user": user, "host": f"ws{at}", "app": "cad.exe", "pid": at + 1}
-            assert servers.checkout("beta", "cad", count, client=client).status == 201
+            servers.grant("beta", "cad", count, client=client)
         client = {"user": "eve", "host": "lap7"}
-        assert servers.checkout("gamma", "sim", 2, client=client).status == 201
+        servers.grant("gamma", "sim", 2, client=client)
         assert servers.checkout("alpha", "cad", 2, client=client).status == 409
         # A page sorts the features when it opens, so every server must know that cad is full.
         servers.wait_everywhere(

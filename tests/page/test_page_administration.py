@@ -152,7 +152,7 @@ def test_the_shortfall_comes_from_the_queue_during_an_upgrade(open_ui, pool):
 
 
 def test_clients_keep_their_seats_across_a_restart_and_a_shutdown(open_ui, pool):
-    seat = pool.checkout("gamma", "sim", client={"user": "kept"})
+    seat = pool.grant("gamma", "sim", client={"user": "kept"})
     start = pool.incarnation("gamma", "alpha")
     page = open_ui("#/servers?of=gamma")
     click_buttons(page, "Restart", "Restart")

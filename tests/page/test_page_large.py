@@ -35,7 +35,7 @@ def pool(tmp_path_factory):
         for at, feature in enumerate(FEATURES[:FULL] + ["cad"] * HOLDERS):
             host = "node" if feature == "cad" else "ws"
             client = {"user": f"user{at:05}", "host": f"{host}{at}"}
-            assert servers.checkout("alpha", feature, wait=10, client=client).status == 201
+            servers.grant("alpha", feature, wait=10, client=client)
         wait_for(lambda: servers.get("alpha", "/v1/history")["features"], 90, "a minute has passed")
         yield servers
     finally:

@@ -25,7 +25,7 @@ def pool(tmp_path_factory):
         pool.wait_ready()
         code = make_code(pool.vendor, feature="cad", named_users=2)
         assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
-        assert pool.checkout("alpha", "cad", 3, client={"user": ODD_NAME}).status == 201
+        pool.grant("alpha", "cad", 3, client={"user": ODD_NAME})
         yield pool
     finally:
         pool.close()

@@ -100,7 +100,7 @@ def test_the_parent_adds_a_site_limits_it_and_manages_its_holders(open_ui, pool,
     (cad,) = pool.get("alpha", "/v1/sites/oslo")["features"]
     assert (cad["cap"], cad["lease"]) == (2, 36 * 3600)
 
-    assert site.checkout("alpha", wait=30, client={"user": "ann", "host": XSS_NAME}).status == 201
+    site.grant("alpha", wait=30, client={"user": "ann", "host": XSS_NAME})
     page.get_by_label(SEARCH_LABEL).fill("ann")
     expect(page.get_by_label("Matching checkouts")).to_contain_text("ann at oslo")
     click_buttons(page, "Revoke the checkout of ann", "Revoke")

@@ -237,7 +237,7 @@ def test_2000_features_with_long_names_and_gaps_in_the_log_print_on_one_page(ope
     pool = start_server_with_usage(tmp_path / "pool", lines, SEATS | many)
     try:
         for feature in list(many)[:4]:
-            assert pool.checkout("alpha", feature, wait=30).status == 201
+            pool.grant("alpha", feature, wait=30)
         page = open_ui("#/use?span=12m", at=pool)
         expect_headline(
             page,
@@ -266,7 +266,7 @@ def test_the_forecast_lists_licenses_that_expire_within_a_year(open_ui, tmp_path
         for feature, last in ends.items():
             code = make_code(pool.vendor, feature=feature, count=2, expires=last)
             assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
-        assert pool.checkout("alpha", "paint", wait=30).status == 201
+        pool.grant("alpha", "paint", wait=30)
         message = f"Due for renewal: paint ({ends['paint']:%-d %b}"
         outlook = open_ui("#/use?span=12m", at=pool).locator(".use-say")
         expect(outlook).to_contain_text(message, timeout=REPORT_TIMEOUT_MS)

@@ -262,7 +262,7 @@ def test_the_print_layout_has_bars_and_no_buttons(open_ui):
 def test_all_seats_of_a_host_are_revoked_in_one_step(open_ui, pool):
     for at, host in enumerate(["ws5", "ws5", "ws5", "ws55"]):
         client = {"user": f"max{at}", "host": host}
-        assert pool.checkout(pool.names[at % 3], "sim", client=client).status == 201
+        pool.grant(pool.names[at % 3], "sim", client=client)
     page = open_ui()
     search_for(page, "ws5")
     click_buttons(page, "Revoke all seats of ws5", "Revoke 3 seats")
@@ -344,7 +344,7 @@ def test_a_row_shows_the_expiry_hour_west_of_utc_and_its_name_is_selectable(open
 
 
 def test_the_audit_log_describes_each_change(open_ui, pool):
-    seat = pool.checkout("alpha", "sim", client={"user": "ivan", "host": "ws9"})
+    seat = pool.grant("alpha", "sim", client={"user": "ivan", "host": "ws9"})
     taken = {"feature": "sim", "id": "lap3", "machine": ["id.3"]}
     assert pool.ask("alpha", "POST", "/v1/offline", taken).status == 201
     install_policy(pool, "- deny: sim\n  for: carl\n")

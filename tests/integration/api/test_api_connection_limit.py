@@ -14,9 +14,9 @@ from integration.helpers.api_fakes import (
     checkout,
     request,
     serving,
-    until,
 )
-from support.real.processes import MakePool, wait_for
+from support.polling import until
+from support.real.processes import SHORT_LEASE_S, MakePool, wait_for
 
 from licraft.api.protocol import ConnectionLimits
 from licraft.client import Client
@@ -141,7 +141,7 @@ def with_600_files(config: Path) -> list[str]:
 
 @pytest.mark.gate
 def test_more_clients_than_open_files_cost_no_seat_and_leave_files_spare(make_pool: MakePool):
-    pool = make_pool({"cad": 1}, servers=1)
+    pool = make_pool({"cad": 1}, servers=1, lease_s=SHORT_LEASE_S)
     (name,) = pool.names
     pool.kill(name)
     pool.start(name, run=with_600_files)

@@ -13,8 +13,8 @@ from integration.helpers.api_fakes import (
     request,
     run,
     serving,
-    until,
 )
+from support.polling import until
 
 from licraft.api.protocol import HttpServerConnection
 from licraft.api.routes import CLIENT_ROUTES

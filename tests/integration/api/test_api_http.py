@@ -14,8 +14,8 @@ from integration.helpers.api_fakes import (
     request,
     run,
     serving,
-    until,
 )
+from support.polling import until
 
 from licraft.api.protocol import ConnectionLimits
 from licraft.schema.features import FeatureList

@@ -16,8 +16,8 @@ from integration.helpers.api_fakes import (
     request,
     run,
     serving,
-    until,
 )
+from support.polling import until
 
 from licraft.api.protocol import ConnectionLimits
 from licraft.schema.fields import MAX_BODY_BYTES, MAX_LICENSE_BYTES

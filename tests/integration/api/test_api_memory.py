@@ -13,8 +13,8 @@ from integration.helpers.api_fakes import (
     checkout,
     request,
     serving,
-    until,
 )
+from support.polling import until
 
 from licraft.api.concurrency_limit import MAX_CONCURRENT
 from licraft.api.protocol import ConnectionLimits

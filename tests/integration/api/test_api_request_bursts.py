@@ -5,7 +5,8 @@ import itertools
 import socket
 
 import pytest
-from integration.helpers.api_fakes import FakeLicenseServer, checkout, run, serving, until
+from integration.helpers.api_fakes import FakeLicenseServer, checkout, run, serving
+from support.polling import until
 
 pytestmark = pytest.mark.real_time
 

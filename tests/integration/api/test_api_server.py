@@ -18,8 +18,8 @@ from integration.helpers.api_fakes import (
     checkout,
     request,
     serving,
-    until,
 )
+from support.polling import until
 
 from licraft.api.protocol import ConnectionLimits
 from licraft.api.server import ApiServer

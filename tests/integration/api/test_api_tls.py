@@ -17,8 +17,8 @@ from integration.helpers.api_fakes import (
     checkout,
     request,
     serving,
-    until,
 )
+from support.polling import until
 
 from licraft.api.http.request import RequestParser
 from licraft.api.http.tls import TlsTransport

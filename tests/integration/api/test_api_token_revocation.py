@@ -11,8 +11,8 @@ from integration.helpers.api_fakes import (
     RawConnection,
     request,
     serving,
-    until,
 )
+from support.polling import until
 
 from licraft.api.access import SharedTokens
 

@@ -8,7 +8,7 @@ import pytest
 from integration.helpers.api_fakes import FakeLicenseServer, serving
 from support.network.company_ca import CompanyCa
 from support.network.tls_sessions import connect, resumes
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.client._tls_sessions import TICKET_LIFETIME_S
@@ -38,7 +38,7 @@ async def test_a_server_resumes_its_own_sessions_until_it_reloads_its_certificat
 
 
 def test_a_client_fails_over_with_a_full_handshake(tmp_path):
-    with closing(ServerPool(tmp_path / "pool", ttl_s=15.0)) as pool:
+    with closing(ServerPool(tmp_path / "pool", ttl_s=15.0, lease_s=SHORT_LEASE_S)) as pool:
         trust = pool.enable_https()
         pool.start()
         pool.wait_ready()

@@ -4,6 +4,7 @@ import json
 import shutil
 
 import pytest
+from support.real.processes import SHORT_LEASE_S
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -44,7 +45,7 @@ def test_a_machine_has_seats_of_two_pools(make_pool, run):
 
 
 def test_restoring_a_backup_does_not_revive_a_checked_in_seat(make_pool, run, tmp_path):
-    pool = make_pool({"cad": 1}, servers=1)
+    pool = make_pool({"cad": 1}, servers=1, lease_s=SHORT_LEASE_S)
     here, backup = tmp_path / "here", tmp_path / "backup"
 
     def restore():

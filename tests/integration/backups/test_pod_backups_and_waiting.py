@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.cli.kubernetes import pods
 from licraft.cli.kubernetes.startup import PodStartup
@@ -46,7 +46,7 @@ def write_pod_directory(pool, run, monkeypatch):
 def test_a_pods_backup_has_the_secrets_or_says_that_it_is_incomplete(
     make_pool, tmp_path, monkeypatch
 ):
-    pool, run = make_pool({"cad": 5}, servers=2), tmp_path / "run"
+    pool, run = make_pool({"cad": 5}, servers=2, lease_s=SHORT_LEASE_S), tmp_path / "run"
     write_pod_directory(pool, run, monkeypatch)
     done = pool.licraft("pool", "save", "acme.tgz", "--dir", str(run))
     assert (done.returncode, done.stderr, "contains its keys" in done.stdout) == (0, "", True)

@@ -52,8 +52,7 @@ def wait_until_whole(pool: ServerPool, gamma_generation: int):
     pool.wait_everywhere(is_whole, 60, "the pool is whole")
     servers = {server["name"]: server for server in pool.get("alpha", "/v1/pool")["servers"]}
     assert servers["gamma"].get("generation", 1) == gamma_generation
-    seats = pool.checkout("beta", count=6, wait=30)
-    assert seats.status == 201, seats
+    seats = pool.grant("beta", count=6, wait=30)
     pool.checkin("beta", seats["token"])
 
 

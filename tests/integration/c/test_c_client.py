@@ -35,7 +35,7 @@ from integration.helpers.c_programs import (
 from integration.helpers.c_programs import begin_fixture as begin_fixture
 from integration.helpers.c_programs import commands_fixture as commands_fixture
 from integration.helpers.c_programs import reader_fixture as reader_fixture
-from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply, eventually
+from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -47,7 +47,9 @@ from integration.helpers.client_responses import (
 from integration.helpers.client_responses import authority as authority
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from support.network.company_ca import CompanyCa
+from support.polling import wait_for
 from support.real.bound_licenses import bound_code, install, license_request
+from support.real.processes import SHORT_LEASE_S
 
 from licraft.licensing.keys import generate, public_text
 from licraft.provisioning.certificate_authority import create_ca, issue_certificate
@@ -76,7 +78,7 @@ def test_seat_is_checked_out_renewed_and_checked_in(pool, begin):
     (request,) = pool.members[0].calls(GRANT)
     assert (request["feature"], request["count"], request["client"]["user"]) == ("cad", 2, "ann")
     assert "Bearer secret" in request["_head"]
-    eventually(lambda: len(pool.members[0].calls(BEAT)) > 3)
+    wait_for(lambda: len(pool.members[0].calls(BEAT)) > 3)
     assert program.do("valid 0").startswith("valid 1 1.")
     assert program.do("checkin 0") == "checkin 0"
     assert pool.members[0].granted == {}
@@ -96,7 +98,7 @@ def test_another_server_grants_when_the_first_one_hangs(pool, patient, wait_s):
     """With a long wait, only the unanswered health check can make the client move on."""
     pool.members[0].always |= {GRANT: Hang(), "/healthz": Hang()}
     assert patient.do(f"checkout 0 cad 1 {wait_s}") == "checkout 0"
-    eventually(lambda: pool.members[0].calls("/healthz"))
+    wait_for(lambda: pool.members[0].calls("/healthz"))
     assert len(pool.members[1].granted) == 1
 
 
@@ -143,7 +145,7 @@ def test_closing_the_client_ends_a_wait_in_another_thread(pool, patient):
     for server in pool.members:
         server.always[GRANT] = Hang()
     patient.tell("wait")
-    eventually(lambda: pool.members[0].calls(GRANT))
+    wait_for(lambda: pool.members[0].calls(GRANT))
     assert patient.do("close") == f"waited {UNAVAILABLE} the client is being closed"
 
 
@@ -162,7 +164,7 @@ def test_orphaned_grant_is_checked_in(pool, begin):
     program = begin()
     assert program.do("checkout 0 cad") == "checkout 0"
     assert len(pool.members[1].granted) == 1
-    eventually(lambda: pool.members[0].calls(CHECKIN) and not pool.members[0].granted)
+    wait_for(lambda: pool.members[0].calls(CHECKIN) and not pool.members[0].granted)
 
 
 def test_failover_to_a_discovered_server_when_the_configured_one_is_down(pool, begin):
@@ -174,7 +176,7 @@ def test_failover_to_a_discovered_server_when_the_configured_one_is_down(pool, b
     program = begin(pool.urls[:1])
     assert program.do("checkout 0 cad") == "checkout 0"
     pool.members[0].stop()
-    eventually(lambda: len(pool.members[1].calls(BEAT)) > 3)
+    wait_for(lambda: len(pool.members[1].calls(BEAT)) > 3)
     asked, confirmed, renewed, *_ = pool.members[1].calls(BEAT)
     (id,) = confirmed["confirm"]
     assert (asked["confirm"], confirmed["confirm"][id]) == ({}, -17)  # Negative in a recovery.
@@ -192,7 +194,7 @@ def test_failover_passes_over_a_server_that_accepts_no_connection(pool, begin):
     assert program.do("checkout 0 cad") == "checkout 0"
     beta.vanish()
     alpha.stop()
-    eventually(lambda: len(gamma.calls(BEAT)) > 1)
+    wait_for(lambda: len(gamma.calls(BEAT)) > 1)
     assert gamma.calls(BEAT)[1]["tokens"][0].endswith("|gamma|2")
 
 
@@ -218,7 +220,7 @@ def test_failover_waits_for_a_slow_handshake_in_the_second_half_of_the_ttl(comma
         time.sleep(pool.ttl / 2)  # The client's clock cannot be advanced.
         context.sni_callback = delay_handshake
         alpha.stop()
-        eventually(lambda: beta.calls(BEAT))
+        wait_for(lambda: beta.calls(BEAT))
         assert len(handshakes) == 1
 
 
@@ -293,7 +295,7 @@ def test_process_suspended_past_the_ttl_loses_its_seat(pool, begin):
     time.sleep(pool.ttl + 0.1)  # The seat expires while the process is stopped.
     program.process.send_signal(signal.SIGCONT)
     assert program.do("valid 0").startswith("valid 0")
-    eventually(lambda: pool.members[0].calls(CHECKIN))
+    wait_for(lambda: pool.members[0].calls(CHECKIN))
 
 
 def test_manual_mode_sends_heartbeats_only_on_request(pool, begin):
@@ -358,7 +360,7 @@ def test_libcurl_gets_the_right_trust_options(pool, authority, tmp_path):
 @pytest.mark.parametrize("library", ["openssl", "sodium"])
 def test_server_must_prove_its_license(make_pool, library, tmp_path):
     commands = build(tmp_path, "tests/commands.c", *MEMORY, proofs=library)
-    pool = make_pool(servers=1)
+    pool = make_pool(servers=1, lease_s=SHORT_LEASE_S)
     (name,) = pool.names
     bound = bound_code(pool, license_request(pool, name)["pool_key"])
     install(pool, bound, bound_code(pool, None, "cam"), sequence=1, at=name)
@@ -369,8 +371,8 @@ def test_server_must_prove_its_license(make_pool, library, tmp_path):
     assert program.do("checkout 0 cad 2") == "checkout 0"
     assert program.do("checkout 1 cam").startswith(f"checkout {NOT_PROVED} no server proved")
     assert program.do("fill") == "filled 1", "it uses all descriptors"
-    time.sleep(pool.ttl_s / 3 + 0.2)  # The heartbeat response needs a proof too.
-    assert float(program.do("valid 0").split()[2]) > pool.ttl_s * 2 / 3
+    time.sleep(pool.ttl_s / 3)  # Only a heartbeat, which needs a proof too, now restores the time.
+    wait_for(lambda: float(program.do("valid 0").split()[2]) > pool.ttl_s * 2 / 3)
     program.close()
     deceived = CProgram(commands, list(pool.urls.values()), pool.client, key=others)
     assert deceived.do("checkout 0 cad").startswith(f"checkout {NOT_PROVED}")
@@ -486,7 +488,7 @@ def test_c_client_compiles_for_windows(commands, tmp_path):
 @pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
 def test_no_seat_is_lost_or_overgranted_while_servers_are_killed(make_pool, tmp_path, sanitizers):
     """More threads than seats compete while the servers are killed one after another."""
-    pool = make_pool({"cad": 12}, ttl_s=6.0)
+    pool = make_pool({"cad": 12}, ttl_s=6.0, lease_s=SHORT_LEASE_S)
     crowd = build(tmp_path, "tests/crowd.c", *sanitizers)
     known = {"LICRAFT_SERVERS": ",".join(pool.urls.values()), "LICRAFT_TOKEN": pool.client}
     program = subprocess.Popen(
@@ -506,7 +508,7 @@ def test_no_seat_is_lost_or_overgranted_while_servers_are_killed(make_pool, tmp_
     said, found = program.communicate()
     assert (program.returncode, found) == (0, ""), found[-6000:]
     assert re.fullmatch(r"\d{2,} taken, 12 at most, 0 lost, 0 failed\n", said), said
-    eventually(lambda: pool.feature(pool.leader())["in_use"] == 0)
+    wait_for(lambda: pool.feature(pool.leader())["in_use"] == 0)
 
 
 @pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
@@ -525,4 +527,4 @@ def test_no_seat_is_overgranted_when_requests_are_cancelled_at_random(
     said, found = program.communicate()
     assert (program.returncode, found) == (0, ""), found[-6000:]
     assert re.fullmatch(r"\d{2,} granted, 5 at most\n", said), said
-    eventually(lambda: pool.feature(pool.leader())["in_use"] == 0, 30)
+    wait_for(lambda: pool.feature(pool.leader())["in_use"] == 0, 30)

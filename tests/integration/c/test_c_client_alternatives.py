@@ -12,7 +12,7 @@ from integration.helpers.c_event_driver import (
     UNAVAILABLE,
 )
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
-from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply, eventually
+from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -21,6 +21,7 @@ from integration.helpers.client_responses import (
     problem,
     unknown_field,
 )
+from support.polling import wait_for
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import public_text
@@ -92,7 +93,7 @@ def test_a_feature_that_was_not_requested_is_checked_in(server, program):
     server.always[GRANT] = granting(server, "other")
     refused = program.take_any("pro", "lite")
     assert (refused.code, "do not match the request" in refused.text) == (UNAVAILABLE, True)
-    eventually(lambda: server.calls(CHECKIN))
+    wait_for(lambda: server.calls(CHECKIN))
 
 
 def test_the_proof_must_be_for_the_granted_feature(claims):
@@ -125,7 +126,7 @@ def test_a_reacquired_seat_keeps_its_feature_and_takes_the_new_price(server, cla
     program = claims([server.url], grace="60")
     assert program.take_any("pro", "lite").held
     server.always[BEAT], server.pool.ttl = problem(503, "no_quorum"), 60.0
-    eventually(lambda: program.held().held and program.paid() == ("units", 7))
+    wait_for(lambda: program.held().held and program.paid() == ("units", 7))
     again = server.calls(GRANT)[-1]
     assert (again["feature"], "instead_of" in again) == ("lite", True)
     assert "alternatives" not in again

@@ -13,9 +13,10 @@ from integration.helpers.c_programs import CAPTURE_TEXT, MEMORY, SOURCES, CProgr
 from integration.helpers.c_programs import begin_fixture as begin_fixture
 from integration.helpers.c_programs import commands_fixture as commands_fixture
 from integration.helpers.c_programs import reader_fixture as reader_fixture
-from integration.helpers.client_fakes import Body, FakePool, Hang, Reply, eventually
+from integration.helpers.client_fakes import Body, FakePool, Hang, Reply
 from integration.helpers.client_responses import BEAT, CHECKIN, GRANT
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 pytestmark = pytest.mark.gate
 
@@ -43,11 +44,11 @@ def test_blocking_callback_does_not_delay_heartbeats(pool, begin):
     program = begin(lost="block")
     assert program.do("checkout 0 cad") == program.do("checkout 1 sim") == "checkout 0"
     revoke_features(pool, "cad")
-    eventually(lambda: program.do("valid 0").startswith("valid 0"))
+    wait_for(lambda: program.do("valid 0").startswith("valid 0"))
     time.sleep(pool.ttl + 0.1)  # The callback blocks for longer than the ttl.
     assert program.do("valid 1").startswith("valid 1")
     revoke_features(pool, "cad", "sim")
-    eventually(lambda: program.do("valid 1") and len(program.lost) > 2)
+    wait_for(lambda: program.do("valid 1") and len(program.lost) > 2)
     assert program.lost == [
         f"lost: {REVOKED_MESSAGE.format('cad')}",
         "lost: goes on",
@@ -60,7 +61,7 @@ def test_client_closes_even_if_a_callback_hangs(pool, begin):
     program = begin(lost="hang")
     assert program.do("checkout 0 cad") == program.do("checkout 1 sim") == "checkout 0"
     revoke_features(pool, "cad")
-    eventually(lambda: program.do("valid 1") and program.lost)
+    wait_for(lambda: program.do("valid 1") and program.lost)
     assert program.do("close") == "closed"
     assert pool.members[0].granted == {}, "its seats are checked in"
 
@@ -73,9 +74,9 @@ def test_a_callback_may_close_the_client(pool, begin, by_hand):
     revoke_features(pool, "cad")
     time.sleep(pool.ttl / 2 if by_hand else 0)  # A heartbeat is due.
     program.do("heartbeat")
-    eventually(lambda: program.do("valid 1").endswith("the seat was checked in"))
+    wait_for(lambda: program.do("valid 1").endswith("the seat was checked in"))
     assert program.do("checkout 0 cad").startswith(f"checkout {INVALID} ")
-    eventually(lambda: pool.members[0].granted == {})
+    wait_for(lambda: pool.members[0].granted == {})
 
 
 def test_callback_may_exit_the_process(pool, commands):
@@ -121,7 +122,7 @@ def test_server_of_another_pool_cannot_revoke_a_seat(begin):
     try:
         assert program.do("checkout 0 cad") == "checkout 0"
         home.plan(BEAT, Hang())
-        eventually(lambda: len(home.calls(BEAT)) > 2)
+        wait_for(lambda: len(home.calls(BEAT)) > 2)
         assert program.do("valid 0").startswith("valid 1")
         assert len(stranger.calls(BEAT)) == 1, "a server of another pool is not retried"
         program.close()
@@ -145,7 +146,7 @@ def test_after_a_silent_server_the_others_are_only_probed(pool, begin):
         server.always |= {GRANT: Hang(), "/healthz": Hang()}
     program = begin()
     assert program.do("checkout 0 cad").startswith(f"checkout {UNAVAILABLE} no license server")
-    eventually(lambda: all(server.calls("/healthz") for server in pool.members))
+    wait_for(lambda: all(server.calls("/healthz") for server in pool.members))
     assert [bool(server.calls(GRANT)) for server in pool.members] == [True, False, False]
 
 

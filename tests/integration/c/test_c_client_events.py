@@ -27,7 +27,7 @@ from integration.helpers.c_event_driver import (
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.c_event_driver import kind_fixture as kind_fixture
 from integration.helpers.c_event_driver import wine_fixture as wine_fixture
-from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply, eventually
+from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -36,6 +36,7 @@ from integration.helpers.client_responses import (
     moved,
     problem,
 )
+from support.polling import wait_for
 
 pytestmark = pytest.mark.gate
 
@@ -197,7 +198,7 @@ def test_seat_reports_its_current_server(pool, claims):
     program = claims(pool.urls)
     assert program.take().server == "alpha"
     pool.members[0].stop()
-    eventually(lambda: program.held().server == "beta")
+    wait_for(lambda: program.held().server == "beta")
     assert (program.held().held, program.held().ttl_ms) == (1, 30_000)
 
 
@@ -218,7 +219,7 @@ def test_after_sleep_the_seat_is_reacquired_and_the_old_one_is_never_used(pool, 
     again = server.calls(GRANT)[-1]
     assert (again["instead_of"], again["count"]) == (old["token"], 2)
     assert program.text("id") == again["id"] != old["id"]
-    eventually(lambda: checked_in_tokens(server) == {old["token"]})
+    wait_for(lambda: checked_in_tokens(server) == {old["token"]})
 
 
 def test_expired_seat_is_reacquired_during_the_grace_period(pool, claims):
@@ -257,7 +258,7 @@ def test_several_features_are_held_and_lost_together(pool, claims):
     server.always[BEAT] = Reply(200, answer)
     assert program.until(ENDED)[-1] == ENDED
     assert program.held().text == "the seat of sim was lost: an administrator revoked the checkout"
-    eventually(lambda: checked_in_tokens(server) == {f"{ids[0]}|alpha|1"})
+    wait_for(lambda: checked_in_tokens(server) == {f"{ids[0]}|alpha|1"})
 
 
 @servers(3)
@@ -268,7 +269,7 @@ def test_orphaned_multi_feature_grants_are_checked_in(pool, claims):
     program = claims(pool.urls)
     assert program.take("cad,sim=2", wait_ms=20_000).server == "gamma"
     assert program.do("checkin", 0) == "0"
-    eventually(lambda: [len(checked_in_tokens(server)) for server in pool.members] == [2, 2, 2])
+    wait_for(lambda: [len(checked_in_tokens(server)) for server in pool.members] == [2, 2, 2])
 
 
 def test_waiting_request_reports_its_queue_position_and_can_be_cancelled(pool, claims):
@@ -291,7 +292,7 @@ def test_waiting_request_reports_its_queue_position_and_can_be_cancelled(pool, c
     assert (program.next().place, program.next(0).event) == (1, NOTHING)
     server.always[GRANT] = None
     program.do("release", 0)
-    eventually(lambda: len(checked_in_tokens(server)) == 1)  # It might have been granted just then.
+    wait_for(lambda: len(checked_in_tokens(server)) == 1)  # It might have been granted just then.
     assert server.granted == {}
 
 
@@ -309,11 +310,11 @@ def test_idle_seat_is_reported_and_triggers_a_warning(pool, claims):
     assert program.do("idle", 0, 0) == "-1"
     assert program.next().event == RESUMED
     program.do("idle", 0, 1)
-    eventually(lambda: any(max(call.get("idle", [0])) > 0 for call in server.calls(BEAT)))
+    wait_for(lambda: any(max(call.get("idle", [0])) > 0 for call in server.calls(BEAT)))
     told = next(call for call in reversed(server.calls(BEAT)) if "idle" in call)
     assert len(told["idle"]) == len(told["tokens"])
     server.always[BEAT] = heartbeat_reply("lost", code="idle")
-    eventually(lambda: program.held().text.endswith("the seat was idle for too long"))
+    wait_for(lambda: program.held().text.endswith("the seat was idle for too long"))
 
 
 def test_release_request_is_reported_once_on_one_line_and_keeps_the_warning(pool, claims):
@@ -331,7 +332,7 @@ def test_release_request_is_reported_once_on_one_line_and_keeps_the_warning(pool
     assert (asked.event, asked.held, asked.text) == (ASKED, 1, line)
     assert (program.held().event, program.text("ask")) == (WARNING, line)
     heard = len(server.calls(BEAT))
-    eventually(lambda: len(server.calls(BEAT)) > heard + 1)
+    wait_for(lambda: len(server.calls(BEAT)) > heard + 1)
     assert program.next(0).event == NOTHING
     longest = {"id": "2", "by": "\U0001f3e0" * 64, "note": "\U0001f3e0" * 200}
     server.always[BEAT] = heartbeat_reply("renewed", ask=longest)
@@ -384,7 +385,7 @@ def test_handles_are_freed_in_any_order(pool, claims):
         program.request(seat=seat)
     assert all(program.held(seat).held for seat in range(20))
     program.do("release", 0), program.do("release", 0)
-    eventually(lambda: len(pool.members[0].granted) == 19)
+    wait_for(lambda: len(pool.members[0].granted) == 19)
     program.do("release", 1), program.do("close"), program.do("close")
     assert pool.members[0].granted == {}
     assert program.held(2)[:3] == (ENDED, INVALID, 0)

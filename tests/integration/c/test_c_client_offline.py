@@ -20,8 +20,9 @@ from integration.helpers.c_event_driver import (
     WARNING,
 )
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
-from integration.helpers.client_fakes import FakePool, Lose, Reply, eventually
+from integration.helpers.client_fakes import FakePool, Lose, Reply
 from msgspec.structs import replace
+from support.polling import wait_for
 from support.real.bound_licenses import install, license_request
 
 from licraft.client import Client, PoolUnavailable
@@ -101,7 +102,7 @@ def test_several_features_are_proved_by_one_of_several_keys(pool, near):
     about = [program.text(name, "cad") for name in ("version", "expires", "option.edition")]
     assert about == ["2026", str(LAST_DAY), "pro"]
     program.close()
-    eventually(lambda: pool.feature(pool.leader(), "sim")["in_use"] == 0)
+    wait_for(lambda: pool.feature(pool.leader(), "sim")["in_use"] == 0)
 
 
 def test_products_and_alternatives_are_proved_and_report_their_price(pool, near):
@@ -114,7 +115,7 @@ def test_products_and_alternatives_are_proved_and_report_their_price(pool, near)
     assert program.take_any("solve", "missing,mesh,cad", seat=2, count=2).held, "solve has a cap"
     assert (program.text("feature", seat=2), program.paid(seat=2)) == ("mesh", ("units", 42))
     program.close()
-    eventually(lambda: pool.feature(pool.leader(), "units")["in_use"] == 0)
+    wait_for(lambda: pool.feature(pool.leader(), "units")["in_use"] == 0)
 
 
 def test_an_offline_product_is_used_unless_the_pool_has_a_preferred_feature(
@@ -231,7 +232,7 @@ def test_offline_seat_in_use_is_renewed_when_the_pool_is_reachable(pool, python,
     edit_saved_seat(id, later_s=DAY_S)
     program = near(vendor_key=key)
     assert program.take().held
-    eventually(lambda: program.held().left_ms > 1.9 * DAY_S * 1000)
+    wait_for(lambda: program.held().left_ms > 1.9 * DAY_S * 1000)
     program.close()
     with Client([], vendor_key=key) as alone, alone.checkout("cad") as seat:
         assert seat.remaining > 1.9 * DAY_S, "Python reads the file that C has written"
@@ -245,7 +246,7 @@ def test_renewal_period_starts_when_the_request_is_sent(python, claims):
     try:
         program = claims(slow.urls)
         assert program.take().held
-        eventually(lambda: program.held().left_ms > DAY_S * 1000)
+        wait_for(lambda: program.held().left_ms > DAY_S * 1000)
         assert program.held().left_ms < 2 * DAY_S * 1000 - 750
     finally:
         slow.close()
@@ -258,7 +259,7 @@ def test_elapsed_time_is_saved_and_expiry_is_reported(python, claims, tmp_path):
     before = json.loads(file.read_text().splitlines()[0])["moment"]["seen_s"]
     program = claims([])
     assert program.take().text.startswith("the offline seat of cad expires on 20")
-    eventually(lambda: OfflineSeatStore().read(id).moment.seen_s > before)
+    wait_for(lambda: OfflineSeatStore().read(id).moment.seen_s > before)
     program.close()
     program = claims([])
     edit_saved_seat(id, later_s=OfflineSeatStore().look(id).saved.left_s - 3)
@@ -313,7 +314,7 @@ def test_python_uses_and_returns_a_seat_that_c_took(pool, python, near, tmp_path
     with Client([], vendor_key=key) as alone, alone.checkout("cad", count=2):
         assert "is still using the seat" in near().return_offline().text
     python.return_offline("cad")
-    eventually(lambda: saved.id not in offline_ids(python))
+    wait_for(lambda: saved.id not in offline_ids(python))
 
 
 def test_c_renews_and_returns_a_seat_that_python_took(python, near, claims, tmp_path):
@@ -328,7 +329,7 @@ def test_c_renews_and_returns_a_seat_that_python_took(python, near, claims, tmp_
     program.do("checkin", 0)
     shutil.copy(tmp_path / "offline" / f"{id}.seat", tmp_path / "backup")
     assert program.return_offline()[:2] == (ENDED, 0)
-    eventually(lambda: id not in offline_ids(python))
+    wait_for(lambda: id not in offline_ids(python))
     assert program.return_offline().text == "cad: this machine has no such seat offline"
     shutil.copy(tmp_path / "backup", tmp_path / "offline" / f"{id}.seat")
     assert "it was given back" in claims([]).take().text
@@ -341,7 +342,7 @@ def test_seats_that_cannot_be_used_do_not_stay_checked_out(python, near, tmp_pat
     assert program.take_offline(options="edition=basic").code == NOT_LICENSED
     assert program.take_offline(seconds=100 * DAY_S).code == DENIED
     assert file_endings(tmp_path) == []
-    eventually(lambda: offline_ids(python) <= before)
+    wait_for(lambda: offline_ids(python) <= before)
 
 
 def test_invalid_arguments_are_reported(near, claims, tmp_path):
@@ -407,7 +408,7 @@ def test_seats_from_a_lost_response_are_returned_by_the_next_call(
     assert pool.ask(pool.leader(), "POST", "/v1/offline", sent).status == 201
     assert near().take_offline("sim").code == 0
     assert file_endings(tmp_path) == [".held", ".seat"]
-    eventually(lambda: asked.ticket.id not in offline_ids(python))
+    wait_for(lambda: asked.ticket.id not in offline_ids(python))
 
 
 def test_a_seat_whose_code_has_expired_ends_although_the_pool_renews_it(pool, near):

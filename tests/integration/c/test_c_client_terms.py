@@ -14,8 +14,9 @@ from integration.helpers.c_event_driver import (
     WARNING,
 )
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
-from integration.helpers.client_fakes import Reply, eventually
+from integration.helpers.client_fakes import Reply
 from integration.helpers.client_responses import CHECKOUTS, SigningServer, unknown_field
+from support.polling import wait_for
 
 from licraft.client import Client
 from licraft.licensing.codes import make_code
@@ -60,7 +61,7 @@ def test_the_code_must_cover_the_requested_version_and_options(signer, program, 
     ]:
         refused = program.take(**asked)
         assert (refused.code, fault in refused.text) == (NOT_PROVED, True), refused.text
-    eventually(lambda: len(signer.server.calls("/v1/checkins")) == 3)
+    wait_for(lambda: len(signer.server.calls("/v1/checkins")) == 3)
     assert program.take(version="2025.1", options='edition=basic note=a="b"').held
     assert signer.server.calls(CHECKOUTS)[-1]["options"] == ["edition=basic", 'note=a="b"']
 
@@ -83,7 +84,7 @@ def test_options_are_checked_by_the_client_if_the_server_rejects_them(signer, cl
     pro = Reply(201, lambda body: server.authorization(body) | {"options": {"edition": "pro"}})
     server.plan(CHECKOUTS, *[unknown_field("options"), pro] * 2)
     assert program.take(options="edition=basic").code == NOT_LICENSED
-    eventually(lambda: server.calls("/v1/checkins"))
+    wait_for(lambda: server.calls("/v1/checkins"))
     assert program.take(options="edition=pro").held
     assert ["options" in body for body in server.calls(CHECKOUTS)] == [True, False] * 2
 
@@ -98,7 +99,7 @@ def test_the_ttl_is_limited_at_checkout_and_on_renewal(signer, program):
     signer.code = signer.make_code(max_ttl=60)
     assert program.take(seat=1).ttl_ms == 6000
     signer.pool.ttl = 3600.0
-    eventually(lambda: program.held(1).ttl_ms == 60_000)
+    wait_for(lambda: program.held(1).ttl_ms == 60_000)
     assert program.take().ttl_ms == 60_000
 
 
@@ -128,7 +129,7 @@ def test_a_product_ends_with_the_grace_period_of_its_latest_units(signer, progra
     last_day = TODAY + timedelta(days=20)
     terms = {"pool_key": signer.pool_key, "expires": last_day, "grace_days": 0}
     signer.units_code = make_code(signer.vendor, feature="units", count=9, **terms)
-    eventually(lambda: program.text("expires") == str(last_day))
+    wait_for(lambda: program.text("expires") == str(last_day))
     program.do("days", 22)
     assert program.until(ENDED)[-1] == ENDED
     assert f"its license expired on {last_day}" in program.held().text
@@ -147,7 +148,7 @@ def test_a_heartbeat_delivers_a_renewal(signer, program):
         signer.wait_for_heartbeats()
         assert program.text("expires") == str(TODAY)
     signer.code = signer.make_code(version="2026", **pro)
-    eventually(lambda: program.text("expires") == str(NEXT_YEAR))
+    wait_for(lambda: program.text("expires") == str(NEXT_YEAR))
     program.do("days", 100)
     signer.wait_for_heartbeats()
     assert (program.held().held, program.text("version")) == (1, "2026")
@@ -160,7 +161,7 @@ def test_a_seat_ends_after_the_grace_period_although_the_pool_renews_it(
     signer.code = signer.make_code(expires=TODAY, grace_days=grace_days)
     assert program.take().held
     program.do("days", kept_days)  # One more day is tolerated, in case midnight passes.
-    eventually(lambda: len(signer.server.calls(CHECKOUTS)) == 2)
+    wait_for(lambda: len(signer.server.calls(CHECKOUTS)) == 2)
     signer.wait_for_heartbeats(3)
     assert program.held().held, "the replacement had the expired code, but costs no seat"
     assert len(signer.server.calls(CHECKOUTS)) == 2
@@ -169,7 +170,7 @@ def test_a_seat_ends_after_the_grace_period_although_the_pool_renews_it(
     ended = program.held()
     assert (ended.code, f"its license expired on {TODAY}" in ended.text) == (LOST, True)
     last = signer.server.calls(CHECKOUTS)[2]["id"]
-    eventually(lambda: any(last in str(body) for body in signer.server.calls("/v1/checkins")))
+    wait_for(lambda: any(last in str(body) for body in signer.server.calls("/v1/checkins")))
 
 
 def hold_until_renewed(signer, program, version, *steps):
@@ -184,7 +185,7 @@ def hold_until_renewed(signer, program, version, *steps):
 
 
 def assert_renewed_unnoticed(signer, program):
-    eventually(lambda: program.text("expires") == str(NEXT_YEAR))
+    wait_for(lambda: program.text("expires") == str(NEXT_YEAR))
     signer.wait_for_heartbeats()
     assert program.held().held
     assert [program.next(0).event for _ in range(2)] in ([GRANTED, 0], [GRANTED, WARNING])
@@ -214,7 +215,7 @@ def test_a_lost_response_to_the_request_for_a_proof_does_not_cost_the_seat(signe
 
 def test_a_denied_request_for_a_proof_is_repeated_before_giving_up(signer, program):
     hold_until_renewed(signer, program, 2, NO_SEATS)
-    eventually(lambda: len(signer.server.calls(CHECKOUTS)) == 2)
+    wait_for(lambda: len(signer.server.calls(CHECKOUTS)) == 2)
     signer.wait_for_heartbeats()
     assert (program.held().held, program.text("expires")) == (1, str(TODAY))
     program.do("days", 20)
@@ -225,7 +226,7 @@ def test_an_unsigned_replacement_is_kept_but_gets_no_new_code(signer, program):
     """Otherwise a proxy could move many clients to one checkout, and keep them there."""
     unsigned = Reply(201, lambda body: signer.grant(body) | {"proof": None})
     hold_until_renewed(signer, program, 2, unsigned)
-    eventually(lambda: signer.replaced != {None})
+    wait_for(lambda: signer.replaced != {None})
     signer.version = 3
     signer.wait_for_heartbeats(3)
     assert (program.held().held, program.text("expires")) == (1, str(TODAY))
@@ -292,6 +293,6 @@ def test_a_heartbeat_announces_a_renewal_which_does_not_extend_the_current_code(
     signer.code = signer.make_code(expires=TODAY, grace_days=0)
     assert program.take().license_days == 0
     signer.renewals = {signer.code: signer.make_code(starts=NEXT_YEAR, expires=NEXT_YEAR)}
-    eventually(lambda: program.held().license_days > 360)
+    wait_for(lambda: program.held().license_days > 360)
     program.do("days", 5)
-    eventually(lambda: not program.held(wait_ms=0).held)
+    wait_for(lambda: not program.held(wait_ms=0).held)

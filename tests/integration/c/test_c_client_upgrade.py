@@ -8,11 +8,12 @@ import pytest
 from integration.helpers.c_event_driver import GRANTED, NOT_LICENSED, NOT_PROVED, NOTHING
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.c_programs import ROOT, CProgram
-from integration.helpers.client_fakes import eventually
 from released.upgrade_fixtures import PATIENCE_S
 from released.upgrade_fixtures import pool as pool
 from released.upgrade_fixtures import python as python
+from support.polling import wait_for
 from support.real.bound_licenses import install
+from support.real.processes import SHORT_LEASE_S
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import load_private_key, public_text
@@ -48,14 +49,14 @@ def hold_through_a_renewal(servers, claims, days_later):
     assert program.until(GRANTED)[-1] == GRANTED
     install_only_seat(servers, 11, NEXT_YEAR)
     program.do("days", days_later)
-    eventually(lambda: program.text("expires") == str(NEXT_YEAR), PATIENCE_S)
+    wait_for(lambda: program.text("expires") == str(NEXT_YEAR), PATIENCE_S)
     left_ms = [program.held().left_ms]
 
     def was_renewed():
         left_ms.append(program.held().left_ms)
         return left_ms[-1] > left_ms[-2]
 
-    eventually(was_renewed, PATIENCE_S)
+    wait_for(was_renewed, PATIENCE_S)
     assert program.next(0).event == NOTHING
     assert len(servers.holders("alpha")) == 1
     return program
@@ -72,7 +73,7 @@ def test_a_released_server_proves_a_renewal_on_request(python, pool, claims, tmp
     assert (program.held(seat=1).held, program.text("feature", seat=1)) == (1, "cad")
     program.do("checkin", 1)
     if pool.get("alpha", "/v1/offline").status == 200:  # The first release has no offline seats.
-        eventually(lambda: program.take_offline(options="edition=pro").code == 0)
+        wait_for(lambda: program.take_offline(options="edition=pro").code == 0)
         assert program.return_offline().code == 0
     else:
         assert program.take_offline().code
@@ -91,13 +92,13 @@ def install_price(servers, sequence):
 
 
 def test_a_priced_alternative_keeps_its_price_in_a_failover(make_pool, claims):
-    servers = make_pool()
+    servers = make_pool(lease_s=SHORT_LEASE_S)
     install_price(servers, 1)
     key = public_text(servers.vendor.public)
     program = claims(list(servers.urls.values()), token=servers.client, vendor_key=key)
     first = program.take_any("pro", "sim", wait_ms=30_000).server
     servers.kill(first)
-    eventually(lambda: program.held().server != first, PATIENCE_S)
+    wait_for(lambda: program.held().server != first, PATIENCE_S)
     assert (program.held().held, program.text("feature")) == (1, "sim")
     assert program.paid() == ("units", 25)
 
@@ -121,4 +122,4 @@ def test_a_released_c_client_verifies_a_price_code(release, make_pool, tmp_path)
             left_s.append(float(program.do("valid 0").split()[2]))
             return left_s[-1] > left_s[-2]
 
-        eventually(was_renewed, PATIENCE_S)
+        wait_for(was_renewed, PATIENCE_S)

@@ -17,8 +17,9 @@ from integration.helpers.c_event_driver import INVALID, PATIENT_MS, UNAVAILABLE,
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.c_event_driver import wine_fixture as wine_fixture
 from integration.helpers.c_programs import Authority
-from integration.helpers.client_fakes import FakePool, Lose, Reply, eventually
+from integration.helpers.client_fakes import FakePool, Lose, Reply
 from integration.helpers.client_responses import GRANT
+from support.polling import wait_for
 from support.real.expiring_ca import ca_expiring
 
 pytestmark = [
@@ -82,7 +83,7 @@ def test_nothing_is_sent_to_an_untrusted_server(claims, kind, ours, tmp_path, ca
     trust = {"LICRAFT_CA": ""} if case == "no CA" else {"ca_file": str(ours.file)}
     with closing(Recorder(signer.server_context(name, 4000 * (case == "expired")))) as stranger:
         program = claims([f"https://{host}:{stranger.port}"], token="SECRET", **trust)
-        eventually(lambda: "did not respond" not in program.take().text or stranger.received, 90)
+        wait_for(lambda: "did not respond" not in program.take().text or stranger.received, 90)
         refused = program.held()
         program.close()
     assert (stranger.received, refused.code) == (b"", UNAVAILABLE)
@@ -146,7 +147,7 @@ def test_connection_is_reused_until_the_server_closes_it(claims, pool, ours):
 def test_oversized_response_is_rejected(claims, pool, ours):
     pool.members[0].always[GRANT] = Reply(201, b" " * ((4 << 20) + 1))
     program = claims(pool.urls, ca_file=str(ours.file))
-    eventually(lambda: "the response is too large" in program.take().text, 90)
+    wait_for(lambda: "the response is too large" in program.take().text, 90)
     program.close()
 
 

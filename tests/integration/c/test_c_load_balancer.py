@@ -14,7 +14,7 @@ from integration.helpers.c_event_driver import wine_fixture as wine_fixture
 from integration.helpers.c_programs import SLICE_S
 from integration.helpers.c_programs import begin_fixture as begin_fixture
 from integration.helpers.c_programs import commands_fixture as commands_fixture
-from integration.helpers.client_fakes import Hang, Lose, Reply, eventually
+from integration.helpers.client_fakes import Hang, Lose, Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -25,7 +25,8 @@ from integration.helpers.client_responses import (
 )
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from support.external.proxies import PREFIX, PROXIES, LoadBalancer
-from support.real.processes import ServerPool
+from support.polling import wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool
 
 from licraft.client.servers import MAX_REPEATS
 
@@ -106,7 +107,7 @@ def test_orphaned_grant_is_found_and_checked_in(gate, begin):
     gate.plan(GRANT, Lose(), *[DRAINING] * (1 + MAX_REPEATS), UNKNOWN_RETRY)
     program = begin([gate.url])
     assert program.do("checkout 0 cad").startswith(f"checkout {UNAVAILABLE}")
-    eventually(lambda: gate.calls(CHECKIN) and not gate.granted)
+    wait_for(lambda: gate.calls(CHECKIN) and not gate.granted)
     assert retry_marks(gate)[-2:] == [True, False]
 
 
@@ -181,7 +182,7 @@ def test_heartbeat_is_repeated_although_the_listed_servers_are_unreachable(pool,
     gate.plan(BEAT, Hang(), heartbeat_reply("pending", server="beta", retry_after=0.1))
     program = begin([gate.url])
     assert program.do("checkout 0 cad") == "checkout 0"
-    eventually(lambda: len(gate.calls(BEAT)) > 3)
+    wait_for(lambda: len(gate.calls(BEAT)) > 3)
     assert program.do("valid 0").startswith("valid 1")
     assert not any(server.calls(BEAT) for server in inner)
 
@@ -196,7 +197,7 @@ def test_offline_request_is_repeated(gate, claims):
 
 @pytest.mark.parametrize("proxy", [PROXIES[0], pytest.param(PROXIES[1], marks=pytest.mark.soak)])
 def test_real_pool_behind_a_real_load_balancer(proxy, claims, tmp_path):
-    with closing(ServerPool(tmp_path / "pool", ttl_s=15)) as pool:
+    with closing(ServerPool(tmp_path / "pool", ttl_s=15, lease_s=SHORT_LEASE_S)) as pool:
         balancer = LoadBalancer(proxy, pool, tmp_path / proxy, prefix=PREFIX)
         balancer.configure_servers()
         pool.start()
@@ -244,4 +245,4 @@ def wait_until_renewed(program, ttl_s, seats):
         assert report.held, report
         return report.left_ms / 1000 > ttl_s - elapsed_s
 
-    eventually(lambda: all(map(is_renewed, seats)), 60)
+    wait_for(lambda: all(map(is_renewed, seats)), 60)

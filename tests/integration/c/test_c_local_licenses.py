@@ -25,8 +25,8 @@ from integration.helpers.c_event_driver import (
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.c_programs import CAPTURE_TEXT, ROOT, CProgram
 from integration.helpers.c_programs import commands_fixture as commands_fixture
-from integration.helpers.client_fakes import eventually
 from integration.helpers.client_responses import CHECKIN, GRANT, SigningServer, encode, problem
+from support.polling import wait_for
 
 from licraft.client import Client, NotLicensed, machine_id
 from licraft.licensing.codes import make_code
@@ -314,7 +314,7 @@ def test_the_blocking_api_needs_no_servers_and_reports_the_end_of_a_trial(
             break
     else:
         pytest.fail("the trial was not granted")
-    eventually(lambda: program.do("valid 0") and program.lost, 90)
+    wait_for(lambda: program.do("valid 0") and program.lost, 90)
     assert program.lost == ["lost: the seat of cad was lost: the trial has ended"]
 
 

@@ -12,10 +12,11 @@ from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.c_event_driver import kind_fixture as kind_fixture
 from integration.helpers.c_event_driver import wine_fixture as wine_fixture
 from integration.helpers.c_programs import Authority
-from integration.helpers.client_fakes import FakePool, eventually
+from integration.helpers.client_fakes import FakePool
 from integration.helpers.client_responses import BEAT, GRANT
 from support.external.tinyproxy import PASSWORD, run_tinyproxy
 from support.network.loopback import free_ports
+from support.polling import wait_for
 
 pytestmark = pytest.mark.gate
 
@@ -58,7 +59,7 @@ def test_seat_is_held_through_a_proxy(claims, pool, proxy, authority, scheme):
     logged = len(proxy.log.read_text())
     with closing(claims(pool.urls, token="SECRET", **settings)) as program:
         assert take(program).held
-        eventually(lambda: server.calls(BEAT))
+        wait_for(lambda: server.calls(BEAT))
     assert server.granted == {}
     line = f"POST {server.url}{GRANT}" if scheme == "http" else f"CONNECT 127.0.0.1:{server.port}"
     assert f"{line} HTTP/1.1" in proxy.log.read_text()[logged:]

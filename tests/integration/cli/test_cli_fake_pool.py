@@ -15,8 +15,9 @@ from unittest.mock import ANY
 
 import pytest
 from click.testing import CliRunner, Result
-from integration.helpers.client_fakes import Body, FakePool, Hang, Lose, Reply, eventually
+from integration.helpers.client_fakes import Body, FakePool, Hang, Lose, Reply
 from integration.helpers.client_responses import FEATURE, HOLDER, heartbeat_reply
+from support.polling import wait_for
 
 from licraft.cli.main import cli
 from licraft.licensing.codes import make_code, read_code
@@ -134,7 +135,7 @@ def test_status_shows_the_pool_and_its_alerts(pool):
 
 def test_status_as_json_has_the_pool_s_fields_and_the_features(pool):
     shown = json.loads(licraft("status", "--json").stdout)
-    assert [found["code"] for found in shown["concerns"]] == ["server_down"]
+    assert [found["code"] for found in shown["concerns"]] == ["server_down", "two_servers"]
     added = {"features": [FEATURE], "trouble": ["server beta is down"], "concerns": ANY}
     added["health"] = {"severity": "critical", "summary": "beta is down", "code": "server_down"}
     assert shown == POOL | added | {"instances": [], "public_url": "", "removed": {}}
@@ -408,7 +409,7 @@ def test_checkout_that_is_denied(pool):
 def test_checkout_interrupted_while_it_waits(pool):
     pool.members[0].plan(GRANT, Hang())
     process = start_command("checkout", "cad", "--wait", "60")
-    eventually(lambda: pool.members[0].calls(GRANT), 20)
+    wait_for(lambda: pool.members[0].calls(GRANT), 20)
     process.send_signal(signal.SIGINT)
     status, _, errors = wait_for_exit(process)
     assert (status, errors.strip()) == (130, "licraft: interrupted")
@@ -525,7 +526,7 @@ def test_only_the_main_thread_receives_signals(pool):
     process = start_command("exec", "cad", "--", "sh", "-c", "echo ready; exec sleep 30")
     assert line(process) == "ready"
     threads = Path(f"/proc/{process.pid}/task")
-    eventually(lambda: len(list(threads.iterdir())) > 1)  # The client's thread has started.
+    wait_for(lambda: len(list(threads.iterdir())) > 1)  # The client's thread has started.
     others = [
         path.read_text()
         for path in threads.glob("*/status")

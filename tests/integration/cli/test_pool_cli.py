@@ -163,7 +163,7 @@ def test_leadership_is_handed_over(make_pool):
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)["leader"] == wish
     assert pool.leader() == wish
-    assert pool.checkout("alpha", "cad").status == 201
+    pool.grant("alpha", "cad")
 
 
 # -- the demo -----------------------------------------------------------------------------

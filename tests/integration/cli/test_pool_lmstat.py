@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 import pytest
 from support.external.lmstat_readers import by_lines, by_paragraphs, check
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 from support.tokens.token_pool import check_out, run_token_pool
 
 from licraft.cli.lmutil import main as lmutil_main
@@ -68,8 +68,7 @@ def port_at_host_list(pool: ServerPool, between: str = ",") -> str:
 
 def hold(pool: ServerPool, name: str, feature: str, count: int, user: str, host: str) -> str:
     client = {"id": user, "user": user, "host": host, "pid": 1, "app": "cad"}
-    answer = pool.checkout(name, feature, count, client=client)
-    assert answer.status == 201, answer
+    answer = pool.grant(name, feature, count, client=client)
     return str(answer["token"])
 
 
@@ -241,7 +240,7 @@ def test_a_pool_without_a_license(make_pool):
 
 
 def test_servers_that_are_lost(make_pool):
-    pool = make_pool({"cad": 10}, ttl_s=60)
+    pool = make_pool({"cad": 10}, ttl_s=60, lease_s=SHORT_LEASE_S)
     lost, stays = pool.followers()
     hold(pool, lost, "cad", 2, "ann", "ws12")
     time.sleep(4)  # The server reports to the leader once a second, which no endpoint shows.

@@ -5,10 +5,11 @@ import os
 import threading
 
 import pytest
-from integration.helpers.client_fakes import Body, Hang, Lose, Reply, eventually
+from integration.helpers.client_fakes import Body, Hang, Lose, Reply
 from integration.helpers.client_responses import BEAT, CHECKIN, GRANT, problem, seat_status
 from integration.helpers.client_responses import clock_fixture as clock_fixture
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 from licraft.client import (
     AsyncClient,
@@ -199,7 +200,7 @@ def test_a_checkout_that_is_repeated_by_its_id_is_one_seat(pool, clock):
         alpha.plan(BEAT, Reply(200, {"results": [{"id": "job-7", "status": "lost"}]}))
         seats = [client.checkout("cad", id="job-7", on_lost=told.append) for _ in range(2)]
         clock.advance(20)
-        eventually(lambda: len(told) == 2)
+        wait_for(lambda: len(told) == 2)
         assert set(told) == set(seats)
 
 
@@ -213,7 +214,7 @@ def test_abandoned_duplicate_request_does_not_check_in_the_original(pool):
         alpha.plan(GRANT, Hang())
         second = client.checkout("cad", id="job-7")
         assert (first.server, second.server) == ("alpha", "beta")
-        eventually(lambda: len(alpha.calls(GRANT)) == 3)
+        wait_for(lambda: len(alpha.calls(GRANT)) == 3)
         assert second.checkin()
         assert first.valid
         assert list(alpha.granted) == ["job-7"]
@@ -227,7 +228,7 @@ def test_grant_that_does_not_match_the_request_is_checked_in(pool, grant):
     alpha.plan(GRANT, Reply(201, lambda body: {**alpha.authorization(body), **grant}))
     with Client(pool.urls) as client, client.checkout("cad") as seat:
         assert seat.server == "beta"
-        eventually(lambda: alpha.calls(CHECKIN))
+        wait_for(lambda: alpha.calls(CHECKIN))
 
 
 def test_after_a_long_wait_the_grant_is_renewed_before_it_is_handed_out(pool, clock):
@@ -274,7 +275,7 @@ def test_closing_ends_a_waiting_checkout(pool):
 
     thread = threading.Thread(target=wait)
     thread.start()
-    eventually(lambda: pool.members[0].calls(GRANT))
+    wait_for(lambda: pool.members[0].calls(GRANT))
     client.close()
     thread.join(20)
     assert [type(error) for error in failed] == [ClientError]

@@ -13,7 +13,7 @@ from contextvars import ContextVar, copy_context
 from queue import SimpleQueue
 
 import pytest
-from integration.helpers.client_fakes import Reply, eventually
+from integration.helpers.client_fakes import Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -24,6 +24,7 @@ from integration.helpers.client_responses import (
 )
 from integration.helpers.client_responses import clock_fixture as clock_fixture
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 from licraft.client import (
     AsyncClient,
@@ -81,9 +82,9 @@ def test_finalizer_on_the_client_thread_does_not_block(pool):
             said.append(refused.value.code)
 
         client._loop_thread.loop.call_soon_threadsafe(finalize)
-        eventually(lambda: len(said) == 2)
+        wait_for(lambda: len(said) == 2)
         assert said == [False, "own_thread"]
-        eventually(lambda: not in_use(pool))
+        wait_for(lambda: not in_use(pool))
         assert client.checkout("cad").valid
 
 
@@ -118,11 +119,11 @@ def test_a_log_handler_may_raise_or_call_the_client(pool, clock, handler):
         handler(emit)
         client.checkout("cad", on_lost=told.append)
         revoke(pool, clock)
-        eventually(lambda: told and logged)
+        wait_for(lambda: told and logged)
         assert "revoked" in logged[0]
         with client.checkout("cad") as kept:
             clock.advance(20)
-            eventually(lambda: kept.remaining == 60)
+            wait_for(lambda: kept.remaining == 60)
 
 
 def test_raising_log_handler_does_not_stop_the_application_event_loop(pool, clock, handler):
@@ -139,10 +140,10 @@ def test_raising_log_handler_does_not_stop_the_application_event_loop(pool, cloc
         async with AsyncClient(pool.urls, clock=clock) as client:
             client.kept = await client.checkout("cad", on_lost=lost)
             revoke(pool, clock)
-            await asyncio.to_thread(eventually, lambda: told)
+            await asyncio.to_thread(wait_for, lambda: told)
             async with client.checkout("cad") as seat:
                 clock.advance(20)
-                await asyncio.to_thread(eventually, lambda: seat.remaining == 60)
+                await asyncio.to_thread(wait_for, lambda: seat.remaining == 60)
 
     told = []
     handler(emit)
@@ -159,7 +160,7 @@ def test_log_handler_that_waits_for_a_checkout_does_not_deadlock(pool, clock, ha
         pool.members[0].plan(GRANT, Reply(after_s=0.5, body=pool.members[0].authorization))
         assert client.checkout("cad").valid
         returned.set()
-        eventually(lambda: logged)
+        wait_for(lambda: logged)
 
 
 @pytest.mark.parametrize("kind", ["sync", "async"])
@@ -177,7 +178,7 @@ def test_callbacks_and_log_records_run_in_the_context_of_their_checkout(pool, cl
                 context.run(user.set, name)
                 context.run(client.checkout, feature, on_lost=lost)
             revoke(pool, clock)
-            eventually(lambda: len(told) == 4)
+            wait_for(lambda: len(told) == 4)
 
     async def loop():
         async with AsyncClient(pool.urls, clock=clock) as client:
@@ -189,7 +190,7 @@ def test_callbacks_and_log_records_run_in_the_context_of_their_checkout(pool, cl
             kept = [await asyncio.create_task(request("ann", "cad"))]
             kept += [await asyncio.create_task(request("bob", "sim"))]
             revoke(pool, clock)
-            await asyncio.to_thread(eventually, lambda: len(told) == 4)
+            await asyncio.to_thread(wait_for, lambda: len(told) == 4)
 
     asyncio.run(loop()) if kind == "async" else plain()
     assert sorted(told) == [("cad", "ann"), ("log", "ann"), ("log", "bob"), ("sim", "bob")]
@@ -200,7 +201,7 @@ def test_close_waits_for_running_callbacks(pool, clock):
     with Client(pool.urls, clock=clock) as client:
         kept = client.checkout("cad", on_lost=lambda lost: (time.sleep(0.5), saved.append(lost)))
         revoke(pool, clock)
-        eventually(lambda: not kept.valid)
+        wait_for(lambda: not kept.valid)
     assert saved == [kept]
 
 
@@ -213,7 +214,7 @@ def test_close_waits_for_pending_checkins(pool):
     threads = [threading.Thread(target=lambda s=s: said.append(s.checkin())) for s in seats]
     for thread in threads:
         thread.start()
-    eventually(lambda: not any(s.valid for s in seats))
+    wait_for(lambda: not any(s.valid for s in seats))
     client.close()
     for thread in threads:
         thread.join()
@@ -259,14 +260,14 @@ def test_an_interrupted_call_leaves_no_seat_behind(pool, monkeypatch, call):
         with pytest.raises(KeyboardInterrupt):
             call(client, held)
         monkeypatch.undo()
-        eventually(lambda: in_use(pool) == held.valid)
+        wait_for(lambda: in_use(pool) == held.valid)
 
 
 def test_seat_is_checked_in_if_the_with_block_exit_was_interrupted(pool, clock):
     with Client(pool.urls, clock=clock) as client:
         client.checkout("cad").__enter__()
         clock.advance(20)
-        eventually(lambda: not in_use(pool))
+        wait_for(lambda: not in_use(pool))
 
 
 def test_seat_is_reacquired_after_a_restore_from_a_checkpoint(pool, clock):
@@ -274,7 +275,7 @@ def test_seat_is_reacquired_after_a_restore_from_a_checkpoint(pool, clock):
         old = held.id
         clock.now = 5.0
         assert not held.valid
-        eventually(lambda: held.valid)
+        wait_for(lambda: held.valid)
         assert held.id != old
         assert "checkpoint" in held.last_gap
 
@@ -302,7 +303,7 @@ def test_async_client_can_move_to_a_new_event_loop(pool, clock):
     async def go_on(kept):
         clock.advance(20)
         more = await asyncio.gather(client.checkout("sim"), client.checkout("sim"))
-        await asyncio.to_thread(eventually, lambda: kept.remaining == 60)
+        await asyncio.to_thread(wait_for, lambda: kept.remaining == 60)
         with pytest.raises(ClientError, match="another event loop"):
             await asyncio.to_thread(asyncio.run, hold())
         await client.aclose()
@@ -380,7 +381,7 @@ def test_unreferenced_seat_stays_checked_out_and_warns_at_the_next_heartbeat(poo
             client.checkout("cad")
             beats = len(pool.members[0].calls(BEAT))
             clock.advance(20)
-            eventually(lambda: len(pool.members[0].calls(BEAT)) > beats)
+            wait_for(lambda: len(pool.members[0].calls(BEAT)) > beats)
             client._loop_thread.dispatcher.enqueue_internal_function(told.set)
             told.wait(20)
 
@@ -420,14 +421,14 @@ def test_unreferenced_client_checks_in_its_seats_despite_reference_cycles(pool, 
     async def service():
         await request()
         gc.collect()
-        await asyncio.to_thread(eventually, lambda: not in_use(pool))
+        await asyncio.to_thread(wait_for, lambda: not in_use(pool))
         # The pool sees the checkin before the client has read the response and disconnected.
         await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
 
     def run(warned):
         asyncio.run(service()) if kind == "async" else plain()
-        eventually(is_checked_in)
-        eventually(lambda: any("never closed" in str(each.message) for each in warned))
+        wait_for(is_checked_in)
+        wait_for(lambda: any("never closed" in str(each.message) for each in warned))
 
     with pytest.warns(ResourceWarning, match="never closed") as warned:
         run(warned)
@@ -462,11 +463,11 @@ def test_checkout_soon_does_not_block_the_gui(pool):
 
         alpha.plan(GRANT, Reply(201, alpha.authorization, after_s=0.5))
         waiting = client.checkout_soon("sim", wait=60)
-        eventually(lambda: len(alpha.calls(GRANT)) == 3)
+        wait_for(lambda: len(alpha.calls(GRANT)) == 3)
         assert waiting.cancel()
         with pytest.raises(CancelledError):
             waiting.result(20)
-        eventually(lambda: in_use(pool) == 1)
+        wait_for(lambda: in_use(pool) == 1)
         waiting = client.checkout_soon("cad")
     assert waiting.done()
 
@@ -484,7 +485,7 @@ def test_shared_seat_is_checked_in_by_its_last_user(pool, clock):
         assert (str(first.state), first.valid, first.remaining) == ("returned", False, 0.0)
         assert second.valid
         revoke(pool, clock)
-        eventually(lambda: len(told) == 2)
+        wait_for(lambda: len(told) == 2)
         assert set(told) == {second, third}
 
         with client.checkout("cad", shared=True) as again:

@@ -6,16 +6,7 @@ import threading
 from functools import partial
 
 import pytest
-from integration.helpers.client_fakes import (
-    Body,
-    FakePool,
-    FakeServer,
-    Hang,
-    Lose,
-    Reply,
-    drop_all,
-    eventually,
-)
+from integration.helpers.client_fakes import Body, FakePool, FakeServer, Hang, Lose, Reply, drop_all
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -26,6 +17,7 @@ from integration.helpers.client_responses import (
 )
 from integration.helpers.client_responses import clock_fixture as clock_fixture
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 from licraft.client import (
     AsyncClient,
@@ -83,7 +75,7 @@ def test_keep_alive_connection_to_a_dead_host_is_abandoned(pool, clock):
         seats = [client.checkout("cad") for _ in range(40)]
         alpha.vanish()
         clock.advance(20)
-        eventually(lambda: {seat.server for seat in seats} == {"beta"})
+        wait_for(lambda: {seat.server for seat in seats} == {"beta"})
         assert len(beta.calls(BEAT)) == 1
         assert not gamma.calls(BEAT)
         client.close()
@@ -115,7 +107,7 @@ def test_stopped_process_is_distinguished_from_a_dead_host():
         drop_all(ends[3].fileno())
         ends[0].sendall(b"heartbeat")
         ends[2].sendall(b"heartbeat")
-        eventually(lambda: wires.is_host_unresponsive("gone"))
+        wait_for(lambda: wires.is_host_unresponsive("gone"))
         assert not wires.is_host_unresponsive("still")
         assert not wires.is_host_unresponsive("unknown")
         for end in ends:
@@ -134,7 +126,7 @@ def test_unanswered_heartbeat_fails_over(pool, clock):
     with client_without_timeouts(pool, clock) as client:
         seats = [client.checkout("cad") for _ in range(3)]
         clock.advance(20)
-        eventually(lambda: {seat.server for seat in seats} == {"beta"})
+        wait_for(lambda: {seat.server for seat in seats} == {"beta"})
         assert len(beta.calls(BEAT)) == 1
         assert not gamma.calls(BEAT)
 
@@ -146,8 +138,8 @@ def test_late_heartbeat_response_is_accepted(pool, clock):
     with client_without_timeouts(pool, clock) as client:
         seat = client.checkout("cad")
         clock.advance(20)
-        eventually(lambda: seat.state is SeatState.SUSPENDED and beta.calls(BEAT))
-        eventually(lambda: seat.state is SeatState.HELD)
+        wait_for(lambda: seat.state is SeatState.SUSPENDED and beta.calls(BEAT))
+        wait_for(lambda: seat.state is SeatState.HELD)
         assert (seat.server, seat.remaining) == ("alpha", 60)
 
 
@@ -176,7 +168,7 @@ def test_each_seat_in_a_heartbeat_gets_its_own_result(pool, clock):
         seats = [client.checkout("cad") for _ in range(5)]
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: seats[-1].server == "beta" and seats[3].lost)
+        wait_for(lambda: seats[-1].server == "beta" and seats[3].lost)
         states = [str(seat.state) for seat in seats]
         assert states == ["held", "held", "suspended", "lost", "held"]
         first, confirming = beta.calls(BEAT)[:2]
@@ -193,7 +185,7 @@ def test_thousand_seats_fail_over_in_a_few_requests(pool, clock):
         seats = [client.checkout("cad") for _ in range(MAX_TOKENS)]
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: {seat.server for seat in seats} == {"beta"})
+        wait_for(lambda: {seat.server for seat in seats} == {"beta"})
         assert len(beta.calls(BEAT)) == 2
 
 
@@ -207,7 +199,7 @@ def test_orphaned_grant_is_recovered_by_id_and_checked_in(pool):
     with Client(pool.urls) as client:
         seat = client.checkout("cad")
         assert seat.server == "beta"
-        eventually(lambda: not alpha.granted)
+        wait_for(lambda: not alpha.granted)
         first, again, disowned = alpha.calls(GRANT)
         assert first["id"] == again["id"] == disowned["id"] != seat.id
         (checkin,) = alpha.calls(CHECKIN)
@@ -229,7 +221,7 @@ def test_orphaned_grant_is_never_renewed(pool, clock):
         for _ in range(3):
             before = len(beta.calls(BEAT))
             clock.advance(20)
-            eventually(partial(has_heartbeats, beta, before + 1))
+            wait_for(partial(has_heartbeats, beta, before + 1))
         assert not alpha.calls(BEAT)
         assert all(unheard not in token for beat in beta.calls(BEAT) for token in beat["tokens"])
         assert seat.valid
@@ -271,7 +263,7 @@ def test_orphaned_grant_with_an_explicit_id_is_checked_in_after_failover(pool):
     alpha.plan(GRANT, Lose(), Lose())
     with Client(pool.urls) as client, client.checkout("cad", id="job-7") as seat:
         assert seat.server == "beta"
-        eventually(lambda: not alpha.granted)
+        wait_for(lambda: not alpha.granted)
         assert list(beta.granted) == ["job-7"]
         assert seat.valid
         assert not beta.calls(CHECKIN)
@@ -282,7 +274,7 @@ def test_unanswered_checkout_fails_over_and_is_cleaned_up(pool):
     alpha.plan(GRANT, Hang())
     with Client(pool.urls, read_timeout_s=0.3) as client, client.checkout("cad") as seat:
         assert seat.server == "beta"
-        eventually(lambda: len(alpha.calls(GRANT)) == 2 and not alpha.granted)
+        wait_for(lambda: len(alpha.calls(GRANT)) == 2 and not alpha.granted)
         assert alpha.calls(CHECKIN)
         assert not beta.calls(CHECKIN)
 
@@ -343,7 +335,7 @@ def test_grant_lost_in_a_proxy_is_checked_in(pool):
     alpha.plan(GRANT, Reply(504, grant_and_say_nothing))
     with Client(pool.urls) as client, client.checkout("cad") as seat:
         assert seat.server == "beta"
-        eventually(lambda: alpha.calls(CHECKIN))
+        wait_for(lambda: alpha.calls(CHECKIN))
         assert not alpha.granted
 
 
@@ -376,7 +368,7 @@ def test_heartbeat_is_sent_immediately_after_a_short_sleep(pool, clock):
         seat = client.checkout("cad")
         clock.advance(pool.ttl - 5)
         assert (seat.valid, seat.remaining) == (True, 5)
-        eventually(lambda: seat.remaining == pool.ttl)
+        wait_for(lambda: seat.remaining == pool.ttl)
         assert seat.state is SeatState.HELD
         assert len(pool.members[0].calls(BEAT)) == 1
 
@@ -394,9 +386,9 @@ def test_response_read_after_a_sleep_is_timed_from_its_request(pool, clock):
         seat = client.checkout("cad")
         old = seat.token
         clock.advance(20)
-        eventually(lambda: alpha.calls(CHECKIN))
+        wait_for(lambda: alpha.calls(CHECKIN))
         assert alpha.calls(CHECKIN)[0]["tokens"] == [old]
-        eventually(lambda: seat.valid)
+        wait_for(lambda: seat.valid)
         assert seat.token != old
 
 
@@ -409,7 +401,7 @@ def test_an_async_program_sees_the_same_states(pool, clock):
             for server in pool.members:
                 server.stop()
             clock.advance(20)
-            await asyncio.to_thread(eventually, lambda: seat.state is SeatState.SUSPENDED)
+            await asyncio.to_thread(wait_for, lambda: seat.state is SeatState.SUSPENDED)
             assert (seat.valid, seat.lost, seat.remaining) == (True, False, 40)
             clock.advance(40)
             assert (seat.valid, seat.remaining) == (False, 0)
@@ -447,12 +439,12 @@ def test_an_older_list_does_not_replace_a_newer_one(pool, clock):
         seat = client.checkout("cad")
         for version in (5, 6):
             clock.advance(20)
-            eventually(lambda: seat.remaining == 60)
+            wait_for(lambda: seat.remaining == 60)
             assert client._loop_thread is not None
             assert client._loop_thread.client._server_selector.server_list_version == version
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: seat.server == "gamma")
+        wait_for(lambda: seat.server == "gamma")
         assert not beta.requests
 
 
@@ -510,9 +502,9 @@ def test_invalid_server_list_is_ignored(pool, clock, servers):
         seat = client.checkout("cad")
         for times in (1, 2):
             clock.advance(20)
-            eventually(partial(has_heartbeats, alpha, times))
-            eventually(lambda: seat.remaining >= 40)
-        eventually(lambda: seat.state is SeatState.HELD)
+            wait_for(partial(has_heartbeats, alpha, times))
+            wait_for(lambda: seat.remaining >= 40)
+        wait_for(lambda: seat.state is SeatState.HELD)
         assert client._loop_thread is not None
         assert client._loop_thread.client._server_selector.listed_urls == tuple(pool.urls)
         assert all(beat["servers_version"] == 1 for beat in alpha.calls(BEAT))
@@ -532,5 +524,5 @@ def test_ten_threads_share_a_client_while_its_server_dies(pool, clock):
             thread.join(20)
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: [seat.server for seat in seats] == ["beta"] * 10)
+        wait_for(lambda: [seat.server for seat in seats] == ["beta"] * 10)
         assert len(beta.calls(BEAT)) == 1

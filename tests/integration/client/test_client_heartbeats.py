@@ -5,7 +5,7 @@ import threading
 from functools import partial
 
 import pytest
-from integration.helpers.client_fakes import Body, Lose, Reply, eventually
+from integration.helpers.client_fakes import Body, Lose, Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -16,6 +16,7 @@ from integration.helpers.client_responses import (
 )
 from integration.helpers.client_responses import clock_fixture as clock_fixture
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 from licraft.client import (
     AsyncClient,
@@ -32,7 +33,7 @@ def test_one_heartbeat_renews_everything(pool, clock):
     with Client(pool.urls, clock=clock) as client:
         seats = [client.checkout("cad") for _ in range(5)]
         clock.advance(20)
-        eventually(lambda: all(seat.remaining == 60 for seat in seats))
+        wait_for(lambda: all(seat.remaining == 60 for seat in seats))
         (beat,) = alpha.calls(BEAT)
         assert sorted(beat["tokens"]) == sorted(seat.token for seat in seats)
         assert beat["servers_version"] == 1
@@ -42,7 +43,7 @@ def test_many_tokens_go_in_several_requests(pool, clock):
     with Client(pool.urls, clock=clock) as client:
         seats = [client.checkout("cad") for _ in range(heartbeats.BATCH_TOKENS + 1)]
         clock.advance(20)
-        eventually(lambda: all(seat.remaining == 60 for seat in seats))
+        wait_for(lambda: all(seat.remaining == 60 for seat in seats))
         sizes = sorted(len(beat["tokens"]) for beat in pool.members[0].calls(BEAT))
         assert sizes == [1, heartbeats.BATCH_TOKENS]
 
@@ -55,11 +56,11 @@ def test_heartbeat_fails_over_immediately_when_a_server_is_down(pool, clock):
         before = seat.token
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: seat.server == "beta")
+        wait_for(lambda: seat.server == "beta")
         assert (seat.state, seat.remaining) == (SeatState.HELD, 60)
         assert beta.calls(BEAT)[0]["tokens"] == [before]
         clock.advance(20)
-        eventually(lambda: len(beta.calls(BEAT)) == 2)
+        wait_for(lambda: len(beta.calls(BEAT)) == 2)
         assert beta.calls(BEAT)[1]["tokens"] == [seat.token]
         assert seat.token.endswith("|beta|2")
         seat.checkin()
@@ -72,7 +73,7 @@ def test_closed_connection_is_retried_without_failover(pool, clock):
     alpha.plan(BEAT, Lose())
     with Client(pool.urls, clock=clock) as client, client.checkout("cad") as seat:
         clock.advance(20)
-        eventually(lambda: seat.remaining == 60)
+        wait_for(lambda: seat.remaining == 60)
         assert len(alpha.calls(BEAT)) == 2
         assert not beta.calls(BEAT)
 
@@ -84,7 +85,7 @@ def test_heartbeat_fails_over_when_a_server_refuses_to_renew(pool, clock, code):
     beta.always[BEAT] = moved("converted", "beta")
     with Client(pool.urls, clock=clock) as client, client.checkout("cad") as seat:
         clock.advance(20)
-        eventually(lambda: seat.server == "beta")
+        wait_for(lambda: seat.server == "beta")
         assert seat.state is SeatState.HELD
 
 
@@ -104,11 +105,11 @@ def test_pending_is_tried_again_while_the_seat_is_valid(pool, clock):
     with Client(pool.urls, clock=clock) as client, client.checkout("cad") as seat:
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: seat.state is SeatState.SUSPENDED)
+        wait_for(lambda: seat.state is SeatState.SUSPENDED)
         assert seat.valid
         for tries in (2, 3):
-            eventually(partial(beta_was_asked, tries))
-        eventually(lambda: seat.state is SeatState.HELD)
+            wait_for(partial(beta_was_asked, tries))
+        wait_for(lambda: seat.state is SeatState.HELD)
 
 
 def test_a_valid_seat_is_confirmed_at_once(pool, clock):
@@ -117,7 +118,7 @@ def test_a_valid_seat_is_confirmed_at_once(pool, clock):
     with Client(pool.urls, clock=clock) as client, client.checkout("cad") as seat:
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: seat.server == "beta")
+        wait_for(lambda: seat.server == "beta")
         assert [beat["confirm"] for beat in beta.calls(BEAT)] == [{}, {seat.id: 4711}]
 
 
@@ -134,8 +135,8 @@ def test_a_seat_that_expired_meanwhile_is_not_confirmed(pool, clock):
         old = seat.id
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: seat.id != old)
-        eventually(lambda: not client._loop_thread.client._checkout_manager._heartbeat_tasks)
+        wait_for(lambda: seat.id != old)
+        wait_for(lambda: not client._loop_thread.client._checkout_manager._heartbeat_tasks)
         assert len(beta.calls(BEAT)) == 1
 
 
@@ -154,14 +155,14 @@ def test_lost_seat_is_reported_once_and_no_longer_renewed(pool, clock):
         kept = client.checkout("cam")
         alpha.plan(BEAT, None)
         clock.advance(20)
-        eventually(lambda: told)
+        wait_for(lambda: told)
         assert (seat.lost, seat.lost_reason) == (True, "no_seats")
         assert told == [(seat, "licraft-on-lost")]
         assert kept.lost  # it was in the same heartbeat
         clock.advance(20)
         other = client.checkout("cad")
         clock.advance(20)
-        eventually(lambda: len(alpha.calls(BEAT)) == 2)
+        wait_for(lambda: len(alpha.calls(BEAT)) == 2)
         assert alpha.calls(BEAT)[1]["tokens"] == [other.token]
         assert len(told) == 1
 
@@ -180,11 +181,11 @@ def test_seat_is_lost_when_no_server_responds_within_the_ttl(pool, clock):
             for server in pool.members:
                 server.stop()
             clock.advance(59.9)
-            await asyncio.to_thread(eventually, lambda: seat.state is SeatState.SUSPENDED)
+            await asyncio.to_thread(wait_for, lambda: seat.state is SeatState.SUSPENDED)
             assert seat.valid
             clock.advance(0.1)
             assert not seat.valid
-            await asyncio.to_thread(eventually, lambda: told)
+            await asyncio.to_thread(wait_for, lambda: told)
             assert (seat.lost, seat.lost_reason) == (True, "expired")
 
     asyncio.run(asyncio.wait_for(hold(), 20))
@@ -204,9 +205,9 @@ def test_late_renewal_does_not_revive_the_seat_and_is_checked_in(pool, clock):
     with Client(pool.urls, clock=clock) as client:
         seat = client.checkout("cad")
         clock.advance(20)
-        eventually(lambda: alpha.calls(CHECKIN))
+        wait_for(lambda: alpha.calls(CHECKIN))
         assert alpha.calls(CHECKIN)[0]["tokens"] == [seat.token]
-        eventually(lambda: seat.lost)
+        wait_for(lambda: seat.lost)
         assert not seat.valid
 
 
@@ -219,7 +220,7 @@ def test_ttl_starts_when_the_heartbeat_is_sent(pool, clock):
     with Client(pool.urls, clock=clock) as client:
         seat = client.checkout("cad")
         clock.advance(20)
-        eventually(lambda: pool.members[0].calls(BEAT) and seat.remaining > 40)
+        wait_for(lambda: pool.members[0].calls(BEAT) and seat.remaining > 40)
         assert seat.remaining == 55
 
 
@@ -238,7 +239,7 @@ def test_invalid_heartbeat_response_is_treated_as_no_response(pool, clock, answe
         server.always[BEAT] = answer
     with Client(pool.urls, clock=clock) as client, client.checkout("cad") as seat:
         clock.advance(20)
-        eventually(lambda: seat.state is SeatState.SUSPENDED)
+        wait_for(lambda: seat.state is SeatState.SUSPENDED)
         assert seat.remaining == 40
 
 
@@ -258,10 +259,10 @@ def test_a_newer_server_list_is_followed(pool, clock):
     with Client([alpha.url], clock=clock) as client:
         seat = client.checkout("cad")
         clock.advance(20)
-        eventually(lambda: seat.remaining == 60)
+        wait_for(lambda: seat.remaining == 60)
         alpha.stop()
         clock.advance(20)
-        eventually(lambda: seat.server == "gamma")
+        wait_for(lambda: seat.server == "gamma")
         assert gamma.calls(BEAT)[0]["servers_version"] == 5
 
 
@@ -283,6 +284,6 @@ def test_draining_server_is_a_last_resort_for_failover(pool):
     gamma.stop()
     with Client(pool.urls) as client:
         seat = client.checkout("cad")
-        eventually(lambda: seat.server == "beta")
+        wait_for(lambda: seat.server == "beta")
         assert left_s[0] < heartbeats.LAST_PART * pool.ttl
         assert len(alpha.calls(BEAT)) > 1

@@ -2,7 +2,8 @@
 
 import time
 
-from integration.helpers.client_fakes import eventually
+from support.polling import wait_for
+from support.real.processes import SHORT_LEASE_S
 
 from licraft.client import Client
 
@@ -27,13 +28,13 @@ def test_idle_seat_is_reclaimed_after_a_warning(make_pool):
         time.sleep(4.0)  # Exceed the idle timeout. There is no event to wait for.
         assert seat.valid, "it was used"
         assert seat.idle() > 2.5
-        eventually(lambda: seat.lost)
+        wait_for(lambda: seat.lost)
         assert seat.lost_reason == "idle"
         assert told
         client.checkout("cad").checkin()
 
 
 def test_without_a_rule_a_seat_may_be_idle(make_pool):
-    pool = make_pool({"cad": 1}, servers=1)
+    pool = make_pool({"cad": 1}, servers=1, lease_s=SHORT_LEASE_S)
     with Client(pool.urls.values(), token=pool.admin) as client, client.checkout("cad") as seat:
         assert seat.idle() is None

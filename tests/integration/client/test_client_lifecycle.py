@@ -13,12 +13,13 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 import pytest
-from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply, eventually
+from integration.helpers.client_fakes import FakePool, Hang, Lose, Reply
 from integration.helpers.client_responses import CHECKIN, GRANT, ROOT, problem
 from integration.helpers.client_responses import authority as authority
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from integration.helpers.client_responses import tls_pool as tls_pool
 from support.network.loopback import open_connection
+from support.polling import wait_for
 
 from licraft.client import (
     Client,
@@ -115,7 +116,7 @@ def test_all_clients_are_closed_concurrently(pool, monkeypatch):
     close = Client.close
 
     def close_after_all_checkins(client):
-        eventually(lambda: not any(server.granted for server in pool.members))
+        wait_for(lambda: not any(server.granted for server in pool.members))
         close(client)
 
     monkeypatch.setattr(Client, "close", close_after_all_checkins)
@@ -139,7 +140,7 @@ def test_checkout_interrupted_by_close_raises_a_clean_error(pool):
     client.start()
 
     def close():
-        eventually(lambda: pool.members[0].calls(GRANT))
+        wait_for(lambda: pool.members[0].calls(GRANT))
         client.close()
 
     closing = threading.Thread(target=close)
@@ -158,7 +159,7 @@ def test_closing_takes_a_bounded_time(pool):
     runner = client._loop_thread
     assert runner is not None
     client.close()
-    eventually(lambda: not runner._thread.is_alive())
+    wait_for(lambda: not runner._thread.is_alive())
 
 
 def test_checkin_fails_over_to_another_server(pool):
@@ -294,7 +295,7 @@ def test_ctrl_c_interrupts_a_waiting_checkout_immediately(pool):
         """,
         pool,
     )
-    eventually(lambda: pool.members[0].calls(GRANT), 20)
+    wait_for(lambda: pool.members[0].calls(GRANT), 20)
     process.send_signal(signal.SIGINT)
     output, _ = process.communicate(timeout=20)
     assert output.strip() == "stopped"

@@ -7,7 +7,7 @@ import textwrap
 import time
 
 import pytest
-from integration.helpers.client_fakes import Body, FakePool, Reply, eventually
+from integration.helpers.client_fakes import Body, FakePool, Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -19,6 +19,7 @@ from integration.helpers.client_responses import (
 )
 from integration.helpers.client_responses import clock_fixture as clock_fixture
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 from licraft.client import Client, SeatLost, SeatState
 from licraft.client.held_seats import ASK_AT_ONCE
@@ -36,7 +37,7 @@ def test_seat_is_reacquired_after_the_machine_slept(pool, clock):
         assert seat.state is SeatState.SUSPENDED
         with pytest.raises(SeatLost, match="trying to reacquire it"):
             seat.ensure()
-        eventually(lambda: seat.valid)
+        wait_for(lambda: seat.valid)
         seat.ensure()
         assert seat_status(seat) == ("held", True, False)
         assert (seat.feature, seat.count) == ("cad", 2)
@@ -52,11 +53,11 @@ def test_reacquired_seats_are_renewed(pool, clock):
     with Client(pool.urls, clock=clock) as client:
         seat = client.checkout("cad")
         clock.advance(7200)
-        eventually(lambda: seat.valid)
+        wait_for(lambda: seat.valid)
         clock.advance(30)
-        eventually(lambda: seat.remaining > 55)
+        wait_for(lambda: seat.remaining > 55)
         clock.advance(30)
-        eventually(lambda: seat.remaining > 55)
+        wait_for(lambda: seat.remaining > 55)
         tokens = [
             token
             for server in pool.members
@@ -65,7 +66,7 @@ def test_reacquired_seats_are_renewed(pool, clock):
         ]
         assert tokens[-1] == seat.token
         clock.advance(3600)
-        eventually(lambda: seat.valid)
+        wait_for(lambda: seat.valid)
 
 
 def test_many_seats_are_reacquired_with_limited_concurrency(pool, clock):
@@ -80,7 +81,7 @@ def test_many_seats_are_reacquired_with_limited_concurrency(pool, clock):
         seats = [client.checkout("cad") for _ in range(5 * ASK_AT_ONCE)]
         alpha.always[GRANT] = Reply(201, grant, after_s=0.05)
         clock.advance(7200)
-        eventually(lambda: all(seat.valid for seat in seats), 30)
+        wait_for(lambda: all(seat.valid for seat in seats), 30)
     assert max(connections) < len(seats)
 
 
@@ -90,7 +91,7 @@ def test_seat_is_lost_if_none_is_free_after_a_sleep(pool, clock):
         seat = client.checkout("cad", on_lost=lost.append)
         pool.members[0].always[GRANT] = problem(409, "no_seats")
         clock.advance(7200)
-        eventually(lambda: lost)
+        wait_for(lambda: lost)
         assert lost == [seat]
         assert seat_status(seat) == ("lost", False, True)
         assert seat.lost_reason == "expired"
@@ -110,7 +111,7 @@ def test_without_grace_each_server_is_tried_once_after_a_sleep(pool, clock):
             server.always[GRANT] = problem(503, "no_quorum")
         before = [len(server.calls(GRANT)) for server in pool.members]
         clock.advance(600)
-        eventually(lambda: lost)
+        wait_for(lambda: lost)
         after = [len(server.calls(GRANT)) for server in pool.members]
         assert [b - a for a, b in zip(before, after, strict=True)] == [1, 1, 1]
         assert "this machine slept for 10 min" in seat.lost_detail
@@ -135,7 +136,7 @@ def test_running_client_without_servers_loses_its_seat_at_expiry(pool):
     with Client(pool.urls) as client:
         seat = client.checkout("cad", on_lost=lost.append)
         reject_all_requests(pool)
-        eventually(lambda: lost)
+        wait_for(lambda: lost)
         assert (seat.lost_reason, seat.lost_detail) == (
             "expired",
             "no license server answered for 1 s",
@@ -150,11 +151,11 @@ def test_client_retries_during_the_grace_period_until_it_reacquires(pool):
         seat = client.checkout("cad", on_lost=lost.append, grace=30)
         before = seat.id
         reject_all_requests(pool)
-        eventually(lambda: count_checkout_requests(pool) > 5)
+        wait_for(lambda: count_checkout_requests(pool) > 5)
         assert seat_status(seat) == ("suspended", False, False)
         for server in pool.members:
             server.always.clear()
-        eventually(lambda: seat.valid)
+        wait_for(lambda: seat.valid)
         assert seat.id != before
     assert not lost
 
@@ -165,7 +166,7 @@ def test_seat_is_lost_when_the_grace_period_ends(pool):
     with Client(pool.urls) as client:
         seat = client.checkout("cad", on_lost=lost.append, grace=1.5)
         reject_all_requests(pool)
-        eventually(lambda: lost)
+        wait_for(lambda: lost)
         assert count_checkout_requests(pool) > 3
         assert seat.lost_detail in [f"no license server answered for {s} s" for s in (2, 3)]
 
@@ -176,7 +177,7 @@ def test_loss_detail_names_a_rejected_access_token(pool):
     with Client(pool.urls) as client:
         seat = client.checkout("cad", on_lost=lost.append)
         reject_all_requests(pool, "not_authorized", 401)
-        eventually(lambda: lost)
+        wait_for(lambda: lost)
         assert (seat.lost_reason, seat.lost_detail) == (
             "expired",
             "the access token is refused (401)",
@@ -188,13 +189,13 @@ def test_seat_checked_in_while_suspended_is_not_reacquired(pool, clock):
         seat = client.checkout("cad", grace=600)
         reject_all_requests(pool)
         clock.advance(7200)
-        eventually(lambda: count_checkout_requests(pool) > 3)
+        wait_for(lambda: count_checkout_requests(pool) > 3)
         assert not seat.checkin()
         assert seat_status(seat) == ("lost", False, True)
         for server in pool.members:
             server.always.clear()
         client.checkout("cad").checkin()
-        eventually(lambda: not any(server.granted for server in pool.members))
+        wait_for(lambda: not any(server.granted for server in pool.members))
 
 
 def test_late_renewal_does_not_revive_an_expired_seat(pool, clock):
@@ -208,9 +209,9 @@ def test_late_renewal_does_not_revive_an_expired_seat(pool, clock):
             server.always[GRANT] = problem(503, "no_quorum")
         alpha.plan(BEAT, Reply(200, alpha.always[BEAT].body, after_s=0.3))
         clock.advance(20)
-        eventually(lambda: alpha.calls(BEAT))
+        wait_for(lambda: alpha.calls(BEAT))
         clock.advance(100)
-        eventually(lambda: count_checkout_requests(pool) > 5)
+        wait_for(lambda: count_checkout_requests(pool) > 5)
         assert not seat.valid
         assert [old] in [body["tokens"] for body in alpha.calls(CHECKIN)]
 

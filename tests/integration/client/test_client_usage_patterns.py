@@ -12,10 +12,11 @@ from multiprocessing import get_context
 from types import SimpleNamespace
 
 import pytest
-from integration.helpers.client_fakes import Hang, eventually
+from integration.helpers.client_fakes import Hang
 from integration.helpers.client_responses import BEAT, GRANT, problem
 from integration.helpers.client_responses import clock_fixture as clock_fixture
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 from licraft.client import (
     AsyncClient,
@@ -60,7 +61,7 @@ def test_a_decorated_function_has_a_seat_for_each_call(pool):
 
         assert mesh.__doc__ == "Make a mesh."
         assert mesh(3, fine=True) == (3, True, 1)
-        eventually(lambda: not any(server.granted for server in pool.members))
+        wait_for(lambda: not any(server.granted for server in pool.members))
         with pytest.raises(InvalidRequest, match=r"AsyncClient\.licensed"):
             client.licensed("cad")(asyncio.sleep)
 
@@ -109,13 +110,13 @@ def test_a_program_is_warned_while_its_seat_is_still_valid(pool, clock):
         for server in pool.members:
             server.always[BEAT] = problem(503, "no_quorum")
         clock.advance(25)
-        eventually(lambda: said)
+        wait_for(lambda: said)
         kind, valid, left_s = said[0]
         assert (kind, valid) == ("away", True)
         assert 25 < left_s < 40
         for server in pool.members:
             server.always.clear()
-        eventually(lambda: clock.advance(0.5) or len(said) == 2)
+        wait_for(lambda: clock.advance(0.5) or len(said) == 2)
         assert said[1] == ("back", True, SeatState.HELD)
         seat.checkin()
 

@@ -4,9 +4,10 @@ import threading
 import time
 
 import pytest
-from integration.helpers.client_fakes import Body, FakePool, Reply, eventually
+from integration.helpers.client_fakes import Body, FakePool, Reply
 from integration.helpers.client_responses import GRANT, problem
 from integration.helpers.client_responses import pool_fixture as pool_fixture
+from support.polling import wait_for
 
 from licraft.client import (
     Client,
@@ -99,12 +100,12 @@ def test_a_wait_outlives_a_restart_of_the_whole_pool(pool, queued):
         waiting = threading.Thread(target=lambda: seats.append(client.checkout("cad", wait=60)))
         waiting.start()
         if queued:
-            eventually(lambda: len(pool.members[0].calls(GRANT)) > 2)
+            wait_for(lambda: len(pool.members[0].calls(GRANT)) > 2)
             stop(pool)
         for server in pool.members:
             server.always.clear()
             pool.run(server.start())
-        eventually(lambda: seats, 20)
+        wait_for(lambda: seats, 20)
         waiting.join()
         assert seats[0].valid
 
@@ -155,7 +156,7 @@ def test_on_waiting_is_called_whenever_the_queue_position_changes(pool):
     said = []
     with Client([alpha.url]) as client:
         with client.checkout("cad", wait=60, on_waiting=lambda *told: said.append(told)):
-            eventually(lambda: len(said) > 1)
+            wait_for(lambda: len(said) > 1)
         (first, *_) = alpha.calls("/v1/queue")
         assert f"feature=cad&id={alpha.calls(GRANT)[0]['client']['id']}" in first["_target"]
     assert said == [(3, None), (1, 90.0)]

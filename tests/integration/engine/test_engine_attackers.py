@@ -25,8 +25,8 @@ from support.network.attackers import (
     frames_of,
     send_until_closed,
 )
-from support.network.loopback import until
 from support.network.relays import Network
+from support.polling import until
 from support.real.loopback_engines import NAMES, Pool
 
 from licraft.replication.peer_connection import PeerConnection

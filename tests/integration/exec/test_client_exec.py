@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from integration.helpers.client_fakes import Reply, eventually
+from integration.helpers.client_fakes import Reply
 from integration.helpers.client_responses import BEAT, CHECKIN, GRANT
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from integration.helpers.exec_jobs import (
@@ -28,6 +28,7 @@ from integration.helpers.exec_jobs import (
     wait_for_exit,
     wait_for_line,
 )
+from support.polling import wait_for
 
 from licraft.cli.exec.supervisor import FORWARDED_SIGNALS, GROUP_SIGNAL_WINDOW_S
 
@@ -230,7 +231,7 @@ def test_signal_while_waiting_for_seats_exits_cleanly(pool, number):
     alpha = pool.members[0]
     alpha.plan(GRANT, Reply(201, alpha.authorization, after_s=60))
     with job(pool, f"exec {EXEC} --wait 60 -- true") as process:
-        eventually(lambda: alpha.calls(GRANT))
+        wait_for(lambda: alpha.calls(GRANT))
         process.send_signal(number)
         assert wait_for_exit(process)[0] == 128 + number
 
@@ -241,7 +242,7 @@ def test_ignored_signals_stay_ignored(pool):
     alpha.plan(GRANT, Reply(201, alpha.authorization, after_s=1.0))
     program = "echo runs; for i in 1 2 3 4 5; do sleep 0.1; done; echo done"
     with job(pool, f"exec nohup {EXEC} --wait 60 -- sh -c '{program}'") as process:
-        eventually(lambda: alpha.calls(GRANT))
+        wait_for(lambda: alpha.calls(GRANT))
         os.killpg(process.pid, signal.SIGHUP)
         wait_for_line(process, "runs")
         os.killpg(process.pid, signal.SIGHUP)
@@ -256,7 +257,7 @@ def test_client_threads_block_the_forwarded_signals(pool):
     with job(pool, f"exec {EXEC} --wait 5 -- sh -c 'echo runs; exec sleep 60'") as process:
         wait_for_line(process, "runs")
         tasks = Path(f"/proc/{process.pid}/task")
-        eventually(lambda: len(list(tasks.iterdir())) > 1)  # The client's thread has started.
+        wait_for(lambda: len(list(tasks.iterdir())) > 1)  # The client's thread has started.
         threads = {path.name: path for path in tasks.iterdir()}
         del threads[str(process.pid)]  # The main thread forwards signals.
         for path in threads.values():
@@ -273,7 +274,7 @@ def test_signal_after_the_command_exited_is_ignored(pool):
     released = Reply(200, {"released": [], "unknown": []}, after_s=1.0)
     alpha.plan(CHECKIN, released)
     with job(pool, f"exec {EXEC} -- sh -c 'exit 3'") as process:
-        eventually(lambda: alpha.calls(CHECKIN))
+        wait_for(lambda: alpha.calls(CHECKIN))
         process.send_signal(signal.SIGTERM)
         process.send_signal(signal.SIGINT)
         assert wait_for_exit(process)[0] == 3
@@ -324,10 +325,10 @@ def test_ctrl_z_stops_the_job_and_fg_resumes_it_with_its_seat(pool):
             os.write(person, b"\x1a")
             os.write(person, b"echo stopped\n")
             wait_for_line(process, "stopped")
-            eventually(lambda: stat_of(pid)[0] == stat_of(ours)[0] == "T")
+            wait_for(lambda: stat_of(pid)[0] == stat_of(ours)[0] == "T")
             before = len(alpha.calls(BEAT))
             os.write(person, b"fg\n")
-            eventually(lambda: len(alpha.calls(BEAT)) > before)
+            wait_for(lambda: len(alpha.calls(BEAT)) > before)
             assert alive(pid)
             os.kill(ours, signal.SIGTERM)
             os.write(person, b"echo status $?\n")

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from integration.helpers.client_fakes import FakePool, Hang, eventually
+from integration.helpers.client_fakes import FakePool, Hang
 from integration.helpers.client_responses import GRANT, problem
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from integration.helpers.exec_jobs import (
@@ -25,6 +25,7 @@ from integration.helpers.exec_jobs import (
     wait_for_exit,
     wait_for_line,
 )
+from support.polling import wait_for
 
 pytestmark = pytest.mark.gate
 
@@ -77,7 +78,7 @@ def test_daemonized_child_is_terminated_with_the_command(pool):
     with job(pool, f'exec {EXEC} --grace 5 -- sh -c "$PROGRAM"', program) as process:
         pid = int(wait_for_line(process, "daemon"))
         try:
-            eventually(lambda: parent_of(parent_of(pid)) == process.pid)  # it was reparented
+            wait_for(lambda: parent_of(parent_of(pid)) == process.pid)  # it was reparented
             revoke_seats(pool)
             assert wait_for_exit(process)[0] == 1
             assert not alive(pid)
@@ -106,7 +107,7 @@ def test_seat_is_held_until_the_children_of_a_launcher_exit(pool):
     with job(pool, f'cd $(mktemp -d); pwd; exec {EXEC} -- sh -c "$PROGRAM"', program) as process:
         folder = wait_for_line(process, "/")
         launcher = int(wait_for_line(process, "runs"))
-        eventually(lambda: not alive(launcher))
+        wait_for(lambda: not alive(launcher))
         assert "its seats are still held for sh (" in process.stderr.readline()
         assert pool.members[0].granted
         Path("/", folder, "end").touch()
@@ -120,7 +121,7 @@ def test_signal_after_the_launcher_exited_terminates_its_children(pool, number):
     program = "(echo runs $$; exec sleep 1000) & exit 3"
     with job(pool, f'exec {EXEC} -- sh -c "$PROGRAM"', program) as process:
         launcher = int(wait_for_line(process, "runs"))
-        eventually(lambda: not alive(launcher))
+        wait_for(lambda: not alive(launcher))
         process.send_signal(number)
         assert wait_for_exit(process)[0] == 3
 
@@ -170,7 +171,7 @@ def test_all_processes_terminate_when_exec_or_its_supervisor_is_killed(pool, kil
         try:
             (child,) = (pid for pid in processes() if stat_of(pid)[1:2] == [str(process.pid)])
             os.kill(process.pid if killed == "the holder" else child, signal.SIGKILL)
-            eventually(lambda: not any(map(alive, pids)))
+            wait_for(lambda: not any(map(alive, pids)))
             assert process.wait(ENDS_WITHIN_S) in (-signal.SIGKILL, 128 + signal.SIGKILL)
         finally:
             for pid in pids:
@@ -189,10 +190,10 @@ def test_no_process_remains_when_exec_is_killed_while_waiting(pool):
     for server in pool.members:
         server.always[GRANT] = Hang()
     with job(pool, f"exec {EXEC} --wait 60 -- true") as process:
-        eventually(lambda: len(process_tree_pids(process.pid)) == 2)
+        wait_for(lambda: len(process_tree_pids(process.pid)) == 2)
         attendant = process_tree_pids(process.pid)[1]
         process.kill()
-        eventually(lambda: not alive(attendant))
+        wait_for(lambda: not alive(attendant))
 
 
 def test_command_of_a_killed_exec_is_killed_before_the_seat_expires(pool):
@@ -201,7 +202,7 @@ def test_command_of_a_killed_exec_is_killed_before_the_seat_expires(pool):
     with job(pool, f'exec {EXEC} --grace 600 -- sh -c "$PROGRAM"', program) as process:
         pid = int(wait_for_line(process, "runs"))
         process.kill()
-        eventually(lambda: not alive(pid), 4.0)
+        wait_for(lambda: not alive(pid), 4.0)
 
 
 def test_command_is_terminated_even_without_proc(pool):
@@ -242,7 +243,7 @@ def test_orphans_of_a_long_job_are_reaped(pool):
             stats = [stat_of(pid) for pid in processes()]
             return [stat[0] for stat in stats if stat[1:2] == [str(process.pid)]]
 
-        eventually(lambda: len(children()) == 1 and "Z" not in children())
+        wait_for(lambda: len(children()) == 1 and "Z" not in children())
         process.send_signal(signal.SIGTERM)
         assert wait_for_exit(process)[0] == 143
 
@@ -263,7 +264,7 @@ def test_job_suspended_past_the_ttl_resumes_with_a_new_seat(pool):
         time.sleep(4)  # real time must pass for the seat to expire
         os.killpg(process.pid, signal.SIGCONT)
         # The client may be so quick that the command need not be stopped.
-        eventually(lambda: len(pool.members[0].calls(GRANT)) == 2)
+        wait_for(lambda: len(pool.members[0].calls(GRANT)) == 2)
         wait_for_line(process, "runs")
         process.send_signal(signal.SIGTERM)
         assert wait_for_exit(process)[0] == 143
@@ -280,11 +281,11 @@ def test_command_is_suspended_while_exec_is_stopped(pool):
     with job(pool, f"exec {EXEC} -- sh -c '{COUNTER}'") as process:
         wait_for_line(process, "runs")
         os.kill(process.pid, signal.SIGSTOP)
-        eventually(
+        wait_for(
             lambda: "T" in descendant_states(process) and "R" not in descendant_states(process)
         )
         os.kill(process.pid, signal.SIGCONT)
-        eventually(lambda: "T" not in descendant_states(process))
+        wait_for(lambda: "T" not in descendant_states(process))
         process.send_signal(signal.SIGTERM)
         assert wait_for_exit(process)[0] == 143
 
@@ -297,7 +298,7 @@ def without_servers(pool: FakePool, options: str) -> Iterator[subprocess.Popen[s
         wait_for_line(process, "runs")
         for server in pool.members:
             server.stop()
-        eventually(lambda: descendant_states(process) == {"T"})
+        wait_for(lambda: descendant_states(process) == {"T"})
         yield process
 
 
@@ -307,7 +308,7 @@ def test_command_is_suspended_until_seats_are_reacquired(pool):
         for server in pool.members:
             pool.run(server.start())
         assert "resuming the command with 1 seat of cad" in process.stderr.readline()
-        eventually(lambda: "T" not in descendant_states(process))
+        wait_for(lambda: "T" not in descendant_states(process))
         process.send_signal(signal.SIGTERM)
         wait_for_line(process, "runs")
 
@@ -316,7 +317,7 @@ def test_resumed_command_without_seats_is_suspended_again(pool):
     """A scheduler that resumes a job knows nothing about its seats."""
     with without_servers(pool, "--grace 60") as process:
         os.killpg(process.pid, signal.SIGCONT)
-        eventually(lambda: descendant_states(process) == {"T"})
+        wait_for(lambda: descendant_states(process) == {"T"})
 
 
 def test_command_is_terminated_if_seats_are_not_reacquired_within_the_grace_period(pool):
@@ -336,7 +337,7 @@ def test_suspended_command_can_be_interrupted(pool):
 def test_suspended_command_terminates_when_exec_is_killed(pool):
     with without_servers(pool, "--grace 60") as process:
         process.kill()
-        eventually(lambda: not descendant_states(process))
+        wait_for(lambda: not descendant_states(process))
 
 
 def test_process_stopped_by_the_user_stays_stopped(pool):

@@ -8,13 +8,13 @@ import socket
 import ssl
 import sys
 import threading
-import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
+from support.polling import wait_for
 
 Body = dict[str, Any]
 
@@ -92,7 +92,7 @@ class FakeServer:
         """Close the open connections abruptly, and wait until that is done."""
         for writer in list(self.writers):
             self.pool.loop.call_soon_threadsafe(writer.transport.abort)
-        eventually(lambda: not self.writers)
+        wait_for(lambda: not self.writers)
 
     def vanish(self):
         """Simulate a power failure: stop responding, and stop acknowledging TCP packets."""
@@ -265,11 +265,3 @@ class ManualClock:
 
     def advance(self, seconds: float):
         self.now += seconds
-
-
-def eventually(condition: Callable[[], object], within_s: float = 20.0):
-    """Wait until `condition()` is true, or fail after `within_s` seconds."""
-    deadline = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline, "this did not happen in time"
-        time.sleep(0.005)

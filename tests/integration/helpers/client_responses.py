@@ -13,7 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
-from integration.helpers.client_fakes import Body, FakePool, ManualClock, Reply, eventually
+from integration.helpers.client_fakes import Body, FakePool, ManualClock, Reply
+from support.polling import wait_for
 
 from licraft.client import (
     AsyncSeat,
@@ -247,4 +248,4 @@ class SigningServer:
 
     def wait_for_heartbeats(self, count=2):
         before = len(self.server.calls(HEARTBEATS))
-        eventually(lambda: len(self.server.calls(HEARTBEATS)) >= before + count)
+        wait_for(lambda: len(self.server.calls(HEARTBEATS)) >= before + count)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Literal
 
 from support.network.relays import Network
-from support.real.processes import ServerPool, ServerResponse, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, ServerResponse, wait_for
 
 SAMPLE_S = 0.02
 COMMITS_WITHIN_S = 20.0
@@ -42,7 +42,7 @@ class RelayedPool(ServerPool):
 
     def __init__(self, directory: Path, network: Network):
         # These tests check elections, and leader handback would cause additional ones.
-        super().__init__(directory, tokens=True)
+        super().__init__(directory, tokens=True, lease_s=SHORT_LEASE_S)
         self.environ["LICRAFT_LEADER_HANDBACK"] = "false"
         self.network = network
         relays = {

@@ -151,7 +151,7 @@ def test_named_users(run, save, pool):
     run("named-users add paint missing.csv", status=2)
     assert list_users() == []
     for junk in ("a,b", "users.csv", "\ufeffann\r"):
-        assert pool.checkout("alpha", "paint", 1, client={"user": junk}).status == 201
+        pool.grant("alpha", "paint", 1, client={"user": junk})
     printed = [line.split()[0] for line in run("named-users list paint").splitlines()[2:]]
     run("named-users remove paint", *printed)
     assert run("named-users list paint").count("removed") == 3
@@ -159,7 +159,7 @@ def test_named_users(run, save, pool):
 
 def test_revoke_honors_every_user_and_host(run, pool):
     ids = [
-        pool.checkout("alpha", "cad", 1, client={"user": user, "host": host}).body["id"]
+        pool.grant("alpha", "cad", 1, client={"user": user, "host": host}).body["id"]
         for user, host in [("ann", "a"), ("jo\u0308rg", "b"), ("ann", "c"), ("cy", "a")]
     ]
     printed = run("revoke --json --user ann --user j\u00f6rg --host a --host b")

@@ -2,13 +2,13 @@
 
 import json
 
-from support.real.processes import wait_for
+from support.real.processes import SHORT_LEASE_S, wait_for
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_each_alert_is_reported_once_when_raised_and_when_resolved(make_pool, tmp_path):
-    pool = make_pool({"cad": 3})
+    pool = make_pool({"cad": 3}, lease_s=SHORT_LEASE_S)
     seen = str(tmp_path / "told" / "check.json")
 
     def check(*options):
@@ -59,7 +59,7 @@ def test_alerts_seen_by_an_earlier_release_are_not_repeated_or_falsely_resolved(
 
 
 def test_pool_sends_notifications_through_a_command(make_pool):
-    pool = make_pool({"cad": 3})
+    pool = make_pool({"cad": 3}, lease_s=SHORT_LEASE_S)
     program, told = pool.directory / "tell", pool.directory / "told"
     program.write_text(f"#!/bin/sh\ncat >> {told}\n")
     program.chmod(0o755)
@@ -85,7 +85,7 @@ def test_pool_sends_notifications_through_a_command(make_pool):
 
 def test_pool_set_changes_the_ttl_display_name_and_notification_settings(make_pool):
     pool = make_pool({"cad": 3}, servers=1)
-    held = pool.checkout("alpha")
+    held = pool.grant("alpha")
     done = pool.licraft("pool", "set", "--ttl", "10m", "--name", "Acme Robotics")
     assert done.stdout == "the pool acme, shown as Acme Robotics, has a ttl of 10m\n"
     renewed = pool.ask("alpha", "POST", "/v1/heartbeats", {"tokens": [held["token"]]})

@@ -2,13 +2,13 @@
 
 import json
 
-from support.real.processes import wait_for
+from support.real.processes import SHORT_LEASE_S, wait_for
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_each_checkout_is_one_row_with_its_real_end(make_pool):
-    pool = make_pool({"cad": 12}, ttl_s=30.0)
+    pool = make_pool({"cad": 12}, ttl_s=30.0, lease_s=SHORT_LEASE_S)
 
     def take(server, user, **more):
         return pool.checkout(server, client={"user": user, "host": "ws1"}, **more).body

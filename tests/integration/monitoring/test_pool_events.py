@@ -3,7 +3,7 @@
 import httpx
 import pytest
 from support.real.event_streams import events, stream_lines
-from support.real.processes import ServerPool
+from support.real.processes import SHORT_LEASE_S, ServerPool
 
 from licraft.client import Client, LicraftError
 
@@ -29,7 +29,7 @@ def test_grant_at_one_server_is_streamed_by_another(calm):
 
 def test_reconnecting_subscriber_misses_no_event_at_any_server(calm):
     def grant(server, id):
-        calm.checkin(server, calm.checkout(server, id=id, client={"user": "rita"})["token"])
+        calm.checkin(server, calm.grant(server, id=id, client={"user": "rita"})["token"])
 
     wanted = {"kind": "granted", "user": "rita"}  # Events of earlier tests may still arrive.
     with events(calm, "alpha", **wanted) as told:
@@ -65,7 +65,7 @@ def test_denial_event_has_its_reason_and_help(calm):
 
 
 def test_stopping_server_closes_its_streams_and_peers_report_it_down(make_pool):
-    pool = make_pool({"cad": 10})
+    pool = make_pool({"cad": 10}, lease_s=SHORT_LEASE_S)
     stopped, other = pool.names[1:]
     with events(pool, stopped) as told, events(pool, other, kind="server,leader") as news:
         pool.stop(stopped)

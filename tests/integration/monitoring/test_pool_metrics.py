@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 from support.tokens.token_pool import run_token_pool
 
 from docs.reference import load_generator
@@ -57,8 +57,8 @@ def metrics_match_api(pool: ServerPool) -> bool:
 
 
 def test_metrics_match_the_api_even_after_the_leader_is_killed(make_pool):
-    pool = make_pool({"cad": 30})
-    tokens = [pool.checkout(server, count=4)["token"] for server in pool.names]
+    pool = make_pool({"cad": 30}, lease_s=SHORT_LEASE_S)
+    tokens = [pool.grant(server, count=4)["token"] for server in pool.names]
     wait_for(lambda: metrics_match_api(pool), 20, "the figures agree")
     assert metric_sums(pool)["licraft_seats_in_use"] == 12
     leader = pool.leader()

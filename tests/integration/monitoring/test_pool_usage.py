@@ -6,7 +6,7 @@ import json
 import shutil
 import time
 
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -27,7 +27,7 @@ def cad_usage(pool: ServerPool, *options: str, **more):
 def test_every_server_reports_the_usage_of_the_whole_pool(make_pool):
     pool = make_pool({"cad": 6, "sim": 3}, ttl_s=30.0)  # Nobody renews the seats.
     ann = {"client": {"user": "=ann", "host": "ws1"}}
-    seats = [pool.checkout(name, **ann).body for name in pool.names]
+    seats = [pool.grant(name, **ann).body for name in pool.names]
     time.sleep(0.1)  # The servers' timestamps cannot order events within a few milliseconds.
     pool.checkin("alpha", seats[0]["token"])
     assert pool.checkout("alpha", count=6).status == 409
@@ -55,9 +55,9 @@ def test_every_server_reports_the_usage_of_the_whole_pool(make_pool):
 
 
 def test_usage_of_a_lost_server_is_in_the_logs_of_the_others(make_pool, tmp_path):
-    pool = make_pool({"cad": 6})
-    pool.checkout("gamma", count=2)  # Nobody renews it.
-    pool.checkin("gamma", pool.checkout("gamma").body["token"])
+    pool = make_pool({"cad": 6}, lease_s=SHORT_LEASE_S)
+    pool.grant("gamma", count=2)  # Nobody renews it.
+    pool.checkin("gamma", pool.grant("gamma").body["token"])
     wait_for(lambda: cad_usage(pool, at="alpha")["requests"] == 2, 20, "alpha knows")
     pool.kill("gamma")
     shutil.rmtree(pool.directory / "data" / "gamma" / "usage")
@@ -86,7 +86,7 @@ def usage_log_of(pool: ServerPool, name: str) -> str:
 
 def test_after_a_restart_the_last_denials_are_still_listed(make_pool):
     pool = make_pool({"cad": 1}, servers=1)
-    assert pool.checkout("alpha", count=1).status == 201
+    pool.grant("alpha", count=1)
     assert pool.checkout("alpha", count=1).status == 409
     wait_for(lambda: pool.get("alpha", "/v1/denials")["events"], 20, "the denial is reported")
     pool.stop("alpha")

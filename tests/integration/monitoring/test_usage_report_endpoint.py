@@ -178,7 +178,7 @@ def test_failed_report_process_is_reported_and_the_server_continues(pool, gate):
 
 def test_purchased_seats_apply_immediately_and_are_not_reported_idle(pool):
     assert wait_for_report(pool, "span=30d")["features"][0]["buy"] == 5
-    assert pool.checkout("alpha", "sim", 2).status == 201
+    pool.grant("alpha", "sim", 2)
     pool.install(SEATS | {"cad": 30})
     cad, mesh, sim = wait_for_report(pool, "span=30d")["features"]
     assert (cad["licensed"], cad["buy"], cad["idle"], mesh["idle"]) == (30, 0, None, 13)
@@ -189,7 +189,7 @@ def test_a_report_says_that_the_log_is_not_written(pool):
     (file,) = (pool.directory / "data" / "alpha" / "usage").iterdir()
     file.unlink()
     file.mkdir()
-    assert pool.checkout("alpha", "mesh").status == 201
+    pool.grant("alpha", "mesh")
     wait_for(
         lambda: "cannot be written" in str(pool.get("alpha", "/v1/pool").body), 30, "the alert"
     )

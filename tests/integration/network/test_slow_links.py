@@ -27,7 +27,8 @@ def test_short_programs_get_the_only_seat_one_after_another(make_pool):
         for _ in range(8):
             with Client([url], pool.client) as client, client.checkout("cad"):
                 pass
-        time.sleep(2)  # The last retry is still on its way.
+        time.sleep(2)  # A retry that is still on its way could take the seat again.
+        wait_for(lambda: not pool.holders("alpha"), what="the last checkin has arrived")
     assert pool.holders("alpha") == []
 
 

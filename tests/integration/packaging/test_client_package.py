@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.real.processes import SHORT_LEASE_S
 
 pytestmark = pytest.mark.gate
 
@@ -125,7 +126,7 @@ def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
     wheels, python39, make_pool, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "offline"))
-    pool = make_pool({"cad": 5}, servers=3, ttl_s=6.0)
+    pool = make_pool({"cad": 5}, servers=3, ttl_s=6.0, lease_s=SHORT_LEASE_S)
     environment = Environment(tmp_path / "venv", python39)
     environment.pip("install", wheels[0])
     assert environment.packages() == {"eval_type_backport", "h11", "licraft-client", "msgspec"}

@@ -204,7 +204,7 @@ def test_three_containers_are_a_pool_that_keeps_its_data(podman, tmp_path):
         compose("up", "--detach", "--no-build")
         pool.wait_ready(within_s=60)
         pool.install({"cad": 10})
-        assert pool.checkout("beta").status == 201
+        pool.grant("beta")
         assert '"ready":true' in compose("exec", "-T", "alpha", "ready")
         assert "7700" in compose("exec", "-T", "alpha", "id", "-u")
         assert "Read-only" in compose("exec", "-T", "alpha", "touch", "/etc/x", fails=True)

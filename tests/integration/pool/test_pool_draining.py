@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.client import Client, Seat
 
@@ -37,7 +37,7 @@ def is_drained(pool: ServerPool, name: str, by: str) -> bool:
 
 
 def test_a_server_full_of_holders_is_drained_and_nobody_loses_a_seat(make_pool):
-    pool = make_pool({"cad": SEATS})
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
     victim = pool.leader()  # So that it hands over leadership too.
     other = next(name for name in pool.names if name != victim)
     with holders(pool, SEATS // 3) as seats:
@@ -71,8 +71,7 @@ def test_a_server_full_of_holders_is_drained_and_nobody_loses_a_seat(make_pool):
         assert (back.returncode, back.stdout) == (0, f"{victim} is up\n")
         pool.wait_ready(victim)
         seats[other].pop().checkin()
-        answer = pool.checkout(victim, wait=10)
-        assert answer.status == 201
+        pool.grant(victim, wait=10)
         assert all_valid(seats)
         assert pool.unbalanced() == []
 
@@ -80,7 +79,7 @@ def test_a_server_full_of_holders_is_drained_and_nobody_loses_a_seat(make_pool):
 @pytest.mark.gate
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_rolling_restart_keeps_every_seat_valid(make_pool, how):
-    pool = make_pool({"cad": SEATS})
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
     with holders(pool, SEATS // 3) as seats:
         for name in pool.names:
             if how == "stop":

@@ -3,17 +3,18 @@
 The recovery deadlines are tested in virtual time, in `tests/scenario/failover/test_deadlines.py`.
 """
 
+import json
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -72,7 +73,7 @@ def test_killed_server_recovers_after_a_restart(make_pool, tmp_path, place):
     leader = pool.leader()
     victim = [leader, *pool.followers()][place]
     others = [name for name in pool.names if name != victim]
-    held = [pool.checkout(victim)["token"] for _ in range(3)]
+    held = [pool.grant(victim)["token"] for _ in range(3)]
     with running_exec(pool, victim, tmp_path) as lines:
         pool.kill(victim)
         # The other servers keep granting from their own allocations.
@@ -108,8 +109,8 @@ def test_killed_server_recovers_after_a_restart(make_pool, tmp_path, place):
 def test_all_servers_are_killed_and_started_again(make_pool):
     pool = make_pool({"cad": 100, "sim": 30}, ttl_s=60.0)
     # Seats have moved, so that the table is not what the license alone would give.
-    tokens = [pool.checkout("gamma", count=60)["token"]]
-    tokens += [pool.checkout(name, "sim", count=2)["token"] for name in pool.names]
+    tokens = [pool.grant("gamma", count=60)["token"]]
+    tokens += [pool.grant(name, "sim", count=2)["token"] for name in pool.names]
 
     def enough() -> bool:
         # 60 of 75 seats in use is the threshold of 0.8. The lender depends on which server led. The
@@ -134,13 +135,13 @@ def test_all_servers_are_killed_and_started_again(make_pool):
     assert statuses == ["renewed"] * 4
     assert pool.feature("gamma")["servers"]["gamma"]["in_use"] == 60
     assert pool.checkout("alpha", count=41).code == "no_seats"
-    assert pool.checkout("alpha", count=40, wait=5).status == 201
+    pool.grant("alpha", count=40, wait=5)
 
 
 def test_the_last_server_stops_granting_within_its_lease(make_pool):
-    pool = make_pool({"cad": 100}, ttl_s=60.0)
+    pool = make_pool({"cad": 100}, ttl_s=60.0, lease_s=SHORT_LEASE_S)
     last = pool.names[2]
-    token = pool.checkout(last)["token"]
+    token = pool.grant(last)["token"]
     pool.stop("beta")
     pool.kill("alpha")
     expired_s = time.monotonic() + pool.lease_s
@@ -165,18 +166,18 @@ def test_the_last_server_stops_granting_within_its_lease(make_pool):
 
     pool.start("beta")
     pool.wait_ready(last, "beta")
-    assert pool.checkout(last).status == 201
+    pool.grant(last)
     assert pool.status_of(last, token) == "renewed"
 
 
 @pytest.mark.parametrize("leads", [pytest.param(False, marks=pytest.mark.gate), True])
 def test_paused_server_is_marked_down_and_recovers(make_pool, leads):
-    pool = make_pool({"cad": 100}, ttl_s=60.0)
+    pool = make_pool({"cad": 100}, ttl_s=60.0, lease_s=SHORT_LEASE_S)
     leader = pool.leader()
     paused = leader if leads else pool.followers()[0]
     other = next(name for name in pool.names if name != paused)
     before = pool.incarnation(paused, other)
-    token = pool.checkout(paused)["token"]
+    token = pool.grant(paused)["token"]
     pool.pause(paused)
     try:
         begun = time.monotonic()
@@ -184,14 +185,15 @@ def test_paused_server_is_marked_down_and_recovers(make_pool, leads):
         print(f"{paused} was down after {time.monotonic() - begun:.2f} s")
         # Its last renewal, at most a third of a lease before the pause, was waited for.
         assert time.monotonic() - begun >= pool.lease_s / 2
-        assert pool.checkout(other).status == 201
-        with ThreadPoolExecutor(1) as requester:
-            asked = requester.submit(pool.checkout, paused)
-            wait_for(asked.running, 20, "it was asked")
-            time.sleep(0.2)  # the request lies in its socket; nothing can be seen of that
+        pool.grant(other)
+        port = pool.planned[paused].api_port
+        with closing(HTTPConnection("127.0.0.1", port, timeout=20)) as connection:
+            headers = {"authorization": f"Bearer {pool.client}"}
+            # When this returns, the request is in the paused server's socket.
+            connection.request("POST", "/v1/authorizations", b'{"feature": "cad"}', headers)
             pool.resume(paused)
             # Its first response, based on stale state, must not be a grant.
-            assert asked.result(20).code == "no_quorum"
+            assert json.load(connection.getresponse())["code"] == "no_quorum"
     finally:
         pool.resume(paused)
     wait_for(lambda: pool.ready(paused), 20, f"{paused} is back")

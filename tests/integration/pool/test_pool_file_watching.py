@@ -3,7 +3,6 @@
 import os
 import re
 import ssl
-import time
 from contextlib import contextmanager
 
 import pytest
@@ -124,7 +123,7 @@ def test_a_license_file_is_installed_when_its_vendor_key_arrives(pool):
     keys, vendor, before = (pool.directory / "vendor.pub").read_text(), generate(), sequence(pool)
     for text in (None, keys + keys[:-30], public_text(vendor.public)):
         write_incomplete(pool, "vendor.pub", text)
-        assert pool.checkin("alpha", pool.checkout("alpha")["token"]).status < 300
+        assert pool.checkin("alpha", pool.grant("alpha")["token"]).status < 300
     write_incomplete(pool, "alpha.lic", pool.license_text({"cam": 1}, sequence=9, key=vendor))
     (pool.directory / "vendor.pub").write_text(keys + public_text(vendor.public))
     wait_for(lambda: sequence(pool) > before, WITHIN_S, "the license")
@@ -193,10 +192,10 @@ def test_every_server_process_follows_a_swapped_symlink(tmp_path):
     try:
         pool.start(run=lambda config: [*build_run_command(config), "--processes", "2"])
         # Both waits poll slowly, because each attempt makes TLS connections to the server.
-        wait_for(lambda: both_present("..1") or time.sleep(0.2), WITHIN_S, "both processes")
+        wait_for(lambda: both_present("..1"), WITHIN_S, "both processes", poll_s=0.2)
         (secret / "..next").symlink_to("..2")
         (secret / "..next").replace(secret / "..data")
-        wait_for(lambda: both_present("..2") or time.sleep(0.2), WITHIN_S, "the new certificate")
+        wait_for(lambda: both_present("..2"), WITHIN_S, "the new certificate", poll_s=0.2)
         pool.stop("alpha")
     finally:
         print(pool.logs())

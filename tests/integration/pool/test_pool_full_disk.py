@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 pytestmark = pytest.mark.gate
 
@@ -37,7 +37,7 @@ def unmount(folder: Path):
 @pytest.fixture
 def small_disks(tmp_path):
     """A pool of three that is ready and has a license, on disks that are easily filled."""
-    pool = ServerPool(tmp_path / "pool", on_disk=True)
+    pool = ServerPool(tmp_path / "pool", on_disk=True, lease_s=SHORT_LEASE_S)
     mounted = []
     try:
         for name in pool.names:
@@ -102,7 +102,7 @@ def test_full_disk_stops_one_server_until_space_is_freed(small_disks, role):
     pool = small_disks
     victim = pool.leader() if role == "leader" else pool.followers()[0]
     others = [name for name in pool.names if name != victim]
-    held = [pool.checkout(name)["token"] for name in others]
+    held = [pool.grant(name)["token"] for name in others]
 
     fill_disk(data(pool, victim))
     acknowledged = sequence = 1
@@ -122,7 +122,7 @@ def test_full_disk_stops_one_server_until_space_is_freed(small_disks, role):
     sequence += 1
     wait_for(lambda: install(pool, others[0], sequence), 20, "a license without the victim")
     assert [pool.status_of(n, t) for n, t in zip(others, held, strict=True)] == ["renewed"] * 2
-    assert pool.checkout(others[1]).status == 201
+    pool.grant(others[1])
 
     # It does not start while the disk is full, and logs the reason.
     fill_disk(data(pool, victim))
@@ -137,6 +137,6 @@ def test_full_disk_stops_one_server_until_space_is_freed(small_disks, role):
     pool.wait_everywhere(
         lambda n: installed_sequence(pool, n) == sequence, 20, "the newest license"
     )
-    assert pool.checkout(victim).status == 201
+    pool.grant(victim)
     assert [pool.status_of(n, t) for n, t in zip(others, held, strict=True)] == ["renewed"] * 2
     assert pool.unbalanced() == []

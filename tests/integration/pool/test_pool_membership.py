@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from support.network.loopback import free_ports
-from support.real.processes import POOL, ServerPool, ServerResponse, wait_for
+from support.real.processes import POOL, SHORT_LEASE_S, ServerPool, ServerResponse, wait_for
 
 from licraft.licensing.codes import make_code
 from licraft.provisioning.pool_files import PlannedServer
@@ -67,16 +67,15 @@ def assert_seats_balance(pool: ServerPool):
 
 
 def test_a_pool_grows_restarts_and_loses_its_leader(make_pool):
-    pool = make_pool({"cad": SEATS})
-    granted = pool.checkout("beta")
-    assert granted.status == 201
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
+    pool.grant("beta")
     config = pool.directory / "alpha.yaml"
     not_deployed = config.read_text()
     join(pool, "delta", at="alpha")
     config.write_text(not_deployed)
     wait_for(lambda: all_up(pool), 20, "four servers are up")
     assert_seats_balance(pool)
-    assert pool.checkout("delta").status == 201  # It has borrowed.
+    pool.grant("delta")  # It has borrowed.
 
     pool.kill(*pool.names)
     pool.start()
@@ -109,14 +108,14 @@ def test_a_pool_grows_restarts_and_loses_its_leader(make_pool):
     pool.start(*pool.names)
     pool.wait_ready(*pool.names)
     wait_for(lambda: all_up(pool), 20, "all know three servers after the restart")
-    assert pool.checkout(others[0], count=5, wait=5).status == 201
+    pool.grant(others[0], count=5, wait=5)
     assert_seats_balance(pool)
 
 
 @pytest.mark.gate
 def test_manual_distribution_survives_membership_changes(make_pool):
     """Codes without criteria of their own are split over whichever servers there are."""
-    pool = make_pool({"cad": 9})
+    pool = make_pool({"cad": 9}, lease_s=SHORT_LEASE_S)
     leader, first, second = pool.leader(), *pool.followers()
 
     def add_code(at: str, feature: str, count: int, distribution: str | None = None) -> int:
@@ -155,7 +154,7 @@ def test_manual_distribution_survives_membership_changes(make_pool):
 
 @pytest.mark.gate
 def test_server_that_missed_membership_changes_rejoins(make_pool):
-    pool = make_pool({"cad": SEATS})
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
     pool.kill("beta")
     join(pool, "delta", at="gamma")
     remove(pool, "alpha", at="gamma")
@@ -166,13 +165,13 @@ def test_server_that_missed_membership_changes_rejoins(make_pool):
     pool.start("beta")
     pool.wait_ready("beta")
     wait_for(lambda: all_up(pool), 20, "three servers are up")
-    assert pool.checkout("beta", count=5, wait=5).status == 201
+    pool.grant("beta", count=5, wait=5)
     assert_seats_balance(pool)
 
 
 @pytest.mark.gate
 def test_servers_join_and_leave_under_load(make_pool):
-    pool = make_pool({"cad": SEATS}, servers=4)
+    pool = make_pool({"cad": SEATS}, servers=4, lease_s=SHORT_LEASE_S)
     stop = threading.Event()
     refused = []
     served = [0]
@@ -207,14 +206,14 @@ def test_servers_join_and_leave_under_load(make_pool):
 
 @pytest.mark.gate
 def test_added_server_that_never_starts_does_not_affect_quorum(make_pool):
-    pool = make_pool({"cad": SEATS})
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
     add(pool, "delta", at="beta")
     wait_for(lambda: members(pool, "gamma").get("delta") == "joining", 20, "delta is joining")
     pool.kill(pool.followers()[0])
     left = [name for name in pool.names if pool.running(name)]
     # Two of three still are a majority: with delta it would be two of four.
-    assert pool.checkout(left[0], count=25, wait=10).status == 201
-    entries = pool.checkout(left[0])["servers"]["list"]
+    pool.grant(left[0], count=25, wait=10)
+    entries = pool.grant(left[0])["servers"]["list"]
     assert "delta" not in [entry["name"] for entry in entries]
     remove(pool, "delta", at=left[0])
     pool.names = tuple(n for n in pool.names if n != "delta")
@@ -222,7 +221,7 @@ def test_added_server_that_never_starts_does_not_affect_quorum(make_pool):
 
 
 def test_server_is_added_again_as_a_witness_while_its_removal_is_in_progress(make_pool, tmp_path):
-    pool = make_pool({"cad": SEATS})
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
     pool.wait_everywhere(lambda name: pool.state_of("gamma", by=name) == "up", 60, "gamma is up")
     pool.kill("gamma")
     shutil.rmtree(pool.directory / "data/gamma")
@@ -245,7 +244,7 @@ def test_server_is_added_again_as_a_witness_while_its_removal_is_in_progress(mak
 
 
 def test_refused_membership_change_reports_the_reason(make_pool):
-    pool = make_pool({"cad": SEATS})
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
     beta = pool.planned["beta"]
 
     def request(**changes: Any) -> ServerResponse:
@@ -275,15 +274,15 @@ def test_refused_membership_change_reports_the_reason(make_pool):
     wait_for(lambda: pool.leader() == leader, 20, "the last server leads")
     last = pool.ask(leader, "DELETE", f"/v1/servers/{leader}")
     assert (last.status, last.code) == (409, "invalid_request")
-    assert pool.checkout(leader, count=SEATS, wait=10).status == 201
+    pool.grant(leader, count=SEATS, wait=10)
 
 
 @pytest.mark.gate
 def test_a_single_server_becomes_a_pool(make_pool):
-    pool = make_pool({"cad": SEATS}, servers=1)
+    pool = make_pool({"cad": SEATS}, servers=1, lease_s=SHORT_LEASE_S)
     join(pool, "beta", at="alpha")
     wait_for(lambda: all_up(pool), 20, "two servers are up")
-    assert pool.checkout("beta", count=10, wait=10).status == 201
+    pool.grant("beta", count=10, wait=10)
     remove(pool, "alpha", at="beta")
     assert pool.leader() == "beta"
     assert_seats_balance(pool)

@@ -81,7 +81,7 @@ def test_each_invalid_file_fails_its_own_step_until_it_is_fixed(pool):
         assert failed(reload(pool)) == {step}
         path.write_bytes(before) if before else path.unlink()
     assert (failed(reload(pool)), alerts(pool, "reload_failed")) == (set(), [])
-    assert pool.checkout("beta", "cad", wait=20).status == 201
+    pool.grant("beta", "cad", wait=20)
 
 
 def test_a_reload_reads_the_list_of_vendor_keys_and_names_what_needs_a_restart(pool):

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from support.network.loopback import free_ports
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.replication.data_directory import DirectoryLock
 
@@ -126,7 +126,7 @@ def test_read_only_disk_is_reported_with_the_exit_status_for_a_retry(service, tm
 
 
 def test_server_announces_its_new_addresses_to_the_pool(make_pool):
-    pool = make_pool({"cad": 3})
+    pool = make_pool({"cad": 3}, lease_s=SHORT_LEASE_S)
     pool.stop("alpha")
     config = pool.directory / "alpha.yaml"
     text, before = config.read_text(), pool.planned["alpha"]

@@ -2,7 +2,7 @@
 
 import pytest
 from support.patches.next_release import NEXT, NOTED
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -18,15 +18,14 @@ def restart(pool: ServerPool, name: str, *, new: bool):
 
 @pytest.mark.gate
 def test_a_pool_is_upgraded_server_by_server(make_pool):
-    pool = make_pool({"cad": 30})
-    held = pool.checkout("alpha", "cad")["token"]
+    pool = make_pool({"cad": 30}, lease_s=SHORT_LEASE_S)
+    held = pool.grant("alpha", "cad")["token"]
     for name in ("gamma", "beta"):
         restart(pool, name, new=True)
         pool.wait_ready()
         # Each grants, seats move between releases, and nothing new is written yet.
         for server in pool.names:
-            granted = pool.checkout(server, "cad", 12, wait=5)
-            assert granted.status == 201
+            granted = pool.grant(server, "cad", 12, wait=5)
             assert pool.checkin(server, granted["token"])["released"]
         assert pool.status_of("alpha", held) == "renewed"
         assert not any(has_logged_new_version(pool, server) for server in pool.names)

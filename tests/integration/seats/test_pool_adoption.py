@@ -7,7 +7,7 @@ import itertools
 import time
 
 import yaml
-from support.real.processes import ServerPool, ServerResponse, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, ServerResponse, wait_for
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -47,7 +47,7 @@ def fail_over(pool: ServerPool, name: str, token: str, within_s: float) -> list[
 def hold_all_seats(pool: ServerPool, feature: str = "cad") -> dict[str, str]:
     """Check out every server's whole allocation, and return one token per server."""
     has = pool.allocated("alpha", feature)
-    tokens = {name: pool.checkout(name, feature, count=own)["token"] for name, own in has.items()}
+    tokens = {name: pool.grant(name, feature, count=own)["token"] for name, own in has.items()}
     # The first server to fill up may have borrowed seats from the others and returned them.
     pool.wait_everywhere(lambda name: pool.allocated(name, feature) == has, 20, "seats are at rest")
     return tokens
@@ -89,7 +89,7 @@ def test_r8_r16_the_clients_of_a_lost_leader_are_adopted_in_two_steps_and_once(m
 
 
 def test_r9_r17_a_draining_server_hands_over_its_checkout_with_its_seats(make_pool):
-    pool = make_pool({"cad": 30}, ttl_s=10.0)
+    pool = make_pool({"cad": 30}, ttl_s=10.0, lease_s=SHORT_LEASE_S)
     leader = pool.leader()
     home = pool.followers()[0]
     token = hold_all_seats(pool)[home]
@@ -106,13 +106,12 @@ def test_r9_r17_a_draining_server_hands_over_its_checkout_with_its_seats(make_po
 def test_r18_heartbeat_for_an_unknown_checkout_becomes_a_new_request(make_pool):
     pool = make_pool({"cad": 30}, ttl_s=4.0)
     home, here = pool.followers()
-    token = pool.checkout(home, count=2)["token"]
+    token = pool.grant(home, count=2)["token"]
     pool.kill(home)
     begun = time.monotonic()
     reclaimed_s = 2 * pool.ttl_s + 2 * pool.lease_s
     # All others' seats and, once it is reclaimed, the lost server's are in use.
-    granted = pool.checkout(here, count=30, wait=reclaimed_s)
-    assert granted.status == 201, granted
+    granted = pool.grant(here, count=30, wait=reclaimed_s)
     assert time.monotonic() - begun >= pool.ttl_s
     late = only_result(pool.heartbeat(here, token))
     assert (late["status"], late["code"]) == ("lost", "no_seats")
@@ -154,7 +153,7 @@ def test_b13_b14_b15_failover_takes_seats_from_each_source_in_order(make_pool):
     leader = pool.leader()
     here, lost, other = pool.followers()
     deploy(pool, 10, {lost: 10})
-    granted = [pool.checkout(lost, count=count)["token"] for count in (2, 3, 4, 1)]
+    granted = [pool.grant(lost, count=count)["token"] for count in (2, 3, 4, 1)]
     # Expired checkouts are in no ledger, so their heartbeats become new requests.
     wait_for(lambda: not pool.feature(lost)["in_use"], 20 + pool.ttl_s, "they have expired")
     deploy(pool, 4, {lost: 4})

@@ -2,7 +2,7 @@
 
 import time
 
-from support.real.processes import wait_for
+from support.real.processes import SHORT_LEASE_S, wait_for
 
 from licraft.client import Client
 from licraft.schema.public_client_ids import hash_client_id
@@ -45,10 +45,10 @@ def test_r7_a_new_leader_has_the_ledger_of_every_server(make_pool):
     """R7c, R23, R40: including the ledger of a server that no longer responds when it is
     queried.
     """
-    pool = make_pool({"cad": 100}, ttl_s=20.0)
+    pool = make_pool({"cad": 100}, ttl_s=20.0, lease_s=SHORT_LEASE_S)
     old = pool.leader()
     first, second = pool.followers()
-    ids = {name: pool.checkout(name)["id"] for name in (first, second)}
+    ids = {name: pool.grant(name)["id"] for name in (first, second)}
     pool.kill(old)
     new = wait_for(
         lambda: next((n for n in (first, second) if pool.get(n, "/v1/pool")["leader"] == n), ""),
@@ -84,7 +84,7 @@ def test_r7_the_leader_holds_the_allocations_of_all_and_followers_can_lead(calm)
 
 
 def test_r8_the_client_module_moves_its_seats_to_another_server(make_pool):
-    pool = make_pool({"cad": 100}, ttl_s=6.0)
+    pool = make_pool({"cad": 100}, ttl_s=6.0, lease_s=SHORT_LEASE_S)
     home = pool.leader()
     lost = []
     # It knows one server; the others it has from the priority list (R26).
@@ -102,7 +102,7 @@ def test_r8_the_client_module_moves_its_seats_to_another_server(make_pool):
 
 
 def test_r21_the_leader_designates_a_silent_follower_as_down(make_pool):
-    pool = make_pool({"cad": 100})
+    pool = make_pool({"cad": 100}, lease_s=SHORT_LEASE_S)
     leader = pool.leader()
     silent, other = pool.followers()
     assert pool.state_of(silent, leader) == "up"
@@ -112,14 +112,14 @@ def test_r21_the_leader_designates_a_silent_follower_as_down(make_pool):
     took_s = time.monotonic() - killed
     print(f"{silent} was designated down after {took_s:.2f} s")
     assert took_s >= pool.lease_s / 2  # its lease, renewed each third of it, was waited for
-    order = [server["name"] for server in pool.checkout(other)["servers"]["list"]]
+    order = [server["name"] for server in pool.grant(other)["servers"]["list"]]
     assert order == [leader, other, silent]
     pool.start(silent)
     wait_for(lambda: pool.state_of(silent, leader) == "up", 20, "it is up again")
 
 
 def test_r26_responses_include_the_priority_list_with_the_leader_first(make_pool):
-    pool = make_pool({"cad": 100}, ttl_s=20.0)
+    pool = make_pool({"cad": 100}, ttl_s=20.0, lease_s=SHORT_LEASE_S)
     leader = pool.leader()
     answer = pool.checkout(pool.followers()[0])
     servers = answer["servers"]
@@ -160,11 +160,11 @@ def test_b1_b3_b31_a_server_borrows_as_soon_as_it_is_insufficient(make_pool):
     """B1: 26 of 33 are below the threshold of 0.8, 27 of 33 above it."""
     pool = make_pool({"cad": 100})
     assert pool.feature("beta")["servers"]["beta"]["threshold"] == 0.8
-    assert pool.checkout("beta", count=26).status == 201
+    pool.grant("beta", count=26)
     assert pool.allocated("beta") == NOBODY_BORROWS
     # The request that makes it insufficient is granted from what is there (B30) and brings
     # at least one allocation (B3, B31), without any further request.
-    assert pool.checkout("beta", count=1).status == 201
+    pool.grant("beta", count=1)
     wait_for(lambda: pool.allocated("beta")["beta"] > 33, 20, "beta has more")
     assert 27 / pool.allocated("beta")["beta"] <= 0.8
 
@@ -176,12 +176,12 @@ def test_b5_b6_b33_seats_move_from_the_leader_and_every_server_knows(make_pool):
     pool = make_pool({"cad": 99})
     leader = pool.leader()
     taker, other = pool.followers()
-    assert pool.checkout(taker, count=33 + 7, wait=5).status == 201
+    pool.grant(taker, count=33 + 7, wait=5)
     expected = {leader: 33 - 17, taker: 33 + 17, other: 33}  # 40 of 50 is 0.8
     pool.wait_everywhere(lambda name: pool.allocated(name) == expected, 20, "it is known")
     assert pool.unbalanced() == []
     # Each grants from its own number of allocations: the leader's is smaller now.
-    assert pool.checkout(leader, count=12).status == 201  # 12 of 16: no reason to borrow
+    pool.grant(leader, count=12)  # 12 of 16: no reason to borrow
     assert pool.allocated(leader)[leader] == 16
 
 
@@ -190,10 +190,10 @@ def test_b5_the_seats_of_a_server_that_is_down_are_borrowed(make_pool):
     pool = make_pool({"cad": 30}, ttl_s=4.0)
     down = pool.followers()[0]
     other = pool.followers()[1]
-    assert pool.checkout(down, count=2).status == 201
+    pool.grant(down, count=2)
     killed = time.monotonic()
     pool.kill(down)
-    granted = pool.checkout(other, count=30, wait=15)
+    granted = pool.grant(other, count=30, wait=15)
     took_s = time.monotonic() - killed
     print(f"the seats of {down} were borrowed {took_s:.2f} s after its loss")
     assert granted.status == 201
@@ -210,15 +210,15 @@ def test_b5_followers_lend_when_no_other_source_has_seats(make_pool):
     pool = make_pool({"cad": 30})
     leader = pool.leader()
     giver, taker = pool.followers()
-    assert pool.checkout(leader, count=10).status == 201
-    assert pool.checkout(taker, count=19, wait=3).status == 201
+    pool.grant(leader, count=10)
+    pool.grant(taker, count=19, wait=3)
     wait_for(lambda: pool.allocated(taker)[taker] >= 19, 20, "the taker has what it granted")
     assert pool.allocated(taker)[giver] <= 1
 
 
 def test_b1b_every_server_serves_every_route(calm):
     for name in calm.names:
-        token = calm.checkout(name, "sim", count=2)["token"]
+        token = calm.grant(name, "sim", count=2)["token"]
         assert calm.status_of(name, token) == "renewed"
         other = next(n for n in calm.names if n != name)
         # A check-in is taken by any server, and is safe to repeat.

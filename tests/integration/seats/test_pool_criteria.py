@@ -145,7 +145,7 @@ def test_the_client_module_changes_criteria(make_pool):
 def test_the_command_line_changes_criteria_and_shows_them(make_pool):
     pool = make_pool({"cad": 10})
     first, second = pool.followers()
-    token = pool.checkout(first, count=3)["token"]
+    token = pool.grant(first, count=3)["token"]
     # Seats that it borrowed during the move would stay there.
     still = pool.licraft("seats", "borrowing", "cad", "--at", first, "--off", at=first)
     assert still.returncode == 0, still.stderr

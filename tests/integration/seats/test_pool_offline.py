@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
-from support.real.processes import wait_for
+from support.real.processes import SHORT_LEASE_S, wait_for
 
 from licraft.client import Client, NoSeatsAvailable, NotProved, PoolUnavailable, SeatState
 from licraft.licensing.codes import make_code, read_code
@@ -269,7 +269,7 @@ def test_client_with_a_vendor_key_accepts_only_proved_offline_seats(
     make_pool, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "here"))
-    pool = make_pool()
+    pool = make_pool(lease_s=SHORT_LEASE_S)
     leader = pool.leader()
     request = json.loads(pool.licraft("pool", "request", "--json", at=leader).stdout)
     codes = [

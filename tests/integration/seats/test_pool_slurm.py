@@ -5,12 +5,11 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 pytestmark = pytest.mark.gate
 
@@ -127,8 +126,8 @@ def test_slurm_follows_the_pool(make_pool, slurm):
     assert len(slurm.read()["orders"]) == 4
     assert {each["allocated"] for each in slurm.read()["resources"].values()} == {"100"}
 
-    held = pool.checkout("alpha", "cad", 1)["token"]
-    pool.checkout("alpha", "Sim", 5)
+    held = pool.grant("alpha", "cad", 1)["token"]
+    pool.grant("alpha", "Sim", 5)
     sync_slurm(pool, slurm, "--apply")
     assert slurm.seats() == {"cad": (100, 1), "sim": (30, 5)}
     pool.checkin("alpha", held)
@@ -139,7 +138,7 @@ def test_slurm_follows_the_pool(make_pool, slurm):
 
 def test_job_takes_over_the_seats_of_an_interactive_user(make_pool, slurm):
     pool = make_pool({"cad": 100}, servers=1, ttl_s=60.0)
-    pool.checkout("alpha", "cad", 5)
+    pool.grant("alpha", "cad", 5)
     sync_slurm(pool, slurm, "--apply")
     assert slurm.read()["others"] == {"cad": 5}
     slurm.write(jobs={"cad": 5})  # The number in use stays the same.
@@ -175,8 +174,8 @@ def test_cluster_gets_all_seats_when_slurm_uses_absolute_counts(make_pool, slurm
 
 
 def test_without_a_leader_slurm_keeps_its_values(make_pool, slurm):
-    pool = make_pool({"cad": 10}, ttl_s=60.0)
-    pool.checkout("alpha", "cad", 3)
+    pool = make_pool({"cad": 10}, ttl_s=60.0, lease_s=SHORT_LEASE_S)
+    pool.grant("alpha", "cad", 3)
     sync_slurm(pool, slurm, "--apply")
     assert slurm.seats() == {"cad": (10, 3)}
     pool.kill(*pool.followers())
@@ -198,9 +197,15 @@ def test_follow_updates_slurm_as_soon_as_seats_change(make_pool, slurm):
     with subprocess.Popen(command, env=environ, stderr=subprocess.PIPE, text=True) as follower:
         try:
             wait_for(lambda: slurm.seats() == {"cad": (100, 0)}, 20, "the license is there")
-            time.sleep(2)  # It listens by then.
-            for name, held in (("alpha", 3), ("beta", 7)):
-                assert pool.checkout(name, "cad", held - slurm.seats()["cad"][1]).status == 201
+            pool.grant("alpha")
+
+            def is_listening():
+                pool.checkin("alpha", pool.grant("alpha")["token"])
+                return slurm.seats()["cad"][1]
+
+            wait_for(is_listening, 20, "it has subscribed to events", poll_s=0.2)
+            for name, count, held in (("alpha", 2, 3), ("beta", 4, 7)):
+                pool.grant(name, "cad", count)
                 wait_for(
                     lambda held=held: slurm.seats()["cad"][1] == held, 20, f"{held} are in use"
                 )

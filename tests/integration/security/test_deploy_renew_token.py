@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 import httpx
 import pytest
 from support.network.loopback import free_ports
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.errors import NotAuthorized, PoolUnavailable
@@ -86,7 +86,7 @@ def old_pool(tmp_path):
     made = []
 
     def make(days_left, servers=3):
-        pool = ServerPool(tmp_path / "pool", servers, ttl_s=20.0)
+        pool = ServerPool(tmp_path / "pool", servers, ttl_s=20.0, lease_s=SHORT_LEASE_S)
         made.append(pool)
         authority = create_ca("acme", ago(VALIDITY, days_left))
         write(pool, "ca", authority)
@@ -266,7 +266,7 @@ def test_token_is_rotated_and_users_of_the_old_token_are_listed(make_pool):
         pool, "token", "forget", "client", status=2
     )
     old = pool.client
-    seat = pool.checkout("beta", client={"host": "ws1"})["token"]
+    seat = pool.grant("beta", client={"host": "ws1"})["token"]
     assert pool.status_of("beta", seat) == "renewed"  # The server has now cached this header block.
     said = run(pool, "token", "new", "client")
     new = text(pool, "client.token").split()[0]
@@ -297,7 +297,7 @@ def test_token_is_rotated_and_users_of_the_old_token_are_listed(make_pool):
     said = run(pool, "token", "forget", "client", status=1)
     assert re.search(r"client +127.0.0.3 +ws3 .* ago +gamma", said)
     assert "still in use" in said
-    assert pool.checkout("alpha").status == 201
+    pool.grant("alpha")
 
     pool.client = new
     with holding_seats(pool):
@@ -308,7 +308,7 @@ def test_token_is_rotated_and_users_of_the_old_token_are_listed(make_pool):
 
 
 def test_old_token_is_revoked_without_a_prompt_if_no_server_saw_it_used(make_pool):
-    pool = make_pool({"cad": 3}, ttl_s=30.0)
+    pool = make_pool({"cad": 3}, ttl_s=30.0, lease_s=SHORT_LEASE_S)
     run(pool, "token", "new", "admin")
     for name in pool.names:
         config = pool.directory / f"{name}.yaml"

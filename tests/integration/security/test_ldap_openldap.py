@@ -194,7 +194,7 @@ def test_a_pool_through_growth_a_hidden_group_an_outage_and_a_hang(pool, slapd):
     with ThreadPoolExecutor() as threads:
         threads.submit(pool.licraft, "policy", "sync", at="beta", timeout_s=PATIENCE_S)
         (worker,) = wait_for(lambda: children(pid), PATIENCE_S, "beta reads the directory")
-        assert pool.checkout("beta", wait=30, client={"user": ANN}).status == 201
+        pool.grant("beta", wait=30, client={"user": ANN})
         pool.stop("beta")  # It waits for much less than `ldap.timeout`.
         assert not worker.exists()
 

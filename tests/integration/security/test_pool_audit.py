@@ -37,7 +37,7 @@ def wait_for_records(pool: ServerPool, count: int, *names: str) -> list[dict[str
 def test_every_administrative_request_is_recorded_with_its_author(make_pool):
     pool = make_pool({"cad": 30})  # the first record
     follower, other = pool.followers()
-    seat = pool.checkout(other).body
+    seat = pool.grant(other).body
     assert pool.licraft("revoke", seat["id"], at=follower).returncode == 0
     assert pool.status_of(other, seat["token"]) == "lost"
     assert pool.feature(other)["servers"][other]["in_use"] == 0

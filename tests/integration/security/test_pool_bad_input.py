@@ -32,7 +32,7 @@ def _unharmed(request):
         yield
         return
     pool = request.getfixturevalue("calm")
-    kept = pool.checkout("alpha")["token"]
+    kept = pool.grant("alpha")["token"]
     text = pool.get("alpha", "/v1/license")["text"]
     yield
     assert pool.status_of("alpha", kept) == "renewed"
@@ -141,7 +141,7 @@ def test_the_client_token_may_not_change_the_pool(calm):
 
 
 def test_forged_checkout_token_is_rejected(calm):
-    genuine = calm.checkout("beta", "sim")["token"]
+    genuine = calm.grant("beta", "sim")["token"]
     middle = len(genuine) // 2
     other = "A" if genuine[middle] != "A" else "B"
     forged = genuine[:middle] + other + genuine[middle + 1 :]
@@ -221,7 +221,7 @@ def test_server_with_a_bad_license_file_alerts_and_keeps_serving(make_pool):
         pool.start("alpha")
         pool.wait_ready()
         assert pool.feature("alpha")["deployed"] == 5
-        token = pool.checkout("alpha", count=5)["token"]
+        token = pool.grant("alpha", count=5)["token"]
         wait_for(
             lambda: any("alpha.lic" in line for line in pool.get("alpha", "/v1/pool")["trouble"]),
             20,
@@ -325,7 +325,7 @@ def test_a_second_server_on_the_same_data_directory_does_not_start(calm):
     )
     assert status == 2
     assert str(calm.directory / "data" / "alpha") in said
-    assert calm.checkout("alpha", "sim").status == 201
+    calm.grant("alpha", "sim")
     for line in calm.holders("alpha", "?feature=sim"):
         assert calm.ask("alpha", "DELETE", f"/v1/authorizations/{line['id']}").status == 204
 

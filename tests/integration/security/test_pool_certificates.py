@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from support.network.company_ca import CompanyCa
 from support.network.loopback import free_ports
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.provisioning.certificate_authority import (
     VALIDITY,
@@ -90,9 +90,9 @@ def test_encrypted_key_is_reported_without_a_passphrase_prompt(make_pool):
 
 
 def test_tokens_are_rotated_while_clients_hold_seats(make_pool):
-    pool = make_pool({"cad": 3})
+    pool = make_pool({"cad": 3}, lease_s=SHORT_LEASE_S)
     old = pool.client
-    seat = pool.checkout("alpha")["token"]
+    seat = pool.grant("alpha")["token"]
     # Both tokens are valid until every client has the new one.
     file = pool.directory / "client.token"
     file.write_text(f"the-new-one-4f9c21\r\n{old}\r\n")

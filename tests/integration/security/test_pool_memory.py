@@ -65,7 +65,7 @@ async def test_memory_stays_within_the_charts_request_and_holders_keep_their_sea
     pool = make_pool({"cad": 1000}, servers=2, lease_s=20.0, ttl_s=120.0, https=https)
     trust = ssl.create_default_context(cafile=pool.directory / "ca.crt")
     trust.set_ecdh_curve("prime256v1")  # Some machines default to a much slower curve.
-    seats = [pool.checkout("alpha", wait=30)["token"] for _ in range(500)]
+    seats = [pool.grant("alpha", wait=30)["token"] for _ in range(500)]
     port = int(pool.urls["alpha"].rpartition(":")[2])
     writers = [await connect(port, trust if https else None) for _ in range(CLIENTS)]
     kinds = list_careless_requests(pool.client)

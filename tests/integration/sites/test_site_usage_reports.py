@@ -12,8 +12,8 @@ def test_reports_at_both_ends(make_pool):
     parent, lyon = make_pool({"cad": 10}, servers=1, ttl_s=120.0), make_pool(servers=1, ttl_s=120.0)
     join(lyon, add_site(parent, "lyon", floor=4))
     wait_until_usable(lyon, 4)
-    assert lyon.checkout("alpha", count=4, wait=30).status == 201
-    assert parent.checkout("alpha", count=2, wait=30).status == 201
+    lyon.grant("alpha", count=4, wait=30)
+    parent.grant("alpha", count=2, wait=30)
     copy = parent.directory / "data" / "alpha" / "usage" / "sites" / "lyon"
     wait_for(
         lambda: any(b"granted" in f.read_bytes() for f in copy.glob("usage-*")), READY_S, "upload"

@@ -29,10 +29,10 @@ def test_a_site_leases_over_https_through_a_proxy(make_pool, tmp_path):
         wait_for(lambda: "--parent-ca" in log.read_text().partition("no contact")[2], READY_S, "CA")
 
         join(site, file, proxy=proxy.url, ca=(parent.directory / "ca.crt").read_text())
-        assert site.checkout("alpha", count=4, wait=30).status == 201
+        site.grant("alpha", count=4, wait=30)
         assert f"CONNECT 127.0.0.1:{parent.planned['alpha'].api_port}" in proxy.log.read_text()
         # The long poll crosses the proxy too, so the parent can ask for the spare seats.
-        assert parent.checkout("alpha", count=6, wait=30).status == 201
+        parent.grant("alpha", count=6, wait=30)
         assert leased(parent) == 4
     assert "se%2Dcr.et" not in log.read_text()
 
@@ -84,8 +84,8 @@ def test_bad_messages_are_refused_and_cost_no_site_anything(make_pool):
             )
 
         assert leased(parent) == 2
-        assert pune.checkout("alpha", count=6, wait=30).status == 201
-        assert lyon.checkout("alpha", count=4, wait=30).status == 201
+        pune.grant("alpha", count=6, wait=30)
+        lyon.grant("alpha", count=4, wait=30)
         assert parent.checkout("alpha").status == 409
     for pool in (parent, lyon, pune):
         assert "Traceback" not in pool.logs()
@@ -96,7 +96,7 @@ def test_the_parents_commands_cover_a_site_with_the_callers_role(make_pool):
     parent, lyon = make_pool({"cad": 2}, **LONE), make_pool(**LONE)
     join(lyon, add_site(parent, "lyon", floor=2))
     wait_until_usable(lyon, 2)
-    assert lyon.checkout("alpha", count=2, wait=30, client={"user": "ann"}).status == 201
+    lyon.grant("alpha", count=2, wait=30, client={"user": "ann"})
     path = "/v1/authorizations?sites=true"
     (row,) = wait_for(lambda: parent.get("alpha", path)["authorizations"], READY_S, "the holder")
     assert parent.get("alpha", "/v1/authorizations")["authorizations"] == []

@@ -18,7 +18,7 @@ def test_old_and_new_servers_refuse_ldap_groups(python, pool):
     pool.start("beta", "gamma")
     pool.wait_ready(within_s=PATIENCE_S)
     pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
-    token = pool.checkout("alpha", wait=30)["token"]
+    token = pool.grant("alpha", wait=30)["token"]
     (pool.directory / "policy.yaml").write_text(POLICY)
     for name, advice in (("alpha", "upgrade all servers"), ("beta", "upgrade alpha first")):
         done = pool.licraft("policy", "install", "policy.yaml", "--anyway", at=name)

@@ -22,7 +22,7 @@ def test_the_public_url_is_published_once_all_servers_are_upgraded(python, pool)
     pool.wait_ready(within_s=PATIENCE_S)
     wait_for(lambda: pool.get("alpha", "/v1/features/cad").status == 200, PATIENCE_S, "cad")
     upgrade("gamma")
-    seat = pool.checkout("gamma", wait=10.0)
+    seat = pool.grant("gamma", wait=10.0)
     assert {entry["url"] for entry in seat["servers"]["list"]} == {pool.urls["gamma"]}
     assert pool.get("gamma", "/server-beta/v1/pool")["cause"] == "old_servers"
     assert "unreachable" not in pool.licraft("check", "--seen", "seen", at="gamma").stdout

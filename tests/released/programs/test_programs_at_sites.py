@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from support.network.relays import Network
-from support.real.processes import READY_S, wait_for
+from support.real.processes import READY_S, SHORT_LEASE_S, wait_for
 from support.real.site_processes import (
     add_site,
     install_bound_license,
@@ -41,8 +41,8 @@ def connect(make_pool, network):
     """Start a parent with 10 seats and its site, neither of which needs an access token."""
 
     def connect(servers=1, ttl_s=TTL_S, **limits):
-        parent = make_pool(servers=1, tokens=False, ttl_s=ttl_s)
-        site = make_pool(servers=servers, tokens=False, ttl_s=ttl_s)
+        parent = make_pool(servers=1, tokens=False, ttl_s=ttl_s, lease_s=SHORT_LEASE_S)
+        site = make_pool(servers=servers, tokens=False, ttl_s=ttl_s, lease_s=SHORT_LEASE_S)
         install_bound_license(parent, {"cad": 10})
         join(site, add_site(parent, "lyon", **limits), urls=relay_to(network, parent))
         wait_until_usable(site, limits.get("floor", 0))

@@ -5,8 +5,7 @@ import itertools
 import os
 import random
 import socket
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 # A server's port must stay unused while the server is briefly down. So each test worker has its own
@@ -35,14 +34,6 @@ def free_ports(count: int) -> list[int]:
 def free_addresses(names: Iterable[str]) -> dict[str, str]:
     """Return an unused `host:port` address for each name."""
     return {name: f"127.0.0.1:{free_ports(1)[0]}" for name in names}
-
-
-async def until(condition: Callable[[], object], timeout_s: float = 30.0):
-    """Wait until `condition` is true. Raise AssertionError on timeout."""
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, "the condition did not come true in time"
-        await asyncio.sleep(0.005)
 
 
 _closers: set[asyncio.Task] = set()

@@ -7,7 +7,7 @@ import pytest
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import public_text
 from licraft.licensing.license_file import write_license_file
-from support.real.processes import ServerPool
+from support.real.processes import SHORT_LEASE_S, ServerPool
 
 
 def license_request(pool: ServerPool, at: str) -> dict[str, str]:
@@ -33,7 +33,7 @@ def install(pool: ServerPool, *codes: str, sequence: int, at: str):
 @pytest.fixture(name="pool")
 def pool_fixture(make_pool):
     """A pool of three with 30 seats of cad that are bound to its key, 10 of cam that are not."""
-    pool = make_pool()
+    pool = make_pool(lease_s=SHORT_LEASE_S)
     follower, _ = pool.followers()
     key = license_request(pool, follower)["pool_key"]
     install(pool, bound_code(pool, key), bound_code(pool, None, "cam", 10), sequence=1, at=follower)

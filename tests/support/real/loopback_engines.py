@@ -9,7 +9,8 @@ from pathlib import Path
 
 from licraft.errors import ProposalError
 from licraft.replication.pysyncobj_engine import EngineConfig, PySyncObjEngine, start_engine
-from support.network.loopback import free_addresses, until
+from support.network.loopback import free_addresses
+from support.polling import until
 
 NAMES = ("alpha", "beta", "gamma")
 

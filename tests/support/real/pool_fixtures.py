@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from support.real.processes import ServerPool
+from support.real.processes import SHORT_LEASE_S, ServerPool
 
 _open_pools: list[ServerPool] = []
 
@@ -67,15 +67,15 @@ def calm(tmp_path_factory):
 def enduring(tmp_path_factory):
     """A shared pool like `calm`, except that tests may change the pool and kill its servers.
 
-    Each test must leave all servers running.
+    Its lease is short. Each test must leave all servers running.
     """
-    yield from _run_module_pool(tmp_path_factory.mktemp("enduring"))
+    yield from _run_module_pool(tmp_path_factory.mktemp("enduring"), lease_s=SHORT_LEASE_S)
 
 
-def _run_module_pool(directory: Path) -> Iterator[ServerPool]:
+def _run_module_pool(directory: Path, **options: Any) -> Iterator[ServerPool]:
     before = len(_open_pools)
     try:
-        yield _start_pool(directory / "pool", {"cad": 100, "sim": 30, "cam": 7}, {})
+        yield _start_pool(directory / "pool", {"cad": 100, "sim": 30, "cam": 7}, options)
     finally:
         _close_pools(_open_pools[before:])
 

@@ -6,6 +6,7 @@ dies.
 """
 
 import functools
+import itertools
 import json
 import os
 import random
@@ -15,15 +16,15 @@ import signal
 import ssl
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import httpx
 
+from licraft.core.leases import LEASES_PER_TTL
 from licraft.daemon.child_processes import ChildServer, start_child_server, stop_child_servers
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import VendorPrivateKey, generate, write_keys
@@ -38,34 +39,24 @@ from licraft.provisioning.pool_files import (
 )
 from licraft.testing import PriceCode
 from support.network.loopback import PORTS, free_ports, is_free
+from support.polling import wait_for
 from support.real.forked import Forker
-
-T = TypeVar("T")
 
 _MEMORY = Path("/dev/shm")
 _MEMORY_BYTES = 1 << 30
 
 POOL = "acme"
 READY_S = 60.0
-_POLL_S = 0.02
+LEASE_S = 3.0
+"""The lease of a production pool, which outlasts the stalls of a busy test machine."""
+SHORT_LEASE_S = 1.0
+"""The lease for tests that wait for a failover, a heartbeat or the end of a `ttl`."""
+_DEFAULT_LEASES_PER_TTL = 6
 _LOG_LINES = 60
 
 
 forker = functools.cache(Forker)
-
-
-def wait_for(condition: Callable[[], T | Literal[False]], within_s: float, what: str) -> T:
-    """Poll `condition` and return its first true value. Raise AssertionError after `within_s`
-    seconds.
-    """
-    deadline = time.monotonic() + within_s
-    while True:
-        value = condition()
-        if value:
-            return value
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not within {within_s:g} s: {what}; last: {value!r}")
-        time.sleep(_POLL_S)
+_grant_numbers = itertools.count(1)
 
 
 def free_demo_port(servers: int = 3) -> int:
@@ -116,8 +107,8 @@ class ServerPool:
         directory: Path,
         servers: int = 3,
         *,
-        lease_s: float = 1.0,
-        ttl_s: float = 6.0,
+        lease_s: float | None = None,
+        ttl_s: float | None = None,
         tokens: bool = True,
         on_disk: bool = False,
         host: str = "127.0.0.1",
@@ -125,9 +116,16 @@ class ServerPool:
         """Write the pool's files. The servers' data directories are in memory if there is enough
         space.
 
-        On a shared disk an fsync can take a second, which is a whole lease in these tests. Pass
+        On a shared disk an fsync can take a second, which is a whole lease in some tests. Pass
         `on_disk` to keep the data in its usual place.
+
+        The default lease is `LEASE_S`, or the longest that `ttl_s` allows. The default `ttl_s` is
+        six leases.
         """
+        if lease_s is None:
+            lease_s = LEASE_S if ttl_s is None else min(LEASE_S, ttl_s / LEASES_PER_TTL)
+        if ttl_s is None:
+            ttl_s = _DEFAULT_LEASES_PER_TTL * lease_s
         ports = free_ports(2 * servers)
         planned = tuple(
             PlannedServer(name, host, api, peer)
@@ -136,7 +134,8 @@ class ServerPool:
             )
         )
         self.directory = directory
-        self.lease_s, self.ttl_s = lease_s, ttl_s
+        self.lease_s = lease_s
+        self.ttl_s = ttl_s
         write_new_pool_files(directory, PlannedPool(POOL, planned, tokens), datetime.now(UTC))
         self._memory = None if on_disk else move_to_tmpfs(directory / "data")
         self.vendor: VendorPrivateKey = write_keys(directory)
@@ -310,11 +309,32 @@ class ServerPool:
     def checkout(
         self, name: str, feature: str = "cad", count: int = 1, wait: float = 0, **more: Any
     ) -> ServerResponse:
-        """Send `POST /v1/authorizations` with the client token."""
+        """Send `POST /v1/authorizations` once, with the client token. See also `grant`."""
         body = {"feature": feature, "count": count, "wait": wait, **more}
         return self.ask(
             name, "POST", "/v1/authorizations", body, token=self.client, timeout_s=wait + 30
         )
+
+    def grant(
+        self, name: str, feature: str = "cad", count: int = 1, wait: float = 0, **more: Any
+    ) -> ServerResponse:
+        """Check out seats, and assert that they are granted.
+
+        On a busy machine, a server can miss its lease or a commit at any time, so `no_quorum` is
+        retried. All attempts have one ID, and take the seats only once. Other denials are final.
+        """
+        number = next(_grant_numbers)
+        more.setdefault("id", f"grant-{number}")
+        # A server recognizes a repeated ID only if it comes from the same client.
+        more["client"] = {"id": f"client-{number}", **more.get("client", {})}
+
+        def attempt() -> ServerResponse | Literal[False]:
+            response = self.checkout(name, feature, count, wait, **more)
+            return response.code != "no_quorum" and response
+
+        response = wait_for(attempt, READY_S, f"{name} has a quorum", poll_s=0.1)
+        assert response.status in (200, 201), response  # 200 repeats an earlier grant.
+        return response
 
     def heartbeat(
         self, name: str, *tokens: str, version: int = 0, confirm: Mapping[str, int] | None = None

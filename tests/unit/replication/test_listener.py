@@ -8,7 +8,8 @@ import ssl
 
 import pytest
 from support.network.attackers import CertificateDirectory, caller_context
-from support.network.loopback import free_ports, until
+from support.network.loopback import free_ports
+from support.polling import until
 
 from licraft.replication import peer_listener as listener_module
 from licraft.replication.peer_listener import PeerListener

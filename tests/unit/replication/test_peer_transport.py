@@ -13,7 +13,8 @@ import pytest
 from pysyncobj.node import Node
 from support.network.attackers import CertificateDirectory
 from support.network.company_ca import CompanyCa
-from support.network.loopback import free_addresses, until
+from support.network.loopback import free_addresses
+from support.polling import until
 from transport_members import Member, connected, frame, running
 from transport_members import quick_retries as quick_retries
 

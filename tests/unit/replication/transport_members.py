@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from pysyncobj.node import Node
-from support.network.loopback import until
+from support.polling import until
 
 from licraft.replication import peer_transport
 from licraft.replication.member_id import server_name_of

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import threading
 import time
 from pathlib import Path
 
@@ -345,15 +346,19 @@ def test_removed_ledger_does_not_reappear(path, monkeypatch):
     """Not even if a compacted copy was about to replace it: peers may have its seats by now."""
     monkeypatch.setattr("licraft.server.seats.ledger_file._BLOCKING_RENAME_MAX_LINES", 0)
     replace = os.replace
+    renamed = threading.Event()
 
     def slowly(*paths: Path):
         time.sleep(0.1)  # The ledger is removed in the meantime.
-        replace(*paths)
+        try:
+            replace(*paths)
+        finally:
+            renamed.set()
 
     monkeypatch.setattr(os, "replace", slowly)
     log = LedgerFile(path, BOOT)
     log.start_or_rewrite(3, [[seat("A")]], moved_index=0)
     assert log.is_rewriting
     log.remove()
-    time.sleep(0.2)  # The copy would be in its place by then.
+    assert renamed.wait(30)
     assert list(path.parent.iterdir()) == []

@@ -10,7 +10,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO
@@ -18,6 +17,7 @@ from typing import IO
 import httpx
 import pytest
 from click.testing import CliRunner, Result
+from support.polling import wait_for
 
 import licraft.cli.demo as demo_module
 from licraft.cli.main import cli
@@ -162,13 +162,6 @@ def gone(pid: int) -> bool:
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
 
 
-def wait_for(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline, "waited in vain"
-        time.sleep(0.02)
-
-
 def pids(port: int, count: int) -> list[int]:
     return [httpx.get(f"http://127.0.0.1:{port + n}/pid").json() for n in range(count)]
 
@@ -198,7 +191,7 @@ def test_servers_die_with_a_demo_that_is_killed(start, port):
     read_until(process.stdout, "pool ready")
     children = pids(port, 2)
     process.kill()
-    wait_for(lambda: all(gone(pid) for pid in children))
+    wait_for(lambda: all(gone(pid) for pid in children), WAIT_S)
 
 
 def test_servers_that_do_not_stop_in_time_are_killed(start, port):

@@ -11,7 +11,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from support.network.loopback import free_addresses, until
+from support.network.loopback import free_addresses
+from support.polling import until
 
 from licraft.api.server import ApiServer
 from licraft.cli import run
