@@ -127,8 +127,22 @@ class HealthChecks:
             *(alert for _, report in self.gossip.peer_reports() for alert in report.alerts or ()),
         ]
         if self._lease.is_valid():  # Otherwise, this server's copy of the state may be stale.
-            found = [*outage_alerts(self._context.state, found), *found]
+            found = [
+                *outage_alerts(self._context.state, found, self._list_closed_servers()),
+                *found,
+            ]
         return deduplicate_alerts(_merge_ca_alerts(found))
+
+    def _list_closed_servers(self) -> list[str]:
+        """Return the servers that grant nothing until they have recovered."""
+        own = [self._context.name] if self._lease.state_name() == "recovering" else []
+        return own + [
+            name
+            for name, report in self.gossip.peer_reports()
+            if report.state_alert
+            and report.state_alert.code == "server_recovering"
+            and not report.may_grant
+        ]
 
     def current_advice(self) -> list[Concern]:
         """Return hints for administrators about seat shortages and a recent backup restore."""
@@ -160,6 +174,7 @@ class HealthChecks:
             alerts=found,
             state_alert=self._servers.local_alert(),
             version=__version__,
+            may_grant=self._lease.may_grant(),
         )
 
     def _license_alerts(self) -> Iterator[Concern]:

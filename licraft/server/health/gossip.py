@@ -50,6 +50,8 @@ class HealthReport(msgspec.Struct, array_like=True):
     """An alert about the server's state, or None if it is serving normally."""
     version: str = ""
     """The server's licraft version."""
+    may_grant: bool = False
+    """Whether the server grants seats, which it may do even while it is recovering."""
 
 
 ALERTS_RPC = Rpc(b"trouble:", msgpack_codec(HealthReport), EMPTY, since=3)

@@ -34,9 +34,13 @@ _SEAT_CAUSES = {
 }
 
 
-def outage_alerts(state: PoolState, alerts: Sequence[Concern]) -> Iterator[Concern]:
-    """Yield an alert if the pool can grant nothing. `alerts` are all its other alerts."""
-    recovering = {alert.about for alert in alerts if alert.code == "server_recovering"}
+def outage_alerts(
+    state: PoolState, alerts: Sequence[Concern], recovering: Sequence[str]
+) -> Iterator[Concern]:
+    """Yield an alert if the pool can grant nothing.
+
+    `alerts` are all its other alerts. The servers in `recovering` are up, but grant nothing yet.
+    """
     servers = state.servers.values()
     granting = [each.name for each in servers if each.may_grant and each.name not in recovering]
     if not granting:
