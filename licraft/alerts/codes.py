@@ -63,7 +63,7 @@ CODES: dict[str, AlertType] = {
     ),
     "server_data_missing": AlertType(
         "servers",
-        "critical",
+        "warning",
         local=True,
         messages=("is waiting for its data",),
         description="A server is down because its data directory is empty (see "
