@@ -183,7 +183,11 @@ def follow_server_absences(state: PoolState, events: list[Event]) -> None:
     for seats in state.table.features.values():
         if not is_complete and seats.limits:
             server_absence.begin_absence(state, seats)
-        elif is_complete and seats.has_absent_server:
+        elif (
+            is_complete
+            and seats.has_absent_server
+            and not server_absence.awaits_replacement(state, seats)
+        ):
             server_absence.end_absence(state, seats)
             rebalance_after_change(state, seats, events)
 

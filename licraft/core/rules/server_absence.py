@@ -19,6 +19,12 @@ def are_all_in_service(state: PoolState) -> bool:
     return all(s.may_grant or s.witness for s in state.servers.values() if s.is_voter)
 
 
+def awaits_replacement(state: PoolState, seats: FeatureSeats) -> bool:
+    """Return whether the distribution has seats for a server that was removed or only votes."""
+    servers = state.undrained_voters
+    return any(count and name not in servers for name, count in (seats.target or {}).items())
+
+
 def begin_absence(state: PoolState, seats: FeatureSeats) -> None:
     """Remember each server's share, if the feature's limits would keep it from coming back."""
     if state.version < SINCE or seats.has_absent_server or not seats.has_lending_limits:

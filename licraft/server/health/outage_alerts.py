@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from licraft.alerts.alerts import make_alert
+from licraft.core.counting.seat_counting import count_seats, list_reported_use
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -30,6 +31,7 @@ _SEAT_CAUSES = {
     "retired": "seats are retired (see `licraft seats add`)",
     "withheld": "seats are withheld until the sites report (see `licraft site list`)",
     "unallocated": "no server has seats or may borrow them (see `licraft seats borrowing`)",
+    "unconfirmed": "seats are kept for the clients of a recovering server, for up to one ttl",
     "not_leased": "this site has leased none, and has no contact with its parent",
 }
 
@@ -80,6 +82,8 @@ def _find_seat_causes(state: PoolState, granting: Sequence[str], *, is_cut_off: 
             causes.add("withheld")
         elif _are_seats_stranded(seats, granting):
             causes.add("unallocated")
+        elif _are_seats_unconfirmed(state, seats):
+            causes.add("unconfirmed")
         else:
             return []
     return sorted(causes)
@@ -89,3 +93,10 @@ def _are_seats_stranded(seats: FeatureSeats, granting: Sequence[str]) -> bool:
     """Return whether the seats for online use are all in the free pool, and must stay there."""
     is_unallocated = seats.free > 0 and not any(seats.allocations.values())
     return is_unallocated and not any(map(seats.borrowable_seats, granting))
+
+
+def _are_seats_unconfirmed(state: PoolState, seats: FeatureSeats) -> bool:
+    """Return whether the only seats that are not in use are kept after the loss of a ledger."""
+    if not any(seats.feature in server.unconfirmed for server in state.servers.values()):
+        return False
+    return count_seats(state, seats, list_reported_use(state, seats)).available == 0

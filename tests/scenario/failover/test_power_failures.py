@@ -185,3 +185,16 @@ async def test_a_token_that_was_checked_in_does_not_go_to_the_front_of_the_queue
             await pool.advance(1)
         await pool.checkin("alpha", held)
         assert [status for status, _ in await asyncio.gather(*waiting)] == [201, 409]
+
+
+@pytest.mark.parametrize(("held", "is_critical"), [(2, False), (10, True)])
+async def test_recovery_is_critical_only_if_nothing_can_be_granted(held, is_critical):
+    async with InProcessPool(1, ttl_s=HOUR_S) as pool:
+        await pool.install({"cad": 10})
+        await must_checkout(pool, "alpha", held)
+        await pool.advance(1)
+        await cut_power(pool)
+        await pool.advance(2)
+        codes = {alert.code for alert in pool.server("alpha").admin.health_checks.current_alerts()}
+        assert "server_recovering" in codes
+        assert ("no_usable_seats" in codes) is is_critical

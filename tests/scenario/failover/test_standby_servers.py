@@ -74,3 +74,15 @@ async def test_a_witness_does_not_keep_the_distribution_from_being_restored():
         await wait_for_allocations(pool, {"free": 30})
         pool.start("beta")
         await wait_for_allocations(pool, {"beta": 30})
+
+
+async def test_the_share_of_a_server_that_became_a_witness_stays_available():
+    async with make_failover_pool() as pool:
+        await pool.install({"cad": 30}, distribution={"cad": "gamma:30"})
+        await commit(pool, OFF)
+        pool.witnesses.add("gamma")
+        for name in ("gamma", "beta"):
+            await pool.stop(name)
+            pool.start(name)
+            await pool.advance(5)
+        await must_checkout(pool, "beta", 30)
