@@ -74,7 +74,7 @@ def test_a_checkout_on_another_server_appears_without_a_reload(open_ui, pool):
     page = open_ui("#/feature/sim")
     held = page.get_by_role("region", name="Holders of sim")
     expect(held).to_contain_text("eve")
-    taken = pool.checkout("beta", "sim", client={"user": "zoe", "host": "ws9"})
+    taken = pool.grant("beta", "sim", client={"user": "zoe", "host": "ws9"})
     expect(held).to_contain_text("zoe")
     expect(page.locator(".events")).to_contain_text("zoe on ws9 checked out 1 seat of sim")
     pool.checkin("beta", taken["token"])
@@ -180,7 +180,7 @@ def test_control_and_bidi_characters_in_names_are_replaced(open_ui, pool):
     """The characters must be replaced everywhere: in tables, events, labels and dialogs."""
     page = open_ui("#/feature/sim")
     client = {"user": "\u202eann\u2066", "host": "ws\u202e9\x1b", "app": "\u202eexe.cad"}
-    taken = pool.checkout("beta", "sim", client=client)
+    taken = pool.grant("beta", "sim", client=client)
     held = page.get_by_role("region", name="Holders of sim")
     expect(held).to_contain_text("ann")
     expect(page.locator(".events")).to_contain_text(
@@ -216,7 +216,7 @@ def test_sign_in_stores_the_token_only_in_the_tab(open_ui, pool):
 
 
 def test_an_administrator_revokes_a_checkout(open_ui, pool):
-    pool.checkout("beta", "sim", client={"user": "max", "host": "ws5"})
+    pool.grant("beta", "sim", client={"user": "max", "host": "ws5"})
     page = open_ui("#/feature/sim")
     held = page.get_by_role("region", name="Holders of sim")
     held.get_by_role("button", name="Revoke the checkout of max").click()

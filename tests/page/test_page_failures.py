@@ -24,6 +24,7 @@ if reason := missing():
 from playwright.sync_api import expect
 
 pytestmark = pytest.mark.gate
+pytest_plugins = ["support.real.pool_fixtures"]
 
 
 def test_denials_are_shown_despite_a_wrong_browser_clock(open_ui):

@@ -8,7 +8,7 @@ import subprocess
 import httpx
 import pytest
 from support.network.loopback import free_ports
-from support.real.processes import forker, wait_for
+from support.real.processes import SHORT_LEASE_S, forker, wait_for
 
 from licraft.client import Client, NoSeatsAvailable
 from licraft.config.loading import load_settings
@@ -40,7 +40,7 @@ def read_log(url, token):
 
 
 def test_clients_continue_after_the_pool_is_restored_from_a_backup(make_pool, tmp_path):
-    pool = make_pool()
+    pool = make_pool(lease_s=SHORT_LEASE_S)
     folder, file, at = pool.directory, tmp_path / "acme.tgz", ("--server", pool.urls["beta"])
     admin, client = ("--token-file", folder / "admin.token"), pool.client
     pool.ask("alpha", "PUT", "/v1/license", content=license_for_this_pool(pool, 5).encode())
@@ -126,7 +126,7 @@ def test_restored_directory_has_the_latest_membership(make_pool, tmp_path):
 
 
 def test_the_restore_names_an_old_server_that_still_runs(make_pool, tmp_path):
-    pool = make_pool({"cad": 5})
+    pool = make_pool({"cad": 5}, lease_s=SHORT_LEASE_S)
     assert pool.licraft("pool", "save", "acme.tgz").returncode == 0
     pool.kill("beta", "gamma")
     wait_for(lambda: pool.get("alpha", "/v1/pool")["leader"] is None, 30, "no quorum")

@@ -8,7 +8,7 @@ import os
 import threading
 
 import pytest
-from support.network.loopback import until
+from support.polling import until
 from support.real.loopback_engines import NAMES, Digest, Pool, echo
 
 from licraft.errors import (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -629,10 +629,3 @@ def checkout(feature: str = "cad", **options: Any) -> bytes:
 def run(test: Coroutine[Any, Any, Any]) -> Any:
     """Run a test coroutine on uvloop, the event loop that real servers use."""
     return uvloop.run(asyncio.wait_for(test, 60))
-
-
-async def until(condition: Callable[[], object], timeout_s: float = 20.0):
-    """Poll until `condition()` is true, or raise TimeoutError."""
-    async with asyncio.timeout(timeout_s):
-        while not condition():  # noqa: ASYNC110  # there is no event to wait on
-            await asyncio.sleep(0.005)

@@ -4,7 +4,6 @@ B25).
 
 import json
 import signal
-import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -71,12 +70,12 @@ def add_code(
 ) -> ServerResponse:
     """Add a code at a server, retrying while there is no quorum. The request is idempotent."""
     body = {"code": code} | ({"distribution": distribution} if distribution else {})
-    deadline = time.monotonic() + 20.0
-    while True:
+
+    def attempt():
         answer = pool.ask(name, "POST", "/v1/license/codes", body, timeout_s=15.0)
-        if answer.status != 503 or time.monotonic() > deadline:
-            return answer
-        time.sleep(0.05)
+        return answer.status != 503 and answer
+
+    return wait_for(attempt, what=f"{name} has a quorum")
 
 
 def test_r10_r19_file_given_to_a_stopped_server_reaches_all_when_it_starts(make_pool):
@@ -162,7 +161,7 @@ def test_sighup_reloads_the_license_file(make_pool):
     configured_license_file(pool, name).write_text(newer)
     send_sighup(pool, name)
     wait_for(lambda: alert_text(pool, name) == "", 20, "it is well")
-    assert pool.checkout(name).status == 201
+    pool.grant(name)
 
 
 def test_b11_b12_b25_b26_a_code_is_added_at_any_server_and_deployed_by_its_criteria(make_pool):
@@ -249,14 +248,14 @@ def test_a_license_of_5000_codes_and_1000_features_is_installed_and_stays_readab
     listed = pool.licraft("features", at=name).stdout.splitlines()
     assert len(listed) > 1_000
     assert any(row.split()[:1] == ["feature-0000"] and "1000040" in row for row in listed)
-    assert pool.checkout(name, "feature-0999").status == 201
+    pool.grant(name, "feature-0999")
 
 
 def test_sighup_loads_another_vendor_key_without_interrupting_clients(make_pool, tmp_path):
     pool = make_pool(SEATS)
     key = write_keys(tmp_path)
     code = make_code(key, feature="mill", count=3)
-    seat = pool.checkout("alpha", "cad")
+    seat = pool.grant("alpha", "cad")
     refused = add_code(pool, "alpha", code)
     assert (refused.status, "Add it, and reload the server" in refused["detail"]) == (422, True)
     for name in pool.urls:

@@ -90,7 +90,7 @@ def test_codes_for_another_pool_s_key_grant_nothing_here(pool):
     install(
         pool, bound_code(pool, license_request(pool, name)["pool_key"]), other, sequence=2, at=name
     )
-    assert pool.checkout(name, "cad").status == 201
+    pool.grant(name, "cad")
     refused = pool.checkout(name, "sim")
     assert (refused.status, refused.code) == (403, "not_licensed")
     statuses = {c["feature"]: c["status"] for c in pool.get(name, "/v1/license")["codes"]}
@@ -167,9 +167,9 @@ def test_renewals_without_a_proof_do_not_keep_a_seat(pool):
 
 def test_requests_without_a_nonce_get_no_proof(pool):
     name = pool.leader()
-    plain = pool.checkout(name)
+    plain = pool.grant(name)
     assert "proof" not in plain.body
-    with_nonce = pool.checkout(name, nonce="n" * 22)
+    with_nonce = pool.grant(name, nonce="n" * 22)
     assert set(with_nonce.body) - set(plain.body) == {"proof"}
     beat = pool.heartbeat(name, plain["token"]).body
     assert "proof" not in beat

@@ -65,7 +65,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         pool.wait_ready()
         pool.install({"cad": 12})
         for name in pool.names:
-            assert pool.checkout(name, client={"user": "ann", "host": name}).status == 201
+            pool.grant(name, client={"user": "ann", "host": name})
         with balancer, http:
             yield Site(pool, balancer, http)
     finally:
@@ -114,7 +114,7 @@ def test_commands_that_read_and_change_the_pool(site: Site):
 def test_token_rotation_reaches_each_server(site: Site):
     site.run("token new client")
     site.run("deploy")
-    assert site.pool.checkout("gamma", client={"host": "forgotten"}).status == 201
+    site.pool.grant("gamma", client={"host": "forgotten"})
     assert "forgotten" in site.run("token users")
 
 

@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.real.processes import MakePool, ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, MakePool, ServerPool, wait_for
 
 from licraft.config.loading import load_settings
 
@@ -35,7 +35,7 @@ def log_of(pool: ServerPool, name: str) -> str:
 @pytest.fixture
 def used(make_pool: MakePool) -> ServerPool:
     """A pool of three that has run, and was killed, the first server first."""
-    pool = make_pool({"cad": 7}, servers=3)
+    pool = make_pool({"cad": 7}, servers=3, lease_s=SHORT_LEASE_S)
     pool.wait_everywhere(lambda name: pool.state_of("gamma", by=name) == "up", 20, "gamma is up")
     pool.kill("alpha")
     pool.kill("beta", "gamma")

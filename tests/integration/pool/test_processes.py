@@ -13,7 +13,7 @@ import httpx
 import pytest
 from support.network.loopback import is_free
 from support.real import processes
-from support.real.processes import ServerPool, wait_for
+from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.daemon.child_processes import build_run_command
@@ -42,7 +42,9 @@ def machines(tmp_path, monkeypatch):
     pools: list[ServerPool] = []
 
     def make(counts: dict[str, int], ttl_s: float = 4.0) -> ServerPool:
-        pool = ServerPool(tmp_path / f"pool{len(pools)}", len(counts), ttl_s=ttl_s)
+        pool = ServerPool(
+            tmp_path / f"pool{len(pools)}", len(counts), ttl_s=ttl_s, lease_s=SHORT_LEASE_S
+        )
         pools.append(pool)
         for name, count in counts.items():
             start(pool, name, count)

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 from support.network.relays import Network
-from support.real.processes import READY_S, wait_for
+from support.real.processes import READY_S, SHORT_LEASE_S, wait_for
 from support.real.site_processes import leased, relay_to, wait_until_usable
 
 from licraft.licensing.codes import make_code
@@ -36,7 +36,10 @@ def wipe(pool):
 
 
 def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
-    parent, site = make_pool({"cad": 10}, servers=1, https=True), make_pool(servers=1)
+    parent, site = (
+        make_pool({"cad": 10}, servers=1, https=True, lease_s=SHORT_LEASE_S),
+        make_pool(servers=1, lease_s=SHORT_LEASE_S),
+    )
     parent.environ["LICRAFT_CA"] = str(parent.directory / "ca.crt")
     (site.directory / "vendor.pub").unlink()
     site.kill("alpha")
@@ -86,7 +89,10 @@ def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
 
 
 def test_both_ends_are_restored_from_backups(make_pool):
-    parent, site = make_pool({"cad": 10}, servers=1), make_pool(servers=1)
+    parent, site = (
+        make_pool({"cad": 10}, servers=1, lease_s=SHORT_LEASE_S),
+        make_pool(servers=1, lease_s=SHORT_LEASE_S),
+    )
     (parent.directory / "policy.txt").write_text("number: 1\nrules: [{deny: cad, for: eve}]\n")
     add_site(parent, site, "--floor 2 --cap 6")
     run(parent, "policy install policy.txt --anyway")

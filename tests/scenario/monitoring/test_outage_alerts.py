@@ -60,7 +60,8 @@ async def test_every_server_is_recovering():
             await ask(pool, server=name)
         for name in pool.names:
             pool.crash(name)
-            (pool.data_dir(name) / "record.log").unlink()
+            for file in ("record.log", "ceilings.json"):
+                (pool.data_dir(name) / file).unlink(missing_ok=True)
         for name in pool.names:
             pool.start(name, reboot=True)
         await pool.until(lambda: all(pool.server(n).status() == "recovering" for n in pool.names))
