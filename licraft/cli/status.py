@@ -82,7 +82,6 @@ def print_status(pool_options: PoolOptions) -> None:
     if pool_options.as_json:
         alerts = [alert.text for alert in found if not alert_type_of(alert).advice]
         more: dict[str, object] = {"features": features, "trouble": alerts, "concerns": found}
-        more["advice"] = [alert.text for alert in found if alert_type_of(alert).advice]
         more["health"] = read_verdict(seen)
         if ends is not None:
             more["site_status"] = ends
