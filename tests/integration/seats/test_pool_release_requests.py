@@ -13,47 +13,54 @@ from licraft.client import Client
 pytest_plugins = ["support.real.pool_fixtures"]
 
 
-def test_holder_is_notified_once_and_keeps_its_seat(calm, caplog):
-    told, urls = [], list(calm.urls.values())
-    with Client(urls, calm.client, user="ann", host="ws1") as client:
+def test_holder_is_notified_once_and_keeps_its_seat(enduring, caplog):
+    told, urls = [], list(enduring.urls.values())
+    with Client(urls, enduring.client, user="ann", host="ws1") as client:
         seat = client.checkout("sim", on_asked=lambda *about: told.append(about))
-        asked = calm.licraft("ask", "sim", "--note", "at 11?", at="gamma", token=calm.client)
+        asked = enduring.licraft(
+            "ask", "sim", "--note", "at 11?", at="gamma", token=enduring.client
+        )
         assert asked.stdout.startswith("asked ann on ws1 to release sim")
         wait_for(lambda: told, 30, "the holder is notified")
-        heard = calm.holders("alpha", "?feature=sim")[0]["last_heartbeat"]
-        again = calm.licraft("ask", "sim", "--user", "ann", at="beta")
+        heard = enduring.holders("alpha", "?feature=sim")[0]["last_heartbeat"]
+        again = enduring.licraft("ask", "sim", "--user", "ann", at="beta")
         assert (again.returncode != 0, "already been asked" in again.stderr) == (True, True)
         wait_for(
-            lambda: calm.holders("alpha", "?feature=sim")[0]["last_heartbeat"] > heard,
+            lambda: enduring.holders("alpha", "?feature=sim")[0]["last_heartbeat"] > heard,
             30,
             "another heartbeat has come",
         )
         assert seat.valid
-    (ask,) = calm.get("beta", "/v1/asks?feature=sim")["asks"]
+    (ask,) = enduring.get("beta", "/v1/asks?feature=sim")["asks"]
     assert told == [(seat, ask["by"], "at 11?")]
     line = f"{ask['by']} asks for seat {seat.id} of sim: at 11?"
     assert caplog.record_tuples.count(("licraft.client", logging.WARNING, line)) == 1
 
 
-def test_exec_prints_a_release_request_as_one_line(calm, tmp_path):
-    environ = calm.environ | {"LICRAFT_SERVERS": calm.urls["alpha"], "LICRAFT_TOKEN": calm.client}
+def test_exec_prints_a_release_request_as_one_line(enduring, tmp_path):
+    environ = enduring.environ | {
+        "LICRAFT_SERVERS": enduring.urls["alpha"],
+        "LICRAFT_TOKEN": enduring.client,
+    }
     command, said = [sys.executable, "-m", "licraft", "exec", "cam", "--", "cat"], tmp_path / "said"
     with (
         said.open("w") as errors,
         subprocess.Popen(command, env=environ, stdin=subprocess.PIPE, stderr=errors) as job,
     ):
-        (holder,) = wait_for(lambda: calm.holders("beta", "?feature=cam"), 30, "it has the seat")
+        (holder,) = wait_for(
+            lambda: enduring.holders("beta", "?feature=cam"), 30, "it has the seat"
+        )
         ask = {"checkout": holder["id"], "by": "bob", "note": "now\n\x1b[2J%s"}
-        assert calm.ask("beta", "POST", "/v1/asks", ask).status == 201
+        assert enduring.ask("beta", "POST", "/v1/asks", ask).status == 201
         wait_for(lambda: "is asking" in said.read_text(), 30, "exec prints the release request")
     assert job.returncode == 0
     assert said.read_text() == 'licraft: bob is asking for your 1 seat of cam: "now [2J%s"\n'
 
 
-def test_why_names_the_contact(calm):
-    assert calm.licraft("ask", "cad").stderr == "licraft: nobody else has a seat of cad\n"
-    named = calm.licraft("pool", "set", "--contact", "Bo, 4711", "--feature", "cad", at="alpha")
+def test_why_names_the_contact(enduring):
+    assert enduring.licraft("ask", "cad").stderr == "licraft: nobody else has a seat of cad\n"
+    named = enduring.licraft("pool", "set", "--contact", "Bo, 4711", "--feature", "cad", at="alpha")
     assert named.stdout.endswith("contact for cad: Bo, 4711\n")
-    why = calm.licraft("why", "cad", "-n", "500", at="alpha")
+    why = enduring.licraft("why", "cad", "-n", "500", at="alpha")
     assert why.stdout.endswith("Contact:           Bo, 4711\n")
-    calm.licraft("pool", "set", "--contact", "", "--feature", "cad")
+    enduring.licraft("pool", "set", "--contact", "", "--feature", "cad")
