@@ -26,5 +26,6 @@ def test_old_and_new_servers_refuse_ldap_groups(python, pool):
     assert pool.ask("beta", "PUT", "/v1/policy", {"text": POLICY, "anyway": True}).status == 409
     plain = {"text": "number: 1\nrules:\n- {limit: cad, for: everyone, together: 1}\n"}
     assert pool.ask("beta", "PUT", "/v1/policy", plain).status == 200
+    pool.wait_everywhere(lambda name: pool.get(name, "/v1/policy")["number"] == 1, 20, "the policy")
     assert pool.checkout("gamma", wait=2).status != 201
     assert pool.heartbeat("alpha", token)["results"][0]["status"] == "renewed"
