@@ -400,6 +400,7 @@ class LicenseServer:
         """Free a batch of expired checkouts, and the seats of a lost ledger once all expired."""
         if self.clients.former_holders.are_awaited():
             self._has_expiry_backlog = False
+            self.grants.tombstones.flush()
             return
         if self.grants.is_recovering and not self.lease.recovery_remaining_s():
             self.grants.end_recovery()
@@ -464,6 +465,7 @@ class LicenseServer:
             grants.ledger.list_product_use(self.state.pool_held),
             dict(+self.clients.seat_modes.lingering.counts),
             dict(grants.unconfirmed),
+            self.clients.former_holders.report_short_features(),
         )
 
     def _check_out_at_site(

@@ -27,6 +27,7 @@ from licraft.cli.top.render import render_screen
 from licraft.cli.top.ui_state import UiState
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.queue import QueueList
+from licraft.server.seats.queue_statistics import wait_counts_by_feature
 
 VIEWS_PER_STEP = 2
 """How many views besides the API are read after a change, unless a run reads them all."""
@@ -204,8 +205,13 @@ async def exchange_reports(pool):
 
 
 def _knows_use_of(server, peer):
-    renewals, reported = peer._lease_renewer, server.state.servers[peer.config.server]
-    current = renewals._in_use(), renewals._waiting(), renewals._products(), renewals._lingering()
+    reported, ledger = server.state.servers[peer.config.server], peer.grants.ledger
+    current = (
+        {feature: count for feature, count in ledger.in_use.items() if count},
+        wait_counts_by_feature(peer.grants.wait_queue),
+        ledger.list_product_use(peer.state.pool_held),
+        dict(+peer.clients.seat_modes.lingering.counts),
+    )
     return current == (reported.in_use, reported.waiting, reported.products, reported.lingering)
 
 

@@ -5,6 +5,8 @@ The package `checkers` has the safety checks.
 
 from pathlib import Path
 
+from support.virtual.scenario_helpers import has_recovered
+
 from licraft.client.validity import EXPIRED
 from licraft.core.pool.flap_damping import is_flapping
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -46,12 +48,16 @@ class Settling:
                 at_s = max(hold.due_s, hold.clock.now())
                 if hold.tenure.valid_until - at_s > lease_s + 2.5:
                     judged[hold.id] = hold
-            served = served or pool.serving()
+            served = served or has_recovered(pool)
             known = known or (served and not self._unknown())
             await pool.advance(0.2)
         if not served:
             idle = [
-                n for n in pool.names if n not in pool.running or not pool.server(n).may_grant()
+                n
+                for n in pool.names
+                if n not in pool.running
+                or not pool.server(n).may_grant()
+                or pool.server(n).grants.is_recovering
             ]
             raise SafetyBroken(f"not all servers serve again: {', '.join(idle)} do not")
         if not known:

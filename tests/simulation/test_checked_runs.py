@@ -48,7 +48,7 @@ RECOVERS_LATE = Mutant(
     "recovers an hour late",
     {
         ("licraft.server.consensus.server_lease", "ledger_recovery_end"): (
-            lambda started_s, ttl_s, drift: started_s + 3600.0
+            lambda renewed_s, ttl_s, drift: renewed_s + 3600.0
         )
     },
     killed_by="not all servers serve again",

@@ -216,6 +216,7 @@ class RenewLease(Command):
     lingering: dict[str, int] = field(default_factory=dict, metadata=added_in_version(5))
     unconfirmed: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
     lease_end: LeaseEnd | None = field(default=None, metadata=added_in_version(6))
+    resuming: tuple[str, ...] = field(default=(), metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)

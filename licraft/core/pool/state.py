@@ -142,6 +142,8 @@ class ServerState:
     """Tells the server's next process for how long its checkouts have not been renewed."""
     received: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
     """The total seats of all checkouts that have moved here from other servers, by feature."""
+    resuming: tuple[str, ...] = field(default=(), metadata=added_in_version(6))
+    """The features for which former holders are waiting there, as last reported."""
 
     @property
     def next_incarnation(self) -> int:

@@ -195,10 +195,14 @@ def follow_server_absences(state: PoolState, events: list[Event]) -> None:
 def rebalance_after_change(state: PoolState, seats: FeatureSeats, events: list[Event]) -> None:
     """Move unused seats after a feature's settings change, and cancel borrows that they forbid."""
     events.append(AllocationsChanged(seats.feature))
+    _close_borrows_at_limit(seats, events)
+    distribute_available_seats(state, seats, events)
+
+
+def _close_borrows_at_limit(seats: FeatureSeats, events: list[Event]) -> None:
     for pending in list(seats.pending.values()):
         if not seats.count_room_for(pending):
             close_borrow(seats, pending, events)
-    distribute_available_seats(state, seats, events)
 
 
 def free_server_seats(state: PoolState, server: str, events: list[Event]) -> None:

@@ -76,6 +76,7 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     server.reclaimed = False
     server.unconfirmed = {}
     server.lease_end = None
+    server.resuming = ()
     for other in state.servers.values():  # Their last reports may be from before an outage.
         other.raw_wall_s = command.real_s if other is server else 0
     state.membership += 1
@@ -107,6 +108,7 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> C
     if state.version >= 6:
         server.unconfirmed = dict(command.unconfirmed)
         server.lease_end = command.lease_end
+        server.resuming = command.resuming
     server.wall_s = command.wall_s
     server.raw_wall_s = command.real_s
     server.slow_disk = command.slow_disk
@@ -129,6 +131,7 @@ def mark_server_down(state: PoolState, command: ServerDown, events: list[Event])
         return NO_EFFECT
     server.status = ServerStatus.DOWN
     server.down_index = state.index
+    server.resuming = ()
     server.waiting, server.quota_turns, server.offers, server.demand = {}, {}, {}, ()
     membership.clear_preferred_leader(state, server)
     state.membership += 1

@@ -59,6 +59,7 @@ class FormerHolders:
         self._arrived: set[str] = set()
         self._missing: set[str] = set()
         """The checkouts that their servers have reported not to have."""
+        self._short_features: set[str] = set()
         self._fetch_timer = IntervalTimer(_FETCH_INTERVAL_S)
 
     def are_awaited(self) -> bool:
@@ -112,6 +113,20 @@ class FormerHolders:
                     continue
                 for waiter in [each for each in waiters if each.wait_list is not None]:
                     wait_queue.reevaluate(waiter)
+
+    def report_short_features(self) -> tuple[str, ...]:
+        """Return the features that former holders have been waiting for since the last report.
+
+        No server then grants them to others. Queue order alone would not ensure that, because
+        peers know nothing of these requests between two borrows.
+        """
+        before = self._short_features
+        self._short_features = {
+            queue.feature
+            for queue in self._grants.wait_queue.busy_queues()
+            if any(waiter.entry.former_checkout for waiter in queue.ready)
+        }
+        return tuple(sorted(before & self._short_features))
 
     def _is_outage_recent(self) -> bool:
         length_s = PRIORITY_TTLS * self._context.state.longest_ttl_s

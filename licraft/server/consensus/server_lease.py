@@ -224,6 +224,7 @@ class ServerLease:
         products: tuple[ProductUse, ...],
         lingering: dict[str, int],
         unconfirmed: dict[str, int],
+        resuming: tuple[str, ...],
     ) -> RenewLease:
         """Build the next `RenewLease` command, which also reports usage and waiting requests."""
         now = self._now()
@@ -247,6 +248,7 @@ class ServerLease:
             lingering,
             unconfirmed,
             LeaseEnd(self._boot, until_s, self.state.index) if self._boot else None,
+            resuming,
         )
 
     def on_renewal_committed(self, serial: int) -> None:

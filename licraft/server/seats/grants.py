@@ -32,6 +32,7 @@ from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
 from licraft.server.seats.ledger_messages import LendableSeats
+from licraft.server.seats.queue_order import TOP_PRIORITY, split_queue_key
 from licraft.server.seats.token_fields import TokenDetails
 from licraft.server.seats.tokens import TokenIssuer
 from licraft.server.seats.tombstones import Tombstones
@@ -80,6 +81,7 @@ class GrantManager:
         # `start_incarnation` marks its checkouts as lost.
         self._loaded_ledger = _EMPTY_LEDGER
         self._is_loaded_ledger_complete = False
+        self._loaded_s = float("-inf")
         self.ledger = CheckoutLedger()
         self.wait_queue = WaitQueue(server, replicated, clock, self.serve_queue)
         self.queues = self.wait_queue.queues
@@ -155,6 +157,10 @@ class GrantManager:
         queue.threshold_seats = max_in_use_within_threshold(own, self.borrowing_threshold(seats))
         owes = seats.pending or seats.above_target or seats.retiring or seats.excess_seats
         queue.may_owe = bool(owes)
+        queue.is_resuming = any(
+            queue.feature in peer.resuming and peer.name != self._server
+            for peer in state.servers.values()
+        )
         uplink, queue.turns = state.uplink, None
         if uplink is not None and queue.feature in uplink.turns and not seats.is_unlimited:
             floor = resolve_limits(uplink.catalog.limits, queue.feature).floor
@@ -177,12 +183,16 @@ class GrantManager:
     def grantable_seats(self, queue: FeatureQueue) -> int:
         """Return the number of seats that may be granted or lent right now."""
         self.refresh_allocation(queue)
+        if queue.is_resuming:
+            return 0
         in_use = self.ledger.in_use.get(queue.feature, 0)
         return max(0, queue.allocation - in_use - queue.set_aside - queue.placeholder_seats)
 
     def grantable_seats_at(self, queue: FeatureQueue, order: QueueOrder) -> int:
         """Return the grantable seats plus those that are kept for requests from `order` on."""
         self.refresh_allocation(queue)
+        if queue.is_resuming and split_queue_key(order[0])[0] != TOP_PRIORITY:
+            return 0
         taken = self.ledger.in_use.get(queue.feature, 0) + queue.set_aside
         return max(0, queue.allocation - taken - queue.count_kept_ahead(order))
 
@@ -498,6 +508,8 @@ class GrantManager:
         now = self._clock.now()
         for checkout in self.ledger.expire(now, duration_s):
             self.tombstones.mark_lost(checkout.id)
+            # Usage reports take a heartbeat at the restart to mean that the real one is unknown.
+            checkout.heard_s = max(checkout.heard_s, self._loaded_s)
             if is_step_checkout(checkout.id):
                 heard_s = checkout.heard_s
                 self.ledger.grant(checkout, now)
@@ -671,6 +683,7 @@ class GrantManager:
         started later by `maintain_ledger_file`.
         """
         if not self.incarnation:
+            self._loaded_s = self._clock.now()
             unseen = saved_ledger is None and self._loaded_ledger.moved_index < moved_index
             self.tombstones.start_incarnation(
                 incarnation, has_full_ledger=self._is_loaded_ledger_complete and not unseen

@@ -13,7 +13,7 @@ from licraft.core.log.commands import (
 )
 from licraft.core.log.events import Event
 from licraft.core.pool.state import PoolState
-from licraft.core.rules import checkout_moves, seat_borrowing, seat_distribution
+from licraft.core.rules import checkout_moves, seat_borrowing
 from licraft.core.seats.allocation_table import FeatureSeats
 
 
@@ -67,7 +67,7 @@ MUTANTS = [
     ),
     Mutant(
         "a borrow without hope goes on",
-        {(seat_distribution, "_close_borrows_at_limit"): lambda seats, events: None},
+        {(seat_borrowing, "_close_borrows_at_limit"): lambda seats, events: None},
     ),
     Mutant(
         "free seats are given to no server",

@@ -494,6 +494,7 @@ async def test_no_seats_go_to_a_server_that_is_down_or_recovers():
         await drain_and_wait(pool, "alpha")
         await drain(pool, "alpha", on=False)
         await pool.advance(2.0)
+        (pool.data_dir("gamma") / "ceilings.json").unlink()
         pool.start("gamma", reboot=True)
         await pool.advance(10.0)
         assert (pool.server("gamma").status(), shares(pool)) == ("recovering", [0, 40, 0])

@@ -11,6 +11,7 @@ from support.virtual.failover_helpers import (
 )
 from support.virtual.scenario_helpers import (
     expect_denial,
+    has_recovered,
     heartbeat_and_confirm,
     must_checkout,
     send_one_heartbeat,
@@ -55,7 +56,7 @@ async def restart(pool: InProcessPool, *names: str, reboot: bool = False):
     for name in names:
         pool.crash(name)
         pool.start(name, reboot=reboot)
-    await pool.until(pool.serving)
+    await pool.until(lambda: has_recovered(pool))
 
 
 async def assert_token_is_dead(pool: InProcessPool, token: str, *names: str):

@@ -124,4 +124,6 @@ async def test_installing_says_when_codes_of_a_feature_differ_in_their_options()
             "sim: the codes differ in their options, so their seats are counted separately: "
             "50 with edition=basic; 1 with edition=pro"
         ]
-        assert await add("o-4", 50, "pro", replaces=["o-1", "o-2"]) == []
+        assert await add("o-4", 50, "pro", replaces=["o-1", "o-2"]) == [
+            "sim: with this code, option edition=pro instead of option edition=basic"
+        ]

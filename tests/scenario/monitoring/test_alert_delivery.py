@@ -12,6 +12,7 @@ from itertools import takewhile
 import msgspec
 import pytest
 from support.network.loopback import free_ports
+from support.virtual.scenario_helpers import must_checkout
 
 from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import alert_identity_key
@@ -38,6 +39,7 @@ TESTED_ELSEWHERE = (
     *("was written off", "the certificate authority in", "the file was modified"),
     *("cannot write the audit log", "cannot read the audit log", "no leader"),
     *("no server can grant seats", "no seats can be granted", "a backup is being restored"),
+    *("is waiting for its data", "could form a new pool", "the unreadable end of its journal"),
 )
 """Alerts that other files test."""
 
@@ -63,6 +65,7 @@ async def down(pool, _):
 
 @causes("is recovering from an unclean shutdown", "servers", FAULTY_SERVER)
 async def power_cut(pool, _):
+    await must_checkout(pool, FAULTY_SERVER)
     pool.crash(FAULTY_SERVER)
     pool.start(FAULTY_SERVER, reboot=True)
 

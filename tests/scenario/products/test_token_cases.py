@@ -9,6 +9,7 @@ from contextlib import aclosing, asynccontextmanager
 import pytest
 from support.tokens.token_cases import CASES, CaseRunner, generate_case
 from support.tokens.token_model import ReferencePool, sign_license, units_in_use
+from support.virtual.scenario_helpers import has_recovered
 from support.virtual.virtual_balancer import VirtualBalancer
 
 from licraft.schema.problems import Problem
@@ -62,7 +63,7 @@ async def reboot(pool, runner, victim):
     """Go on when the server has recovered from losing its ledger."""
     (pool.data_dir(victim) / "record.log").unlink()
     pool.start(victim, reboot=True)
-    await pool.until(pool.serving)
+    await pool.until(lambda: has_recovered(pool))
 
 
 async def go_on_at_once(pool, runner, victim):

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.virtual.scenario_helpers import has_recovered
 from support.virtual.sites import LEASE_S, TTL_S, Company, ask
 
 from licraft.core.log.commands import AddAllocations
@@ -169,7 +170,7 @@ async def test_a_site_that_reboots_without_its_link_counts_the_time_that_it_was_
         await lyon.advance(70.0)
         lyon.clocks["alpha"].set_wall(lyon.clocks["alpha"].wall() - set_back_s)
         lyon.start("alpha", reboot=True)
-        await lyon.until(lyon.serving)
+        await lyon.until(lambda: has_recovered(lyon))
         if granted:
             holder = await company.hold(lyon)
             await lyon.until(lambda: not holder.is_valid)

@@ -207,8 +207,8 @@ class Application(SeatUser):
                 seat.wanted = False
                 seat.killed = kills
             if kills:
-                await client._checkout_manager.stop_heartbeats()
                 client._closed = True
+                await client._checkout_manager.stop_heartbeats()
             else:
                 await client.aclose()
             self._seats = []

@@ -69,7 +69,7 @@ MUTANTS = [
     Mutant(
         "failover-drops-the-claim",
         {(checkout_moves, "move_claim"): drop_claim},
-        first_seed=61,
+        first_seed=11,
         killed_by="has lost its proof",
     ),
     Mutant(

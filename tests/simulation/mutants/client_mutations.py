@@ -14,6 +14,7 @@ from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import LogEntry, RenewLease
 from licraft.core.log.events import AppliedEntry
 from licraft.core.pool.state import PoolState, ServerStatus
+from licraft.core.rules import server_absence
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.replication.election_guards import ElectionGuards
 from licraft.server.consensus.proposer import Proposer
@@ -91,12 +92,9 @@ def renewed_though_down(state: PoolState, index: int, entry: LogEntry) -> Applie
     return apply(state, index, entry)
 
 
-_lendable = FeatureSeats.lendable_seats
-
-
-def one_too_many(self: FeatureSeats, server: str) -> int:
-    """A server can give one seat more than it has."""
-    return _lendable(self, server) + 1
+def one_too_many(state: PoolState, seats: FeatureSeats, server: str) -> int:
+    """A down server can give one seat more than it has."""
+    return seats.allocations.get(server, 0) + 1
 
 
 _move = FeatureSeats.move
@@ -208,8 +206,7 @@ CLIENT_MUTANTS = [
         "the client relies on a seat whose time is over",
         {(SeatValidity, "as_of"): never_expires},
         40,
-        PROGRAMS,
-        first_seed=16,
+        UNHEARD,
     ),
     Mutation(
         "the client relies on what it has given back",
@@ -238,7 +235,10 @@ TABLE_MUTANTS = [
     ),
     Mutation(
         "a source gives one seat more than it has",
-        {(FeatureSeats, "lendable_seats"): one_too_many, (FeatureSeats, "move"): moves_unchecked},
+        {
+            (server_absence, "count_reclaimable_seats"): one_too_many,
+            (FeatureSeats, "move"): moves_unchecked,
+        },
         10,
         {**FULL, "servers": 3, "faults": ("outage", "crash")},
         first_seed=8,

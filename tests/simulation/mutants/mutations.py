@@ -379,6 +379,7 @@ SERVER_MUTANTS = [
         },
         60,
         {**MOVES, "faults": CRASHES},
+        first_seed=15,
     ),
     Mutation(
         "measures its lease by a clock that stands still while its machine sleeps",
@@ -437,7 +438,7 @@ SERVER_MUTANTS = [
             "revives": True,
             "calm_s": 15.0,
         },
-        first_seed=8,
+        first_seed=11,
     ),
     Mutation(
         "believes any record",
@@ -451,6 +452,7 @@ SERVER_MUTANTS = [
         {(ServerLease, "start_recovery"): lambda self, renewed_s, *, has_ceilings: None},
         10,
         {"faults": CRASHES, "servers": 3},
+        first_seed=8,
     ),
     Mutation(
         "answers before the record is written",
@@ -492,7 +494,7 @@ SERVER_MUTANTS = [
         {(FailoverHandler, "heartbeat"): heartbeat_in_one_step},
         40,
         NAPS,
-        first_seed=10,
+        first_seed=16,
     ),
     Mutation(
         "a client confirms though its time is over",
@@ -528,7 +530,7 @@ SERVER_MUTANTS = [
         },
         10,
         MOVES,
-        first_seed=12,
+        first_seed=13,
     ),
     Mutation(
         "has the seats before the authorization",

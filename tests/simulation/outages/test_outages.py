@@ -14,7 +14,7 @@ from simulation.outages.run import run_plan
 
 pytestmark = pytest.mark.gate
 
-SEEDS = (2, 7, 9, 13, 24, 26, 30, 35, 44)
+SEEDS = (2, 3, 7, 9, 13, 24, 26, 35, 44)
 MUTANTS = [
     Mutant(
         "expires-seats-in-an-outage",
@@ -31,7 +31,7 @@ MUTANTS = [
     Mutant(
         "strands-an-absent-servers-seats",
         {(server_absence, "begin_absence"): lambda state, seats: None},
-        first_seed=50,
+        first_seed=7,
     ),
     Mutant(
         "has-no-ceilings",

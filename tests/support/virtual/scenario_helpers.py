@@ -55,6 +55,11 @@ def is_recovering(pool: InProcessPool, name: str) -> bool:
     return server.lease.is_valid() and server.lease.recovery_remaining_s() > 0
 
 
+def has_recovered(pool: InProcessPool) -> bool:
+    """Return whether every running server grants seats, and keeps none for a lost ledger."""
+    return pool.serving() and not any(pool.server(n).grants.is_recovering for n in pool.running)
+
+
 def allocated(pool: InProcessPool, at: str = "") -> dict[str, int]:
     """Return the nonzero seat allocations according to server `at`. The key `free` is the free
     pool.
