@@ -361,7 +361,10 @@ class LicenseMachine(RuleBasedStateMachine):
         file = self.file(sequence, pool, rows)
         refused = self.oracle.refuses(file, server.keys)
         text = written(file)
-        self.ask(server, lambda: server.keeper.install(text), file=file, refused=refused)
+        # Forced, so that pools get files without a valid code too.
+        self.ask(
+            server, lambda: server.keeper.install(text, force=True), file=file, refused=refused
+        )
         self.let_pass(3 * TURN_S if settle else 0.0)
 
     @precondition(lambda self: self.oracle.current.sequence)
@@ -494,7 +497,11 @@ class LicenseMachine(RuleBasedStateMachine):
             given = self.meaning(server.given)
             follows = self.oracle.with_file(current, given)
             newer = follows is not None and follows.sequence > current.sequence
-            assert not newer or self.oracle.refuses(given, server.keys)
+            assert (
+                not newer
+                or self.oracle.refuses(given, server.keys)
+                or self.oracle.needs_force(given, follows)
+            )
             text = server.pool.state.license.text
             if current.sequence:
                 assert server.copy.exists()

@@ -77,6 +77,13 @@ class LicenseOracle:
         strange = any(code.signer not in keys for code, _ in file.rows)
         return strange or file.pool not in (None, self.pool)
 
+    def needs_force(self, file: File, merged: File) -> bool:
+        """Whether a file has no valid code. One that starts later counts, if none is lost."""
+        statuses = {self.status(code) for code, _ in file.rows}
+        removed = dict(self.current.rows).keys() - dict(merged.rows).keys()
+        is_early = "not_started" in statuses and "valid" not in map(self.status, removed)
+        return not ("valid" in statuses or is_early)
+
     def compare(self, file: File, installed: File, keys: set[str]) -> str:
         """Whether a file is newer than the installed one, the same, contradicts it or is older."""
         found = set()
