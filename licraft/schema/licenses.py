@@ -19,7 +19,7 @@ class LicensePreview(Struct):
     lose the distribution that an administrator has set.
     """
     unusable: str = ""
-    """Why the file would be refused without `force`; empty if it would not."""
+    """Why the file would be refused unless it is forced; empty if it would not."""
 
 
 class RollbackPreview(Struct):

@@ -139,7 +139,7 @@ class ServerState:
     unconfirmed: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
     """The seats that it keeps for the checkouts in a lost ledger, as last reported."""
     lease_end: LeaseEnd | None = field(default=None, metadata=added_in_version(6))
-    """Tells the server's next process for how long its checkouts have not been renewed."""
+    """The end of its last lease, from which its next process counts the age of its checkouts."""
     received: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
     """The total seats of all checkouts that have moved here from other servers, by feature."""
     resuming: tuple[str, ...] = field(default=(), metadata=added_in_version(6))

@@ -145,11 +145,11 @@ def test_manual_distribution_survives_membership_changes(make_pool):
     pool.stop(second)
     index = add_code("delta", "sim", 3)
     assert [targets(name, index) for name in pool.names] == [{first: 13}] * len(pool.names)
-    # The license file now has a different distribution for this feature, which takes precedence.
+    # An added code's own distribution is added to the administrator's.
     index = add_code("delta", "cad", 2, f"{leader}:2")
-    assert [targets(name, index) for name in pool.names] == [
-        {leader: 5, first: 3, "delta": 3}
-    ] * len(pool.names)
+    assert [targets(name, index) for name in pool.names] == [{leader: 2, first: 13}] * len(
+        pool.names
+    )
 
 
 @pytest.mark.gate

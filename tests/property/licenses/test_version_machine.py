@@ -33,7 +33,7 @@ from licraft.licensing.license_file import write_license_file
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator
-from licraft.server.consensus.server_lease import ServerLease
+from licraft.server.seats.grants import GrantManager
 from licraft.testing import InProcessPool
 from licraft.testing.loop import VirtualLoop
 
@@ -423,6 +423,14 @@ def play(story: Callable[[VersionMachine], None]):
         pool.teardown()
 
 
+_start_recovery = GrantManager.start_recovery
+
+
+def recover_without_claims(self, ceilings):
+    _start_recovery(self, ceilings)
+    self.unconfirmed_claims.clear()
+
+
 _ways = WaitEvaluator.plan_all
 
 
@@ -469,7 +477,7 @@ MUTANTS = [
     ),
     Mutation(
         "rights end while a server does not know what it has granted",
-        {(ServerLease, "may_return_seats"): ServerLease.is_valid},
+        {(GrantManager, "start_recovery"): recover_without_claims},
         scenario=partial(play, a_lost_ledger),
     ),
 ]
