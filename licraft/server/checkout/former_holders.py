@@ -60,6 +60,7 @@ class FormerHolders:
         self._missing: set[str] = set()
         """The checkouts that their servers have reported not to have."""
         self._short_features: set[str] = set()
+        self._kept_until_s: dict[str, float] = {}
         self._fetch_timer = IntervalTimer(_FETCH_INTERVAL_S)
 
     def are_awaited(self) -> bool:
@@ -88,6 +89,8 @@ class FormerHolders:
         if not is_here and self._sharing.end_state(fields) is EndState.FINAL:
             return None
         self._record_arrival(fields.id)
+        if (until_s := self._kept_until_s.get(fields.feature)) is not None:
+            self._kept_until_s[fields.feature] = max(until_s, self._context.now() + RETURN_S)
         return fields
 
     async def fetch_checkout(self, request: CheckoutRequest, token: str) -> None:
@@ -118,7 +121,8 @@ class FormerHolders:
         """Return the features that former holders have been waiting for since the last report.
 
         No server then grants them to others. Queue order alone would not ensure that, because
-        peers know nothing of these requests between two borrows.
+        peers know nothing of these requests between two borrows. A feature stays listed until no
+        former holder has asked for a while, because some may be between two long polls.
         """
         before = self._short_features
         self._short_features = {
@@ -126,7 +130,10 @@ class FormerHolders:
             for queue in self._grants.wait_queue.busy_queues()
             if any(waiter.entry.former_checkout for waiter in queue.ready)
         }
-        return tuple(sorted(before & self._short_features))
+        now = self._context.now()
+        self._kept_until_s = {name: at for name, at in self._kept_until_s.items() if at > now}
+        self._kept_until_s |= dict.fromkeys(before & self._short_features, now + 2 * RETURN_S)
+        return tuple(sorted(self._kept_until_s))
 
     def _is_outage_recent(self) -> bool:
         length_s = PRIORITY_TTLS * self._context.state.longest_ttl_s

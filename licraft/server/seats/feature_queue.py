@@ -96,7 +96,7 @@ class FeatureQueue:
     threshold_seats: int = 0
     """The highest number of seats in use that does not exceed the borrowing threshold."""
     is_resuming: bool = False
-    """Whether former holders are waiting at a peer, so that only the top priority is served."""
+    """Whether former holders are waiting in the pool, so that only the top priority is served."""
     may_owe: bool = False
     """Whether seats that are freed here may be owed to another server or to the free pool."""
     turns: tuple[str, ...] | None = None

@@ -157,10 +157,7 @@ class GrantManager:
         queue.threshold_seats = max_in_use_within_threshold(own, self.borrowing_threshold(seats))
         owes = seats.pending or seats.above_target or seats.retiring or seats.excess_seats
         queue.may_owe = bool(owes)
-        queue.is_resuming = any(
-            queue.feature in peer.resuming and peer.name != self._server
-            for peer in state.servers.values()
-        )
+        queue.is_resuming = any(queue.feature in each.resuming for each in state.servers.values())
         uplink, queue.turns = state.uplink, None
         if uplink is not None and queue.feature in uplink.turns and not seats.is_unlimited:
             floor = resolve_limits(uplink.catalog.limits, queue.feature).floor

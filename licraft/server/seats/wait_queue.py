@@ -172,11 +172,13 @@ class WaitQueue:
 
     def sort_key_for(self, waiter: Waiter, priority: int) -> QueueOrder:
         """Return the request's pool-wide sort key, given its priority under the policy."""
+        if waiter.entry.former_checkout is not None:
+            # With one key for all, seats move between servers in bulk, and not a few at a time.
+            return make_queue_key(TOP_PRIORITY, 0), waiter.began_s, waiter.entry.serial
         first = self._replicated.state.waiting.first
         is_first = bool(first) and waiter.entry.since <= max(
             first.get(n, -1) for n in waiter.entry.ids_for_move_to_front
         )
-        is_first = is_first or waiter.entry.former_checkout is not None
         return (
             make_queue_key(TOP_PRIORITY if is_first else priority, waiter.entry.since),
             waiter.began_s,

@@ -198,3 +198,17 @@ async def test_recovery_is_critical_only_if_nothing_can_be_granted(held, is_crit
         codes = {alert.code for alert in pool.server("alpha").admin.health_checks.current_alerts()}
         assert "server_recovering" in codes
         assert ("no_usable_seats" in codes) is is_critical
+
+
+async def test_a_former_holder_that_is_late_with_its_next_poll_keeps_its_seat():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 1})
+        old = await must_checkout(pool, "alpha")
+        await cut_power(pool)
+        await pool.advance(40)
+        waiter = asyncio.create_task(expect_denial(pool, "alpha", wait=39))
+        request = CheckoutRequest("cad", wait=18, instead_of=old)
+        assert (await pool.checkout("alpha", request))[0] == 409
+        await pool.advance(8)  # The recovery ends meanwhile.
+        assert (await pool.checkout("alpha", request))[0] == 201
+        await waiter
