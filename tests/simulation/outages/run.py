@@ -131,7 +131,7 @@ class OutageRun:
             await self._watch(self.rng.uniform(0, outage.spread_s / len(returning)))
             self._restore(name, outage.kind)
         is_in_time = pool.now() + RESUME_S / 2 < first_expiry_s
-        await self._check_recovery(outage)
+        await self._check_recovery(outage, ids)
         kept = sum(seat.id == id for seat, id in zip(self.seats, ids, strict=True))
         self.tally.update({"seats kept": kept, "seats reacquired": len(ids) - kept})
         if is_in_time and kept < len(ids):
@@ -164,13 +164,14 @@ class OutageRun:
         else:
             pool.start(name, reboot=kind in ("reboot", "power failure"))
 
-    async def _check_recovery(self, outage):
+    async def _check_recovery(self, outage, old_ids):
         pool, chosen = self.pool, self.plan
         is_unknown = outage.kind == "power failure" or outage.absent
         end_s = pool.now() + RESUME_S + (1.02 * pool.ttl_s if is_unknown else 0)
         unused = chosen.seats - chosen.holders
         await self._watch(UNUSED_S)
         found = await self._count_obtainable_seats()
+        found += sum(seat.id not in old_ids for seat in self.seats)  # These got unused seats too.
         is_plentiful = unused > 2 * chosen.holders + 4 * len(pool.names)
         if outage.kind == "power failure" and is_plentiful and not outage.absent:
             self.tally["checked right after a power failure"] += 1
