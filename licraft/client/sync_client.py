@@ -69,7 +69,7 @@ class Seat(SeatView):
         while not self.valid:
             if not self._is_being_reacquired():
                 self.ensure()
-            time.sleep(REACQUIRE_POLL_S)
+            time.sleep(REACQUIRE_POLL_S)  # The background thread reacquires the seat.
 
     def checkin(self) -> bool:
         """Check the seat in, and return whether a server confirmed the checkin.

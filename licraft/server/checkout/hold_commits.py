@@ -1,6 +1,6 @@
 """Commits changes to bookings and offline checkouts, with errors that say what may have happened.
 
-An ordinary checkout that its client never hears of expires within a `ttl`. These changes last for
+An ordinary checkout that its client never receives expires within a `ttl`. These changes last for
 days, so `no_quorum` is answered only if the request certainly has no effect.
 """
 

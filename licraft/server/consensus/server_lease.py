@@ -320,7 +320,7 @@ class ServerLease:
             self._closed_until_s = self._recovering_until_s
 
     def end_recovery(self) -> None:
-        """Stop waiting for lost checkouts, because the pool has already waited for them."""
+        """Stop waiting for lost checkouts, because the pool has reclaimed their seats."""
         self._recovering_until_s = self._closed_until_s = _NEVER
 
     def on_marked_down(self) -> None:
