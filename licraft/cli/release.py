@@ -20,7 +20,7 @@ from licraft.cli.common.views.site_listings import (
     note_omitted_sites,
 )
 from licraft.errors import Denied
-from licraft.offline.checkout_records import find_abandoned_records
+from licraft.offline.checkout_records import list_unlocked_records
 from licraft.util.plurals import format_count
 from licraft.util.user_host_matching import is_same_host
 
@@ -71,7 +71,7 @@ def release(
     with pool_options.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
         is_here = not id and (not host or is_same_host(host, own_client.host))
-        if is_here and (ids := _check_in_abandoned_seats(client, feature)):
+        if is_here and (ids := _check_in_abandoned_seats(client, feature, yes)):
             pool_options.print_result(
                 {"released": ids, "free": True},
                 f"released {format_count(len(ids), 'checkout')} that a crash left on this machine",
@@ -103,7 +103,7 @@ def release(
     )
 
 
-def _check_in_abandoned_seats(client: Client, feature: str) -> list[str]:
+def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> list[str]:
     """Check in all seats of the crashed processes that used `feature`, and return the IDs."""
     import msgspec
 
@@ -117,9 +117,14 @@ def _check_in_abandoned_seats(client: Client, feature: str) -> list[str]:
 
     released: list[str] = []
     # The application may have known the pool by other URLs.
-    for record in find_abandoned_records():
+    for record in list_unlocked_records():
         with record as is_locked:
             if is_locked and any(seat.feature == feature for seat in record.seats):
+                if not (record.is_this_boot or yes):
+                    confirm_if_interactive(
+                        "This seat is from before the last boot. If this machine is a clone, the "
+                        "original may still be using it. Release it?"
+                    )
                 response = check_in([seat.token for seat in record.seats])
                 released += response.released
                 if not response.unknown:  # Their server may be down, or in another pool.

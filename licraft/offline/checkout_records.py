@@ -1,8 +1,9 @@
 """Files with the tokens of running checkouts, so that a crashed process's seats can be recovered.
 
 Every process that relies on the seats keeps the file locked. A file that can be locked exclusively
-therefore belongs to processes that are gone, also after a reboot. Whoever finds it may use its
-tokens as their owner would have, so servers need not take anyone's word for a crash.
+therefore belongs to processes that are gone. Whoever finds it may use its tokens as their owner
+would have, so servers need not take anyone's word for a crash. That holds only within one boot: a
+file from another boot may be on a clone of a machine whose processes still run.
 
 The C client uses the same files. `licraft exec` loads this module, so it imports little. No
 failure here affects a checkout: without a record, the seats expire after their TTL.
@@ -14,9 +15,11 @@ import json
 import os
 import socket
 import sys
+import time
 from contextlib import suppress
 
 from licraft.offline.storage_directory import state_directory
+from licraft.util.boottime import boottime, read_boot_id
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
@@ -26,6 +29,8 @@ LONG_TTL_S = 60.0
 """Only seats with a longer TTL are recorded. Others expire soon, and cost no disk access."""
 MAX_RECORDED = 100
 """The most checkouts in one record, which is rewritten at each change."""
+_SAME_BOOT_S = 10.0
+"""On systems without a boot ID, how much two estimates of one boot's time may differ."""
 _FIRST_INHERITED_FD = 100
 """Above the descriptors that shell scripts and make(1) use."""
 
@@ -45,7 +50,7 @@ class CheckoutRecord:
 
     def __init__(self, servers: Sequence[str]) -> None:
         self._servers = list(servers)
-        self._machine = ""
+        self._origin: dict[str, object] = {}
         self._fd = -1
         self._pid = 0
         self._content = b""
@@ -65,7 +70,7 @@ class CheckoutRecord:
     def _write(self, seats: Sequence[RecordedSeat]) -> None:
         if not self.path:
             self._create()
-        fields = {"machine": self._machine, "servers": self._servers, "seats": [*map(vars, seats)]}
+        fields = {**self._origin, "servers": self._servers, "seats": [*map(vars, seats)]}
         # With padding, one write replaces the content, so a crash cannot leave half of it.
         content = json.dumps(fields).encode().ljust(len(self._content))
         if content != self._content:
@@ -86,7 +91,11 @@ class CheckoutRecord:
         except OSError:
             _remove_and_close(path, fd)
             raise
-        self._machine = self._machine or _read_installation_id()
+        self._origin = {
+            "machine": _read_installation_id(),
+            "boot": read_boot_id(),
+            "booted": _estimate_boot_time(),
+        }
         self._fd = fd
         self._pid = os.getpid()
         self._content = b""
@@ -96,7 +105,10 @@ class CheckoutRecord:
 class AbandonedRecord:
     """The record of a process that has ended without checking in."""
 
-    def __init__(self, path: str, servers: Sequence[str], seats: Sequence[RecordedSeat]) -> None:
+    def __init__(
+        self, path: str, servers: Sequence[str], seats: Sequence[RecordedSeat], is_this_boot: bool
+    ) -> None:
+        self.is_this_boot = is_this_boot
         self.path = path
         self.servers = frozenset(servers)
         self.seats = seats
@@ -119,15 +131,23 @@ class AbandonedRecord:
             self._fd = None
 
 
-def find_abandoned_records(servers: Sequence[str] | None = None) -> list[AbandonedRecord]:
-    """List this machine's abandoned records, or those of clients that used one of `servers`."""
+def find_abandoned_records(servers: Sequence[str]) -> list[AbandonedRecord]:
+    """List the records of clients that used one of `servers`, and have certainly ended."""
+    return [
+        record
+        for record in list_unlocked_records()
+        if record.is_this_boot and not record.servers.isdisjoint(servers)
+    ]
+
+
+def list_unlocked_records() -> list[AbandonedRecord]:
+    """List this machine's records that no process has locked, including those of other boots."""
     directory = _find_directory()
     try:
         names = sorted(os.listdir(directory))
     except OSError:
         return []
-    records = filter(None, (_read_if_abandoned(os.path.join(directory, name)) for name in names))
-    return [each for each in records if servers is None or not each.servers.isdisjoint(servers)]
+    return [*filter(None, (_read_if_abandoned(os.path.join(directory, name)) for name in names))]
 
 
 def share_record_lock(path: str) -> None:
@@ -151,9 +171,17 @@ def _read_if_abandoned(path: str) -> AbandonedRecord | None:
         seats = [
             RecordedSeat(s["feature"], s["count"], s["url"], s["token"]) for s in fields["seats"]
         ]
-        return AbandonedRecord(path, fields["servers"], seats)
+        boot = read_boot_id()
+        is_this_boot = fields["boot"] == boot and (
+            bool(boot) or abs(fields["booted"] - _estimate_boot_time()) < _SAME_BOOT_S
+        )
+        return AbandonedRecord(path, fields["servers"], seats, is_this_boot)
     except (OSError, ValueError, LookupError, TypeError):
         return None
+
+
+def _estimate_boot_time() -> int:
+    return int(time.time() - boottime())
 
 
 def _find_directory() -> str:

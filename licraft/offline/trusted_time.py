@@ -8,13 +8,11 @@ is set.
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from msgspec import Struct
 
+from licraft.util.boottime import read_boot_id
 from licraft.util.clock import Clock
 
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _TOLERANCE_S = 600.0
 """How far the wall clock may be behind after a reboot, before a time server corrects it."""
 
@@ -47,11 +45,3 @@ class TrustedTime(Struct, frozen=True):
         seen_s = least_s if known else max(least_s, told_s)
         unsure = restarted and told_s < self.seen_s - _TOLERANCE_S
         return TrustedTime(seen_s, steady_s, boot, seen_s - wall_s, unsure)
-
-
-def read_boot_id() -> str:
-    """Return the ID of the current boot, or "" if the system has none."""
-    try:
-        return _BOOT_ID.read_text("ascii").strip()
-    except OSError:
-        return ""

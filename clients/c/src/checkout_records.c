@@ -4,6 +4,8 @@
 #define LONG_TTL_S 60.0
 #define MAX_RECORDED 100
 #define INSTALLATION_ID_SIZE 33
+#define BOOT_ID_SIZE 64
+#define SAME_BOOT_S 10.0
 
 /* Write the path of a record, or with "" of their directory, into PATH_SIZE bytes. Returns 0 if
    there is none. */
@@ -26,6 +28,26 @@ static const char *read_installation_id(char *into) {
     snprintf(into, INSTALLATION_ID_SIZE, "%.32s", read_file("/etc/machine-id", &id) ? id.data : "");
     free(id.data);
     return into;
+}
+
+/* Read the ID of the current boot, or "" if the system has none. */
+static const char *read_boot_id(char *into) {
+    struct text file = {0};
+    const char *id = read_file("/proc/sys/kernel/random/boot_id", &file) ? file.data : "";
+    snprintf(into, BOOT_ID_SIZE, "%.*s", (int)strcspn(id, "\n"), id);
+    free(file.data);
+    return into;
+}
+
+/* Return whether a record was written on this machine since its last boot. */
+static int is_from_this_boot(const char *record) {
+    char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE], recorded[BOOT_ID_SIZE];
+    double shift_s = json_number(json_member(record, "booted"), 0) - (wall_s() - uptime_s());
+    return json_string(json_member(record, "machine"), recorded, sizeof recorded) &&
+           !strcmp(recorded, read_installation_id(machine)) &&
+           json_string(json_member(record, "boot"), recorded, sizeof recorded) &&
+           !strcmp(recorded, read_boot_id(boot)) &&
+           (*boot || max_of(shift_s, -shift_s) < SAME_BOOT_S);
 }
 
 static int create_record(struct client *client) {
@@ -64,7 +86,7 @@ static int needs_record(const struct seat *seat) {
 /* Make the record list the client's current seats. The caller holds the lock. */
 static void save_record(struct client *client) {
     struct text text = {0};
-    char machine[INSTALLATION_ID_SIZE];
+    char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE];
     int seats = 0, servers = 0;
     for (struct seat *seat = client->seats; seat; seat = seat->next) {
         seat->is_recorded = seats < MAX_RECORDED && needs_record(seat);
@@ -74,7 +96,8 @@ static void save_record(struct client *client) {
                  (double)seat->count, seat->home->url, seat->token);
     }
     if (seats && (client->record_path || create_record(client))) {
-        add_json(&text, "],'machine':?,'servers':[", read_installation_id(machine));
+        add_json(&text, "],'machine':?,'boot':?,'booted':%,'servers':[",
+                 read_installation_id(machine), read_boot_id(boot), wall_s() - uptime_s());
         for (struct server *server = client->servers; server; server = server->next)
             if (server->given) add_json(&text, servers++ ? ",?" : "?", server->url);
         add(&text, "]}");

@@ -13,11 +13,8 @@ static struct server *find_recorded_server(struct client *client, const char *ur
 
 /* Return a server that this client shares with the record's writer on this machine, or NULL. */
 static struct server *find_common_server(struct client *client, const char *record) {
-    char machine[INSTALLATION_ID_SIZE], recorded[INSTALLATION_ID_SIZE];
     struct server *server = NULL;
-    if (!json_string(json_member(record, "machine"), recorded, sizeof recorded) ||
-        strcmp(recorded, read_installation_id(machine)))
-        return NULL;
+    if (!is_from_this_boot(record)) return NULL;
     for (const char *url = json_first(json_member(record, "servers")); url && !server;
          url = json_next(url))
         server = find_recorded_server(client, url);

@@ -10,7 +10,7 @@
 struct clock_reading {
     double seen_s, steady_s, ahead_s;
     int unsure;
-    char boot[64];
+    char boot[BOOT_ID_SIZE];
 };
 
 /* The contents of a `.seat` file. The seats are valid from `asked_s` for the ticket's duration. */
@@ -39,12 +39,8 @@ static char *copy_value(const char *value) {
 
 /* Take an initial clock reading, which trusts the wall clock. */
 static void read_clocks(struct clock_reading *moment) {
-    struct text boot = {0};
     memset(moment, 0, sizeof *moment);
-    if (read_file("/proc/sys/kernel/random/boot_id", &boot))
-        snprintf(moment->boot, sizeof moment->boot, "%.*s", (int)strcspn(boot.data, "\n"),
-                 boot.data);
-    free(boot.data);
+    read_boot_id(moment->boot);
     moment->seen_s = wall_s(), moment->steady_s = uptime_s();
 }
 

@@ -101,6 +101,21 @@ def test_seat_is_recovered_only_when_the_last_process_of_the_job_is_gone(
         assert list(record.parent.iterdir()) == []
 
 
+def test_clone_of_a_running_machine_does_not_take_its_seat(make_pool, commands, tmp_path):
+    pool = make_pool({"cad": 1}, servers=1, ttl_s=3600)
+    with start(pool, f'exec {sys.executable} -c "$PROGRAM"') as original:
+        wait_for_line(original, "runs")
+        (record,) = tmp_path.glob("state/**/*.json")
+        cloned = record.read_text().replace('"boot": "', '"boot": "other')
+        record.unlink()
+        record.write_text(cloned)
+        with start(pool, f"echo checkout 0 cad 1 0 | {commands}") as in_c:
+            assert "none left" in wait_for_exit(in_c)[1]
+        assert "none left" in pool.licraft("exec", "cad", "--", "true").stderr
+        kill(*session_pids(original.pid))
+    assert "released 1 checkout" in pool.licraft("release", "cad", token=pool.client).stdout
+
+
 def test_seat_of_a_down_server_is_recovered_when_it_returns(make_pool, commands):
     pool = make_pool({"cad": 1}, ttl_s=3600)
     with start(pool, f"exec {EXEC} {SLEEPER}", "gamma") as process:
