@@ -83,6 +83,7 @@ async def _run_outage(pool: Cluster, kind: str, options: argparse.Namespace) -> 
     ]
     try:
         await asyncio.sleep(_SETTLE_S)
+        gc.freeze()  # Or each full collection would stall all clients at once.
         for node in pool.nodes.values():
             node.kill()
         await asyncio.sleep(options.outage)
@@ -98,6 +99,7 @@ async def _run_outage(pool: Cluster, kind: str, options: argparse.Namespace) -> 
             max(times),
         )
     finally:
+        gc.unfreeze()
         for waiter in waiters:
             waiter.cancel()
         await asyncio.gather(*waiters, return_exceptions=True)
