@@ -78,11 +78,12 @@ CODES: dict[str, AlertType] = {
             "is rejected by the other servers",
             "is not a member of the pool",
             "have different lists of servers",
+            "runs an older release of licraft",
         ),
         description="The other servers reject this server's connections. If it is not a member, "
         "it was removed or was never added. If the lists of servers differ, correct "
         "them: when a pool first starts, all configuration files must list the same "
-        "servers.",
+        "servers. If it runs an older release than the pool, upgrade it.",
     ),
     "server_unhealthy": AlertType(
         "servers",
@@ -146,6 +147,14 @@ CODES: dict[str, AlertType] = {
         "info",
         local=True,
         description="The server is being removed. No action is needed.",
+    ),
+    "upgrade_incomplete": AlertType(
+        "servers",
+        "warning",
+        messages=("still runs under the rules of an older release",),
+        description="The servers that the alert names run an older release, or have never started. "
+        "Upgrade, start or remove them. Until then, some license terms are refused or not fully "
+        "enforced (see :ref:`compatibility`). This alert is expected during a rolling upgrade.",
     ),
     "server_removed": AlertType(
         "servers",

@@ -897,7 +897,7 @@ def _describe_code_replacements(
             yield (
                 f"{feature}: only {count} of {before + count} seats are valid: a code for version "
                 f"{left[0].version} replaces the codes for {versions}"
-                + (", until all servers are upgraded to this release" if waits else "")
+                + (", until every server has started with this release" if waits else "")
             )
 
 

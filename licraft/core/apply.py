@@ -9,7 +9,6 @@ its outcome reports that.
 from __future__ import annotations
 
 from copy import deepcopy
-from dataclasses import replace
 from operator import attrgetter
 
 from licraft.core.command_outcomes import NO_EFFECT, STALE, CommandOutcome
@@ -17,7 +16,6 @@ from licraft.core.log.commands import Audited, Command, LogEntry, MembershipComm
 from licraft.core.log.events import AppliedEntry, Event
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.rules import RULES
-from licraft.core.seats.allocation_table import AllocationTable
 
 
 def apply(state: PoolState, index: int, entry: LogEntry) -> AppliedEntry:
@@ -52,8 +50,9 @@ def apply(state: PoolState, index: int, entry: LogEntry) -> AppliedEntry:
 
 def voters_after(state: PoolState, command: MembershipCommand) -> list[ServerState]:
     """Return the voting servers as they would be after `command` is applied."""
-    # Membership does not depend on seats, so the copy gets an empty allocation table.
-    after = replace(state, servers=deepcopy(state.servers), table=AllocationTable())
+    # The copy has only what membership depends on, so the rule cannot change anything in `state`.
+    servers = deepcopy(state.servers)
+    after = PoolState(servers=servers, past_names=state.past_names, version=state.version)
     RULES[type(command)](after, command, [])
     return [server for server in after.servers.values() if server.is_voter]
 

@@ -2,7 +2,8 @@
 
 Every release can read and apply all older versions. A pool writes the newest version that all its
 servers support, and never downgrades. During a rolling upgrade, nothing is written that the
-remaining old servers cannot read.
+remaining old servers cannot read. A new pool starts at the newest version that its running servers
+support, and does not wait for the others (`core.rules.upgrades`).
 
 When you add the first new command or field after a release, increment `LATEST_STATE_VERSION`. Mark
 all additions until the next release with that version. A change in behavior must check

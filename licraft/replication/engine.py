@@ -101,6 +101,10 @@ class PoolIdentityState(MembershipState, Protocol):
         """
         ...
 
+    def explain_old_release(self, server: str, state_version: int) -> str:
+        """Return why a server that reads up to `state_version` must not join, or "" if it may."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class EngineStatus:
@@ -124,6 +128,8 @@ class EngineStatus:
     silent: Mapping[str, str] = field(default_factory=dict)  # why each peer is disconnected
     syncs: FsyncLatencyTracker | None = field(default=None, compare=False)  # None without a disk
     member_ids: Mapping[str, str] = field(default_factory=dict)  # of the connected peers, by name
+    # The newest state version that each connected peer reads, or 1 if it does not report that.
+    state_versions: Mapping[str, int] = field(default_factory=dict)
 
 
 class Engine(Protocol):

@@ -75,6 +75,8 @@ class ConnectionOwner(Protocol):
     leading_term: Callable[[], int | None]
     pool_key: Callable[[], str | None]
     exclusion_reason: Callable[[str, str | None], str]
+    state_version: int | None
+    explain_old_release: Callable[[str, int], str]
 
     @property
     def uses_tls(self) -> bool: ...
@@ -139,6 +141,7 @@ class PeerConnection(asyncio.Protocol):
         self.server: str | None = None
         self.member_id = ""
         self.pool_key: str | None = None
+        self.state_version = 1
         self.leading_term: int | None = None
         self.closed = False
         self.lost = self._loop.create_future()
@@ -347,6 +350,7 @@ class PeerConnection(asyncio.Protocol):
             owner.leading_term(),
             owner.pool_key(),
             owner.address if self._check and self._dialed is not None else None,
+            owner.state_version,
         )
         fields = list(msgspec.structs.astuple(hello))
         while fields[-1] is None and len(fields) > FIRST_HELLO_FIELDS:
@@ -369,6 +373,8 @@ class PeerConnection(asyncio.Protocol):
             self.close(fault)
             return
         self.pool_key = hello.pool_key
+        if isinstance(hello.state_version, int):
+            self.state_version = max(1, hello.state_version)
         if dismissal := self._owner.exclusion_reason(self.member_id, hello.pool_key):
             self.reject_permanently(dismissal)
             return
@@ -441,7 +447,11 @@ class PeerConnection(asyncio.Protocol):
                 f"{hello.server!r} must not dial {owner.server!r}: the server whose name "
                 "sorts later dials"
             )
-        return owner.find_generation_mismatch(self.member_id) or None
+        return (
+            owner.find_generation_mismatch(self.member_id)
+            or owner.explain_old_release(hello.server, self.state_version)
+            or None
+        )
 
     def send_member_list(self, index: int, entries: list[tuple[str, str]]) -> None:
         """Send this server's member list to the peer."""

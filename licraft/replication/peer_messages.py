@@ -70,6 +70,8 @@ class PeerHello(Struct, frozen=True, array_like=True):
     If `check` is true, the connection is only a probe, which asks whether the other side is the
     leader. A leader replies with its term in `leading`. A server that no peer is dialing also sends
     its `address` in probes, in case that address has changed.
+
+    `state_version` is the newest state version that the sender reads. Releases before 0.6 omit it.
     """
 
     newest: int
@@ -82,6 +84,7 @@ class PeerHello(Struct, frozen=True, array_like=True):
     leading: int | None
     pool_key: str | None = None
     address: object = None
+    state_version: object = None
 
 
 class SnapshotHeader(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -91,6 +91,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self.leading_term: Callable[[], int | None] = _noop_callback
         self.pool_key: Callable[[], str | None] = _noop_callback
         self.exclusion_reason: Callable[[str, str | None], str] = lambda server, pool_key: ""
+        self.state_version: int | None = None
+        self.explain_old_release: Callable[[str, int], str] = lambda server, state_version: ""
         self.live_leader: Callable[[], str | None] = _noop_callback
         """Set by the engine. Returns the member ID of a leader that has sent a recent message."""
         self._applied_members = MemberList(0, {}, {})
@@ -111,6 +113,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         """The peers with a live connection. The set is replaced on every change."""
         self.member_ids: Mapping[str, str] = {}
         """The member ID of each connected peer, by name. Replaced on every change."""
+        self.state_versions: Mapping[str, int] = {}
+        """See `EngineStatus.state_versions`. Replaced on every change."""
         self.silent: Mapping[str, str] = {}
         """Why each peer has been disconnected for several seconds. Replaced after every probe."""
         # In order of arrival.
@@ -455,6 +459,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
 
     def _publish_connected_peers(self) -> None:
         self.connected = frozenset(self._connections)
+        self.state_versions = {name: peer.state_version for name, peer in self._connections.items()}
         self.member_ids = {name: peer.member_id for name, peer in self._connections.items()}
 
     def record_rejection(self, server: str, reason: str, *, is_permanent: bool = False) -> None:

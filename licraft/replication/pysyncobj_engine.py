@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from licraft.core import state_version
 from licraft.errors import DataError, NotExecuted, OutcomeUnknown, Overloaded
 from licraft.replication.data_directory import DirectoryLock
 from licraft.replication.driver import RaftDriver
@@ -282,6 +283,8 @@ class PySyncObjEngine(Engine):
             if self._membership is not None:
                 self._peers.pool_key = self._pool_key
                 self._peers.exclusion_reason = self._membership.exclusion_reason
+                self._peers.state_version = state_version.LATEST_STATE_VERSION
+                self._peers.explain_old_release = self._membership.explain_old_release
             listen = config.listen or config.members[config.server]
             await retry_until_available(lambda: self._peers.start(listen))
         except BaseException:
@@ -371,6 +374,7 @@ class PySyncObjEngine(Engine):
             silent=self._peers.silent,
             syncs=self._fsync_latency,
             member_ids=self._peers.member_ids,
+            state_versions=self._peers.state_versions,
         )
 
     async def transfer(self, server: str) -> None:

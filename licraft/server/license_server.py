@@ -56,6 +56,7 @@ from licraft.server.consensus.read_barrier import ReadBarrier
 from licraft.server.consensus.replicated_state import ReplicatedState, dispatch_by_event_type
 from licraft.server.consensus.rpc import PeerRpc
 from licraft.server.consensus.server_lease import ServerLease
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.draining import ServerDrainer
 from licraft.server.heartbeat_handler import HeartbeatHandlerSelector
@@ -111,7 +112,12 @@ class LicenseServer:
         self.on_fatal = on_fatal or _raise_fatal_error
         self._has_expiry_backlog = False
 
-        self.proposer = Proposer(self.name, engine, lambda: replicated.state.version)
+        self.proposer = Proposer(
+            self.name,
+            engine,
+            lambda: replicated.state.version,
+            lambda version: describe_upgrade_steps(replicated.state, version),
+        )
         peers = PeerRpc(engine, replicated)
         self._context = context = ServerContext(
             config, clock, replicated, engine, self.proposer, peers

@@ -101,6 +101,7 @@ class InProcessPool:
         channels: Sequence[NotificationChannel] = (),
         notify_after_s: float = 120.0,
         witnesses: Collection[str] = (),
+        unstarted: Collection[str] = (),
     ) -> None:
         """Configure the pool. `servers` is either the number of servers or their names.
 
@@ -122,11 +123,16 @@ class InProcessPool:
         Pools with the same `secret` (32 bytes in hexadecimal) have the same pool key.
 
         The servers in `witnesses` only vote. A change to that attribute applies at the next start.
+
+        The servers in `unstarted`, a minority, are members that do not run until `start` is called.
         """
         count = servers if isinstance(servers, int) else len(servers)
         if not 1 <= count <= len(NAMES):
             raise ValueError(f"a pool has 1 to {len(NAMES)} servers, not {count}")
         self.names = NAMES[:servers] if isinstance(servers, int) else tuple(servers)
+        self._unstarted = frozenset(unstarted)
+        if not self._unstarted.issubset(self.names) or 2 * len(self._unstarted) >= count:
+            raise ValueError(f"`unstarted` must name a minority of {', '.join(self.names)}")
         self.random = random.Random(seed)
         self._raft = raft
         self._channels, self._notify_after_s = tuple(channels), notify_after_s
@@ -164,7 +170,7 @@ class InProcessPool:
         self._log_task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> InProcessPool:
-        """Start all servers and wait until each can grant seats."""
+        """Start all servers except the `unstarted` ones, and wait until each can grant seats."""
         loop = asyncio.get_running_loop()
         if not isinstance(loop, VirtualLoop):
             raise LicraftError("an InProcessPool runs in virtual time: use run_virtual(...)")
@@ -180,11 +186,12 @@ class InProcessPool:
                 rate=self._rates.get(name, 1.0),
                 source=self._loop.look,
             )
-            self.start(name)
+            if name not in self._unstarted:
+                self.start(name)
         if not self._raft:
             self._log_task = self._loop.create_task(self._run_leader_election_loop())
             self._log_task.add_done_callback(_report_task_exception)
-            self.log.elect(self.names[0])
+            self.log.elect(self.running[0])
         await self.until(self.serving, "all servers serve")
         return self
 

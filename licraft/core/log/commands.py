@@ -69,7 +69,7 @@ class FormPool(Command):
     """Bootstrap the pool with its servers, its timing settings and its secret.
 
     The servers are listed in priority order. `pool_key` is the public key derived from the secret,
-    in base64url.
+    in base64url. `version` is the pool's first state version, in which this command is encoded.
     """
 
     pool: str
@@ -79,6 +79,7 @@ class FormPool(Command):
     drift: float
     secret: str = field(repr=False)
     pool_key: str = ""
+    version: int = field(default=1, metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)

@@ -324,21 +324,7 @@ class PoolState:
     ldap_login: LdapLogin = field(default=LdapLogin(), metadata=added_in_version(5))
     past_licenses: PastLicenses = field(default_factory=PastLicenses, metadata=added_in_version(6))
     grace_s: float = field(default=UPGRADED_POOL_GRACE_S, metadata=added_in_version(6))
-    """The stored value of `job_grace_s`."""
-
-    @property
-    def job_grace_s(self) -> float:
-        """How long `licraft exec` keeps a command suspended without seats, by default.
-
-        A new pool cannot store this until all its servers have come up. It is recognized by being
-        at state version 1 although no older server holds it back. An upgraded pool is not in that
-        state, because its version advances with the upgrade of its last server.
-        """
-        if self.version == 1 and all(
-            server.max_state_version >= 6 for server in self.servers.values() if server.starts
-        ):
-            return NEW_POOL_GRACE_S
-        return self.grace_s
+    """How long `licraft exec` keeps a command suspended without seats, by default."""
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

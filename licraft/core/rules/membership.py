@@ -38,8 +38,8 @@ from licraft.core.log.commands import (
     SetWitness,
 )
 from licraft.core.log.events import Event, MembersChanged
-from licraft.core.pool.state import PoolState, ServerState, ServerStatus
-from licraft.core.rules import seat_borrowing
+from licraft.core.pool.state import NEW_POOL_GRACE_S, PoolState, ServerState, ServerStatus
+from licraft.core.rules import seat_borrowing, upgrades
 from licraft.core.rules.registry import rule_for
 
 MAX_SERVERS = 9
@@ -58,6 +58,9 @@ def form_pool(state: PoolState, command: FormPool, events: list[Event]) -> Comma
     state.ttl_s = command.ttl_s
     state.drift = command.drift
     state.servers = {m.name: ServerState(m.name, m.api, m.peer) for m in command.members}
+    if command.version >= upgrades.SINCE:
+        upgrades.advance_version(state, command.version, events)
+        state.grace_s = NEW_POOL_GRACE_S
     _record_membership_change(state)
     events.append(command)
     return DONE
@@ -184,6 +187,10 @@ def finish_server_removal(
         if seats.target is not None:
             seats.target.pop(server.name, None)
     events.append(MembersChanged(server.name, ""))
+    version = upgrades.find_common_version(state)
+    if version > state.version and version >= upgrades.SINCE:
+        upgrades.advance_version(state, version, events)
+        seat_borrowing.follow_server_absences(state, events)
     return DONE
 
 

@@ -11,22 +11,20 @@ from __future__ import annotations
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, STALE, CommandOutcome
 from licraft.core.counting import admission
-from licraft.core.log.commands import KeepSeats, Reclaim, RenewLease, ServerDown, ServerUp
+from licraft.core.log.commands import Reclaim, RenewLease, ServerDown, ServerUp
 from licraft.core.log.events import AllocationsChanged, Event, ServerCameUp
 from licraft.core.pool import flap_damping
 from licraft.core.pool.state import PoolState, ServerStatus
 from licraft.core.rules import (
     bookings,
     checkout_moves,
-    licenses,
     membership,
     pool_clock,
     quota,
     seat_borrowing,
+    upgrades,
 )
 from licraft.core.rules.registry import rule_for
-
-_OWN_HOLDER_KEYS_SINCE = 6
 
 
 @rule_for(ServerUp)
@@ -54,19 +52,10 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
             lease_end,
         )
     )
-    grace_s = state.job_grace_s
     server.incarnation = command.incarnation
     server.status = ServerStatus.DRAINING if server.drained else ServerStatus.UP
     server.threshold = command.threshold
     server.max_state_version = command.knows
-    before = state.version
-    state.version = max(before, min(s.max_state_version for s in state.servers.values()))
-    if state.version >= 6:
-        state.grace_s = grace_s
-    if state.version >= flap_damping.SINCE:
-        server.penalty = flap_damping.penalty_after_start(server.penalty)
-    if before < KeepSeats.SINCE and state.version >= _OWN_HOLDER_KEYS_SINCE:
-        state.has_own_holder_keys = True
     server.slow_disk = False
     server.lease_serial = server.requests = server.down_index = 0
     server.results = ()
@@ -81,9 +70,9 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
         other.raw_wall_s = command.real_s if other is server else 0
     state.membership += 1
     seat_borrowing.close_server_borrows(state, server.name, events)
-    if state.version != before and state.license.sequence:
-        # A newer version may interpret the license differently.
-        licenses.sync_seats_with_license(state, events)
+    upgrades.advance_version(state, upgrades.find_common_version(state), events)
+    if state.version >= flap_damping.SINCE:
+        server.penalty = flap_damping.penalty_after_start(server.penalty)
     seat_borrowing.follow_server_absences(state, events)
     return DONE
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 from licraft.core.codec import encode_command, encode_entry, join_encoded_commands
 from licraft.core.command_outcomes import CommandOutcome
-from licraft.core.log.commands import Command, LogEntry, unwrap_audited
+from licraft.core.log.commands import Command, FormPool, LogEntry, unwrap_audited
 from licraft.core.log.events import AppliedEntry
 from licraft.core.log.settings_commands import SetPool
 from licraft.core.pool.state import PoolState
@@ -51,14 +51,21 @@ class _PendingCommand:
 class Proposer:
     """Proposes this server's commands to the Raft log."""
 
-    def __init__(self, server: str, engine: Engine, version: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        server: str,
+        engine: Engine,
+        version: Callable[[], int],
+        describe_upgrade: Callable[[int], str],
+    ) -> None:
         """Create the proposer.
 
         `version` returns the format version in which the pool currently encodes commands (see
-        `core.state_version`).
+        `core.state_version`). `describe_upgrade` returns the steps that lead to a later version.
         """
         self._server = server
         self._version = version
+        self._describe_upgrade = describe_upgrade
         self._engine = engine
         self._incarnation = 0
         self._serial = 0
@@ -124,8 +131,8 @@ class Proposer:
             future.set_exception(Overloaded("too many commands are waiting to be committed"))
             return future
         name, version = type(unwrap_audited(command)).__name__, self._version()
-        if _minimum_state_version(command) > version:
-            reason = f"{name} has to wait until every server of the pool is upgraded"
+        if (needed := _minimum_state_version(command)) > version:
+            reason = f"the pool does not support {name} yet: first {self._describe_upgrade(needed)}"
             future.set_exception(NotExecuted(reason))
             return future
         written = encode_command(command, version)
@@ -257,8 +264,10 @@ class Proposer:
         if not entry.commands:
             return
         self._idempotent_proposed_s.append(proposed_s := asyncio.get_running_loop().time())
+        first = entry.commands[0]
+        version = first.version if isinstance(first, FormPool) else self._version()
         try:
-            await self._engine.propose(encode_entry(entry, self._version()), timeout_s)
+            await self._engine.propose(encode_entry(entry, version), timeout_s)
         except ProposalError:
             return
         finally:

@@ -20,6 +20,7 @@ from licraft.core.log.events import AllocationsChanged, AppliedEntry, Event
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.pool.state_copy import copy_state
+from licraft.core.rules import upgrades
 from licraft.errors import InvariantBroken, NotExecuted
 from licraft.replication.engine import MemberList
 from licraft.replication.member_id import MemberId
@@ -159,6 +160,23 @@ class ReplicatedState:
                 " surviving server and empty its data_dir"
             )
         return ""
+
+    def explain_old_release(self, server: str, state_version: int) -> str:
+        """Return why a server that reads up to `state_version` must not join, or "" if it may.
+
+        Such a server would exit on the first entry that it receives, and again after each restart.
+        One that has run in the pool has such entries on its disk, and reports that itself.
+        """
+        state = self.state
+        known = state.servers.get(server)
+        # Servers that read only earlier versions do not report which.
+        is_too_old = state.version >= upgrades.SINCE and state_version < state.version
+        if not is_too_old or (known is not None and known.starts):
+            return ""
+        return (
+            f"{server!r} runs an older release of licraft, which cannot read this pool's data:"
+            " install the release that the other servers run, and restart it"
+        )
 
     def snapshot(self) -> bytes:
         """Serialize the state. The bytes are identical on every server at the same log index.

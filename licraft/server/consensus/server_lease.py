@@ -89,6 +89,7 @@ class ServerLease:
         self._pool_time = pool_time
         self.health_monitor = HealthMonitor(context)
         self._lease = LeaseExpiry()
+        self._founding_versions: set[int] = set()
         self._up_due_s = _NEVER
         self._up_proposed_s = float("inf")
         # Distinguishes this process's `ServerUp` from that of an earlier process.
@@ -361,7 +362,10 @@ class ServerLease:
         if not self.state.is_formed:
             self._up_due_s = now + _RETRY_S
             if status.leads:
-                self._proposer.try_commit_once(_build_form_pool_command(self._config))
+                # A retry must not be newer than an attempt that may still be committed.
+                self._founding_versions.update(status.state_versions.values())
+                version = min({state_version.LATEST_STATE_VERSION, *self._founding_versions})
+                self._proposer.try_commit_once(_build_form_pool_command(self._config, version))
             return
         config = self._config
         me = self.member
@@ -387,7 +391,7 @@ class ServerLease:
         )
 
 
-def _build_form_pool_command(config: ServerConfig) -> FormPool:
+def _build_form_pool_command(config: ServerConfig, version: int) -> FormPool:
     """Build the command that forms a new pool, with a new secret, from this server's config."""
     members: tuple[Member, ...] = config.members
     secret = config.secret + secrets.token_hex(16 if config.secret else 32)
@@ -399,4 +403,5 @@ def _build_form_pool_command(config: ServerConfig) -> FormPool:
         config.drift,
         secret,
         PoolKey(secret).public,
+        version,
     )

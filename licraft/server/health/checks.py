@@ -115,6 +115,7 @@ class HealthChecks:
             *self._clock_alerts(),
             *self._parent.pool_alerts(),
             *self._license_alerts(),
+            *self._servers.upgrade_alerts(),
             *self._named_users.alerts(),
             *idle_booking_alerts(self._context.state),
             *self._deadlocks(),

@@ -8,9 +8,11 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from licraft.alerts.alerts import make_alert
+from licraft.core import state_version
 from licraft.core.pool.state import ServerState, ServerStatus
 from licraft.schema.pool import Concern
 from licraft.server.consensus.server_lease import ServerLease
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.health.gossip import HealthGossip
 from licraft.server.license.expiry import format_truncated_list
@@ -34,6 +36,16 @@ class ServerAlerts:
         for server in self._context.state.servers.values():
             if server.name != self._context.name and (alert := self._peer_alert(server)):
                 yield alert
+
+    def upgrade_alerts(self) -> Iterator[Concern]:
+        """Yield an alert while some server keeps the pool at an older state version."""
+        state = self._context.state
+        latest = state_version.LATEST_STATE_VERSION
+        # Without a lease, this server may still be replaying the log.
+        if state.version < latest and self._lease.is_valid():
+            steps = describe_upgrade_steps(state, latest)
+            text = f"the pool still runs under the rules of an older release: {steps}"
+            yield make_alert("upgrade_incomplete", text, detail=steps)
 
     def local_alert(self) -> Concern | None:
         """Return an alert about this server's state, or None if it is serving normally."""

@@ -43,6 +43,7 @@ from licraft.replication.engine import MAX_COMMAND_BYTES
 from licraft.schema.licenses import LicensePreview
 from licraft.schema.pool import Concern
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester, wrap_with_requester
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.license.expiry import ExpiryMonitor, format_truncated_list
 from licraft.server.license.merge import (
@@ -238,7 +239,8 @@ class LicenseManager:
         texts = self.state.past_licenses.texts
         if not texts:
             is_upgraded = self.state.version >= past_licenses.SINCE
-            reason = "" if is_upgraded else ", because it keeps none until all servers are upgraded"
+            steps = describe_upgrade_steps(self.state, past_licenses.SINCE)
+            reason = "" if is_upgraded else f", because it keeps none until you {steps}"
             raise LicenseError(
                 f"the pool has no earlier license file{reason}: install the right file with "
                 "`licraft license install FILE --renumber`"
@@ -478,7 +480,6 @@ class LicenseManager:
                     file.sequence,
                 )
         except UpgradeNeededError as error:
-            # This also happens in a new pool, until each of its servers has started once.
             self._alert_file_rejected(source, str(error))
             self._is_upgrade_awaited = True
             return False

@@ -15,7 +15,12 @@ from datetime import UTC, date, datetime
 from enum import IntEnum
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.licenses.license import CodeStatus, LicenseCode, LicenseFile
+from licraft.core.licenses.license import (
+    CodeStatus,
+    LicenseCode,
+    LicenseFile,
+    license_code_statuses,
+)
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError
 from licraft.licensing.codes import LIMITS_SINCE, find_newer_fields, vendor_of
@@ -23,6 +28,7 @@ from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_checks import find_license_faults
 from licraft.licensing.license_file import file_numbers, parse_license_file, write_license_file
 from licraft.licensing.price_checks import raise_if_faults
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 
 _UNUSABLE = {
     CodeStatus.EXPIRED: "expired",
@@ -170,15 +176,14 @@ def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:
     """Raise `UpgradeNeededError` if the pool's state version cannot hold a code in `file`.
 
     Its limit or price would be dropped from the replicated license, and so would not be enforced.
+    Such a pool would also grant all of a feature's seats with the options of any one code.
     """
     if state.version >= LIMITS_SINCE:
         return
+    steps = describe_upgrade_steps(state, LIMITS_SINCE)
     known = {code.code for code in state.license.codes}
     for code in file.codes:
         if code.code not in known and (names := find_newer_fields(code)):
-            older = [
-                s.name for s in list(state.servers.values()) if s.max_state_version < LIMITS_SINCE
-            ]
             what = (
                 f"has vendor limits ({', '.join(names)})"
                 if code.price is None
@@ -188,8 +193,34 @@ def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:
                 what = f"is {'a named-user' if code.named_users else 'an uncounted'} license"
             raise UpgradeNeededError(
                 f"the code {code.id} {what} that older releases of licraft cannot enforce: first "
-                f"upgrade and start {', '.join(older) or 'all servers'}"
+                f"{steps}"
             )
+    options = count_seats_by_options(state, file)
+    for code in file.codes:
+        if code.code not in known and len(options.get(code.feature, ())) > 1:
+            raise UpgradeNeededError(
+                f"the codes for {code.feature} differ in their options, and this pool cannot count "
+                f"their seats separately yet: first {steps}"
+            )
+
+
+def count_seats_by_options(state: PoolState, file: LicenseFile) -> dict[str, Counter[str]]:
+    """Count each feature's current and future seats by their options, except replaced codes."""
+    statuses = license_code_statuses(
+        file, state.pool, state.pool_day, state.pool_key, state.version
+    )
+    codes = [
+        code
+        for code, status in zip(file.codes, statuses, strict=True)
+        if status in (CodeStatus.VALID, CodeStatus.NOT_STARTED)
+    ]
+    replaced = {(code.feature, id) for code in codes for id in code.replaces or ()}
+    found: dict[str, Counter[str]] = {}
+    for code in codes:
+        if code.price is None and (code.feature, code.id) not in replaced:
+            options = ", ".join(map("=".join, sorted(code.program_options.items()))) or "no options"
+            found.setdefault(code.feature, Counter())[options] += code.count
+    return found
 
 
 def reject_license_faults(file: LicenseFile, state: PoolState) -> None:

@@ -25,7 +25,6 @@ from licraft.core.licenses.license import (
     UNCOUNTED_SEATS,
     CodeStatus,
     LicenseFile,
-    license_code_statuses,
     licensed_seat_counts,
 )
 from licraft.core.licenses.license_expiry import (
@@ -47,7 +46,9 @@ from licraft.licensing.quoting import one_line
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import read_policy
 from licraft.schema.licenses import LicensePreview
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.license.expiry import GraceEnds
+from licraft.server.license.merge import count_seats_by_options
 from licraft.server.license.narrower_terms import describe_narrower_terms
 from licraft.util.plurals import format_count
 
@@ -277,9 +278,10 @@ def _warn_about_other_pools(
 
 def _describe_differing_options(state: PoolState, new: LicenseFile) -> Iterator[str]:
     """Yield a line for each changed feature whose license codes differ in their options."""
-    before = _count_seats_by_options(state, state.license)
-    once = "" if state.version >= LIMITS_SINCE else " once all servers are upgraded"
-    for feature, seats in _count_seats_by_options(state, new).items():
+    before = count_seats_by_options(state, state.license)
+    steps = describe_upgrade_steps(state, LIMITS_SINCE)
+    once = "" if state.version >= LIMITS_SINCE else f" once you {steps}"
+    for feature, seats in count_seats_by_options(state, new).items():
         if len(seats) > 1 and seats != before.get(feature):
             parts = [f"{_format_count(n)} with {one_line(options)}" for options, n in seats.items()]
             if len(parts) > _MAX_OPTION_SETS:
@@ -288,25 +290,6 @@ def _describe_differing_options(state: PoolState, new: LicenseFile) -> Iterator[
                 f"{feature}: the codes differ in their options, so their seats are counted "
                 f"separately{once}: {'; '.join(parts)}"
             )
-
-
-def _count_seats_by_options(state: PoolState, file: LicenseFile) -> dict[str, Counter[str]]:
-    """Count each feature's current and future seats by their options, except replaced codes."""
-    statuses = license_code_statuses(
-        file, state.pool, state.pool_day, state.pool_key, state.version
-    )
-    codes = [
-        code
-        for code, status in zip(file.codes, statuses, strict=True)
-        if status in (CodeStatus.VALID, CodeStatus.NOT_STARTED)
-    ]
-    replaced = {(code.feature, id) for code in codes for id in code.replaces or ()}
-    found: dict[str, Counter[str]] = {}
-    for code in codes:
-        if code.price is None and (code.feature, code.id) not in replaced:
-            options = ", ".join(map("=".join, code.program_options.items())) or "no options"
-            found.setdefault(code.feature, Counter())[options] += code.count
-    return found
 
 
 def _warn_about_similar_names(before: Iterable[str], after: Iterable[str]) -> Iterator[str]:

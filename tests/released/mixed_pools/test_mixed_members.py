@@ -5,7 +5,7 @@ from support.network.loopback import free_ports
 from support.real.processes import wait_for
 
 from licraft.client import Client
-from released.upgrade_fixtures import PATIENCE_S, pool, python
+from released.upgrade_fixtures import PATIENCE_S, pool, python, start_with_one_released
 
 __all__ = ["pool", "python"]
 pytestmark = pytest.mark.gate
@@ -19,8 +19,7 @@ def test_witness_is_drained_and_names_are_not_reused_until_the_upgrade_is_comple
     def has_delta():
         return "delta" in [server["name"] for server in pool.get("beta", "/v1/pool")["servers"]]
 
-    pool.start("alpha", run=lambda path: [*python, "-m", "licraft", "run", "--config", str(path)])
-    pool.start("beta", "gamma")
+    start_with_one_released(pool, python, "alpha")
     pool.wait_ready(within_s=PATIENCE_S)
     pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 60, "cad")
     api, peer = free_ports(2)

@@ -3,7 +3,7 @@
 import pytest
 from support.real.processes import wait_for
 
-from released.upgrade_fixtures import PATIENCE_S, pool, python, run
+from released.upgrade_fixtures import PATIENCE_S, pool, python, run, start_with_one_released
 
 __all__ = ["pool", "python"]
 
@@ -21,8 +21,7 @@ ANN = {"user": "ann", "host": "ws1", "project": "dam"}
 @pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)
 def test_seats_under_these_rules_survive_the_upgrade(python, pool, tmp_path):
     licraft, key = [*python, "-m", "licraft"], tmp_path / "vendor/vendor.key"
-    pool.start("alpha", run=lambda config: [*licraft, "run", "--config", str(config)])
-    pool.start("beta", "gamma")
+    start_with_one_released(pool, python, "alpha")
     pool.wait_ready(within_s=PATIENCE_S)
     pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
 

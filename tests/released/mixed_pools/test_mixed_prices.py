@@ -5,7 +5,7 @@ from support.real.processes import wait_for
 
 from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.vendor import load_private_key, make_code, read_code, write_license_file
-from released.upgrade_fixtures import PATIENCE_S, pool, python  # noqa: F401  # Fixtures.
+from released.upgrade_fixtures import PATIENCE_S, pool, python, start_with_one_released  # noqa: F401  # Fixtures.
 
 pytestmark = pytest.mark.gate
 
@@ -17,8 +17,7 @@ def test_prices_need_all_servers_upgraded_and_keep_old_ones_out(python, pool, tm
     def released(config):
         return [*python, "-m", "licraft", "run", "--config", config]
 
-    pool.start("gamma", run=released)
-    pool.start("alpha", "beta")
+    start_with_one_released(pool, python, "gamma")
     pool.wait_ready(within_s=PATIENCE_S)
     pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
     key = load_private_key(tmp_path / "vendor/vendor.key")

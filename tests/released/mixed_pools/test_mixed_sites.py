@@ -3,7 +3,7 @@
 import pytest
 from support.real.site_processes import add_site
 
-from released.upgrade_fixtures import PATIENCE_S
+from released.upgrade_fixtures import PATIENCE_S, start_with_one_released
 from released.upgrade_fixtures import pool as pool
 from released.upgrade_fixtures import python as python
 
@@ -12,8 +12,7 @@ pytestmark = pytest.mark.soak
 
 @pytest.mark.parametrize("python", ["94bd2dce"], indirect=True)
 def test_site_add_names_the_server_that_must_be_upgraded(python, pool):
-    pool.start("gamma", run=lambda config: [*python, "-m", "licraft", "run", "--config", config])
-    pool.start("alpha", "beta")
+    start_with_one_released(pool, python, "gamma")
     pool.wait_ready(within_s=PATIENCE_S)
     pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
     for at in ("alpha", "gamma"):

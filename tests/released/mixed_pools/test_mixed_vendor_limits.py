@@ -4,7 +4,7 @@ import pytest
 from support.real.processes import wait_for
 
 from licraft.vendor import Register, load_private_key, make_code, read_code, write_license_file
-from released.upgrade_fixtures import PATIENCE_S, pool, python, run  # noqa: F401  # Fixtures.
+from released.upgrade_fixtures import PATIENCE_S, pool, python, run, start_with_one_released  # noqa: F401  # Fixtures.
 
 pytestmark = pytest.mark.gate
 
@@ -14,8 +14,7 @@ LIMITS = {"max_ttl": 60, "no_write_off": True, "grace_days": 0}
 
 @pytest.mark.parametrize("python", [*RELEASES, "94bd2dce"], indirect=True)
 def test_no_server_of_a_mixed_pool_installs_limits(python, pool, tmp_path):  # noqa: F811
-    pool.start("alpha", run=lambda config: [*python, "-m", "licraft", "run", "--config", config])
-    pool.start("beta", "gamma")
+    start_with_one_released(pool, python, "alpha")
     pool.wait_ready(within_s=PATIENCE_S)
     pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
     key = load_private_key(tmp_path / "vendor/vendor.key")

@@ -5,7 +5,7 @@ import pytest
 from licraft.licensing.keys import generate, public_text
 from licraft.offline.machine_id import format_machine_id
 from licraft.vendor import load_private_key, make_code
-from released.upgrade_fixtures import PATIENCE_S, pool, python, run  # noqa: F401  # Fixtures.
+from released.upgrade_fixtures import PATIENCE_S, pool, python, run, start_with_one_released  # noqa: F401  # Fixtures.
 
 pytestmark = pytest.mark.gate
 
@@ -31,8 +31,7 @@ for code in codes:
 
 @pytest.mark.parametrize("python", [FIRST, SECOND, "94bd2dce"], indirect=True)
 def test_no_server_of_a_mixed_pool_installs_a_new_model(python, pool, tmp_path):  # noqa: F811
-    pool.start("alpha", run=lambda config: [*python, "-m", "licraft", "run", "--config", config])
-    pool.start("beta", "gamma")
+    start_with_one_released(pool, python, "alpha")
     pool.wait_ready(within_s=PATIENCE_S)
     key = load_private_key(tmp_path / "vendor/vendor.key")
     for terms in (*LOCAL, *POOLED):

@@ -128,7 +128,7 @@ async def test_a_change_that_some_server_cannot_read_is_not_proposed():
     async with InProcessPool(1) as pool:
         await pool.until(pool.serving)
         new = Audited(ANN.who, ANN.where, NextVersionCommand())
-        with pytest.raises(NotExecuted, match="NextVersionCommand has to wait until every server"):
+        with pytest.raises(NotExecuted, match="does not support NextVersionCommand yet"):
             await pool.server("alpha").proposer.submit(new)
         before = pool.log.index
         await pool.server("alpha").proposer.try_commit_once(new)

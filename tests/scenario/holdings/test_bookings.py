@@ -362,7 +362,7 @@ async def test_nothing_is_booked_before_all_servers_are_upgraded(pool, monkeypat
         await pool.install({"cad": 2})
         status, refused = await book(pool, pool.leader, {"cad": 2})
         assert (status, refused.code) == (503, "no_quorum")
-        assert "every server of the pool is upgraded" in refused.detail
+        assert "first upgrade and start alpha" in refused.detail
         assert await unbooked_checkout_status(pool, pool.leader, 2) == 201, "the seats are free"
 
 
@@ -555,7 +555,7 @@ async def test_booking_changes_require_all_servers_to_be_upgraded(pool, monkeypa
         await book(pool, pool.leader, {"cad": 1})
         status, refused = await change_booking(pool, pool.leader, {"cad": 2})
         assert (status, refused.code) == (503, "no_quorum")
-        assert "every server of the pool is upgraded" in refused.detail
+        assert "first upgrade and start alpha" in refused.detail
         assert await unbooked_checkout_status(pool, pool.leader, 2) == 201, "the seats are free"
 
 

@@ -32,6 +32,10 @@ from licraft.testing import (
 FORM = FormPool("acme", (Member("alpha", "", ""),), 3.0, 60.0, 0.01, "00")
 
 
+def describe_upgrade(version):
+    return f"upgrade to version {version}"
+
+
 class Machine:
     """Applies entries and notifies the proposer, as a license server does."""
 
@@ -63,7 +67,7 @@ def a_server() -> tuple[Machine, SharedLog, Proposer]:
     machine, log = Machine(), SharedLog(["alpha"])
     engine = ScriptedEngine(log, "alpha", machine)
     log.elect("alpha")
-    machine.proposer = Proposer("alpha", engine, lambda: LATEST_STATE_VERSION)
+    machine.proposer = Proposer("alpha", engine, lambda: LATEST_STATE_VERSION, describe_upgrade)
     return machine, log, machine.proposer
 
 
@@ -188,7 +192,7 @@ async def test_engine_that_fails_immediately_does_not_starve_the_event_loop():
             raise OutcomeUnknown("at once")
 
     engine = Hasty(SharedLog(["alpha"]), "alpha", Machine())
-    proposer = Proposer("alpha", engine, lambda: LATEST_STATE_VERSION)
+    proposer = Proposer("alpha", engine, lambda: LATEST_STATE_VERSION, describe_upgrade)
     proposer.begin_incarnation(1)
     proposer.submit(command())
     for _ in range(10):
@@ -208,7 +212,7 @@ async def test_a_command_that_some_server_cannot_read_is_not_proposed():
     machine, _, proposer = await a_proposer()
     before = len(machine.entries)
     new = cast(Command, New())
-    with pytest.raises(NotExecuted, match="until every server of the pool is upgraded"):
+    with pytest.raises(NotExecuted, match="yet: first upgrade to version"):
         await proposer.submit(new)
     await proposer.try_commit_once(new)
     assert len(machine.entries) == before
@@ -248,7 +252,7 @@ async def test_engine_error_fails_only_one_entry():
 
     machine, log, _ = a_server()
     proposer = machine.proposer = Proposer(
-        "alpha", Failing(log, "alpha", machine), lambda: LATEST_STATE_VERSION
+        "alpha", Failing(log, "alpha", machine), lambda: LATEST_STATE_VERSION, describe_upgrade
     )
     await proposer.try_commit_once(FORM, ServerUp("alpha", 1, 0.8, "n"))
     proposer.begin_incarnation(1)
@@ -263,7 +267,7 @@ async def test_commands_of_two_versions_are_not_in_one_entry():
     version, written = 1, []
     log.on_proposed = lambda server, command: written.append(command[0])
     engine = ScriptedEngine(log, "alpha", machine)
-    proposer = machine.proposer = Proposer("alpha", engine, lambda: version)
+    proposer = machine.proposer = Proposer("alpha", engine, lambda: version, describe_upgrade)
     await proposer.try_commit_once(FORM, ServerUp("alpha", 1, 0.8, "n"))
     proposer.begin_incarnation(1)
     outcomes = [proposer.submit(command(number)) for number in (1, 2)]

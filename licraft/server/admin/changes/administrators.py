@@ -22,6 +22,7 @@ from licraft.schema.administrators import (
 )
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.util.clock import format_timestamp
 from licraft.util.text_input import normalize_nfc, sanitize_name
@@ -129,7 +130,8 @@ class AdministratorRegistry:
         if name.startswith(".") or any(character in name for character in "/()"):
             return "a name cannot have a slash or parentheses, or begin with a period"
         if " " in name and self._context.state.version < _SPACES_SINCE:
-            return "a name cannot have spaces until all servers are upgraded"
+            steps = describe_upgrade_steps(self._context.state, _SPACES_SINCE)
+            return f"a name cannot have spaces until you {steps}"
         return ""
 
 

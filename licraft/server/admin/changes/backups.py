@@ -22,6 +22,7 @@ from licraft.schema.pool import SavedPool
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.consensus.admin_identity import REQUESTER
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.util.clock import format_timestamp
 
@@ -60,7 +61,8 @@ class BackupHandler:
         if not await asyncio.to_thread(is_restorable, saved):
             return Problem(409, DenialCode.INVALID_REQUEST, _DAMAGED)
         if (saved.sites or saved.uplink) and self._context.state.version < AddSite.SINCE:
-            detail = "cannot restore sites yet: upgrade and start all servers of this pool first"
+            steps = describe_upgrade_steps(self._context.state, AddSite.SINCE)
+            detail = f"cannot restore sites yet: first {steps}"
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         encoded = await asyncio.to_thread(split_backup, saved)
         head, *parts = [part for part, _ in encoded]

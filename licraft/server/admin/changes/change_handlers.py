@@ -79,6 +79,7 @@ from licraft.server.checkout.eligibility.policy_evaluator import POLICY_RPC, Pol
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.consensus.admin_identity import wrap_with_requester
 from licraft.server.consensus.pool_time import PoolTimeEstimator
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.license.ending_checkouts import HolderLister, describe_ending_checkouts
 from licraft.server.license.expiry import format_truncated_list
@@ -464,12 +465,11 @@ class AdminChangeHandlers:
         """Explain why a server with this name or address cannot join the pool."""
         state = self._context.state
         if new.name in state.past_names and state.version < BindServer.SINCE:
-            old = [s.name for s in state.servers.values() if s.max_state_version < BindServer.SINCE]
-            step = f"upgrade and start {', '.join(old)}" if old else "restart any one server"
+            steps = describe_upgrade_steps(state, BindServer.SINCE)
             return (
-                f"{new.name} was removed from this pool, and its name cannot be reused until the "
-                f"whole pool has been upgraded: {step}, or choose another name, such as "
-                f"{new.name}2; the addresses can stay the same"
+                f"{new.name} was removed from this pool, and its name cannot be reused yet: first "
+                f"{steps}, or choose another name, such as {new.name}2; the addresses can stay "
+                "the same"
             )
         for server in state.servers.values():
             if new.name == server.name and server.removing:

@@ -22,6 +22,7 @@ from licraft.server.admin.changes.ldap_changes import LdapChanges, compare_group
 from licraft.server.admin.changes.ldap_login import LdapLoginGuard
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.server.consensus.rpc import Rpc, msgpack_codec
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.system.ldap.messages import (
     READ_TIMEOUT_S,
@@ -234,12 +235,9 @@ class LdapSynchronizer:
         """
         state, lines = self._context.state, policy.ldap_groups
         if lines and state.version < SyncLdapGroups.SINCE:
-            old = [
-                s.name for s in state.servers.values() if s.max_state_version < SyncLdapGroups.SINCE
-            ]
+            steps = describe_upgrade_steps(state, SyncLdapGroups.SINCE)
             return _refusal(
-                f"line {min(lines.values())}: servers of an earlier release cannot use LDAP "
-                f"groups: upgrade {', '.join(old) or 'all servers'} first"
+                f"line {min(lines.values())}: the pool cannot use LDAP groups yet: first {steps}"
             )
         retained = {name: group for name, group in state.ldap.groups.items() if name in lines}
         members = {name: group.members for name, group in retained.items()}

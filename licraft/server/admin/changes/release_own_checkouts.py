@@ -31,6 +31,7 @@ from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS,
 from licraft.server.checkout.ending.termination import SELF_RELEASE, CheckoutTerminator
 from licraft.server.checkout.modes.sharing import SharedSeatManager
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
 from licraft.server.seats.ledger_messages import CheckoutQuery, ReportedCheckout
@@ -160,7 +161,11 @@ class OwnCheckoutsHandler:
             )
             return Problem(403, DenialCode.EXCLUDED, detail, cause="no_rule")
         if self._context.state.version < VERB_MIN_STATE_VERSION[SELF_RELEASE]:
-            cause, detail = "old_servers", "seats can be released once all servers are upgraded"
+            steps = describe_upgrade_steps(
+                self._context.state, VERB_MIN_STATE_VERSION[SELF_RELEASE]
+            )
+            cause = "old_servers"
+            detail = f"seats cannot be released yet: an administrator must {steps}"
         elif is_step_checkout(checkout.id):
             cause = "booked"
             detail = (

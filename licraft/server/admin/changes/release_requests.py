@@ -22,6 +22,7 @@ from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.release_requests import Ask, AskList, AskRequest
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.checkout.heartbeat import HeartbeatsResult
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent, product_view
 from licraft.server.seats.grants import GrantManager
@@ -70,7 +71,8 @@ class ReleaseRequests:
                 400, DenialCode.INVALID_REQUEST, "the requester's name is required", field="by"
             )
         if self._context.state.version < _SINCE:
-            detail = "release requests are not available until all servers in the pool are upgraded"
+            steps = describe_upgrade_steps(self._context.state, _SINCE)
+            detail = f"release requests are not available yet: an administrator must {steps}"
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         if (refusal := self._check_rate_limits(id)) is not None:
             return refusal

@@ -25,6 +25,7 @@ from licraft.schema.sites import SiteChange, SiteFile, SiteSettings, SiteWriteOf
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.admin.views.site_views import unknown_site_error
 from licraft.server.consensus.pool_key import PoolKey
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.license.expiry import format_truncated_list
 from licraft.server.sites.messages import certificate_text
@@ -123,15 +124,10 @@ class SiteHandlers:
 
     async def _commit(self, name: str, command: Command, refusal: str) -> SiteChange | Problem:
         state = self._context.state
-        older = [
-            server.name
-            for server in state.servers.values()
-            if server.max_state_version < command.SINCE
-        ]
-        if older and state.version < command.SINCE:
+        if state.version < command.SINCE:
+            steps = describe_upgrade_steps(state, command.SINCE)
             detail = (
-                "sites need this release of licraft on every server of the pool: first upgrade "
-                f"and start {', '.join(older)}"
+                f"sites need this release of licraft on every server of the pool: first {steps}"
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         outcome = await self._change_handlers.commit(command)

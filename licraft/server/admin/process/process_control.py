@@ -25,6 +25,7 @@ from licraft.server.admin.process.log_buffer_and_signals import LogBufferAndSign
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.server.consensus.rpc import EMPTY, TEXT, Rpc, msgpack_codec
 from licraft.server.consensus.server_lease import ServerLease
+from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 
 log = logging.getLogger(__name__)
@@ -150,7 +151,8 @@ class ProcessControl:
         Return an error response if the request is rejected.
         """
         if self._context.state.version < SignalServer.SINCE:
-            detail = "some servers have an older release: upgrade them first"
+            steps = describe_upgrade_steps(self._context.state, SignalServer.SINCE)
+            detail = f"the pool does not support this request yet: first {steps}"
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         told = await self._request_process_status(server)
         if isinstance(told, Problem):

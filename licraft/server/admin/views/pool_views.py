@@ -151,7 +151,7 @@ class PoolViews:
             advice=[line.text for line in advice],
             ttl=state.ttl_s,
             former_ttl=state.former_ttl_s if state.former_ttl_s > state.ttl_s else 0.0,
-            grace=state.job_grace_s,
+            grace=state.grace_s,
             shown_as=state.shown_as,
             contact=state.contacts.get("", ""),
             contacts={feature: text for feature, text in state.contacts.items() if feature},

@@ -1,0 +1,28 @@
+"""Rules that advance the pool's state version (see `core.state_version`)."""
+
+from __future__ import annotations
+
+from licraft.core.log.commands import KeepSeats
+from licraft.core.log.events import Event
+from licraft.core.pool.state import PoolState
+from licraft.core.rules import licenses
+
+SINCE = 6
+"""From this version on, a pool is formed at its servers' version, and advances on removals."""
+
+
+def find_common_version(state: PoolState) -> int:
+    """Return the newest state version that every member has reported it can read."""
+    return min((server.max_state_version for server in state.servers.values()), default=1)
+
+
+def advance_version(state: PoolState, version: int, events: list[Event]) -> None:
+    """Raise the state version to `version`, if that is newer. No other function changes it."""
+    before = state.version
+    if version <= before:
+        return
+    state.version = version
+    if before < KeepSeats.SINCE and version >= SINCE:
+        state.has_own_holder_keys = True
+    if state.license.sequence:  # A newer version may interpret the license differently.
+        licenses.sync_seats_with_license(state, events)
