@@ -11,7 +11,16 @@ from math import inf
 from consistency import sites, sold
 from consistency.sold import Claim
 from consistency.state import Holder, Holding, NamedUser
-from consistency.vocabulary import Book, Checkout, Enlarge, TakeOffline, Terse, replace, value
+from consistency.vocabulary import (
+    APPLICATION_OPTIONS,
+    Book,
+    Checkout,
+    Enlarge,
+    TakeOffline,
+    Terse,
+    replace,
+    value,
+)
 
 DENIAL_CODES = {
     "license": {"not_licensed"},
@@ -261,6 +270,7 @@ def _merge(seat, joining):
         seat,
         version=max(seat.version, joining.version),
         edition=seat.edition or joining.edition,
+        support=seat.support or joining.support,
         prover=seat.prover or joining.prover,
         proof=seat.proof or joining.proof,
         is_shared=True,
@@ -304,7 +314,8 @@ def find_obstacles(state, request, route):
     found += _check_reuse(state, request, route)
     found += _check_seats(state, after, route)
     found += _check_terms(state, after, route)
-    found += _check_cap(after, route)
+    found += _check_options(state, after, route)
+    found += _check_cap(after, request, route)
     found += _check_reservations(state, after, route)
     return found
 
@@ -335,15 +346,6 @@ def _check_site_limits(state, after, route):
     site = state.find_site(claim.client.site)
     if site and sites.count_taken_at(after, site.name, counted) > site.cap:
         yield Obstacle("site_cap", claim.feature, takes_more)
-    elif (route.replaces or route.booking) and sites.may_need_exchange_at_cap(state, claim):
-        yield Obstacle("site_cap", claim.feature, is_certain=False)
-    elif (route.booking and sites.may_need_exchange(state, claim)) or (
-        site and any(old.codes - sold.usable_codes(state.codes, claim) for old in route.replaces)
-    ):
-        # The site must lease the seats of the other code before it can return the old ones.
-        kept = state.count_taken(counted) + sum(n for _, n in list_reservations(state, counted))
-        is_full = kept + claim.units > state.capacity(counted)
-        yield from obstacle_if("terms", claim.feature, possible=is_full)
     is_tight = 0 <= free < sites.count_oversold_at(state, claim.client.site, counted)
     yield from obstacle_if("terms", claim.feature, possible=is_tight)
     if away := sites.count_out_of_reach(state, claim):
@@ -405,7 +407,7 @@ def _check_named_users(state, claim):
         removed = sum(bool(each.removal) for each in users) if own else 0
         possible = len(earlier) + removed >= places
     else:
-        possible = not codes_with_a_place(state, claim)
+        possible = not (codes_with_a_place(state, claim) or _has_spare_places(state, claim))
     return obstacle_if("named_users", claim.feature, certain, possible)
 
 
@@ -428,6 +430,15 @@ def codes_with_a_place(state, claim):
         return rivals < sum(c.named_users for c in alike) and taken <= state.count_places(feature)
 
     return frozenset(filter(has_room, usable))
+
+
+def _has_spare_places(state, claim):
+    """Return whether each code has a place for the user, whichever places the others have."""
+    users = state.users_of(claim.counted)
+    codes = state.seat_codes(claim.counted)
+    others = sum(each.user != claim.client.user for each in users)
+    kinds = {code.options for code in codes}
+    return all(others < c.named_users for c in codes) and all(u.kinds <= kinds for u in users)
 
 
 def _has_one_kind_of_place(state, feature):
@@ -461,8 +472,15 @@ def _check_reuse(state, request, route):
             and not (claim.prover and len({code.prover for code in codes}) > 1)
             and not _may_span_two_proofs(claim, seat)
         )
-        differs = len({claim.edition, seat.claim.edition} - {""}) > 1 and not seat.is_outdated
+        differs = len({claim.edition, seat.claim.edition} - {""}) > 1 or not may_run_alike(
+            seat.codes, sold.usable_codes(state.codes, claim)
+        )
         yield from obstacle_if("reuse", claim.feature, differs, not is_sure)
+
+
+def may_run_alike(codes, others):
+    """A program shares only a seat with its own application options."""
+    return any(a.application_options == b.application_options for a in codes for b in others)
 
 
 def _may_span_two_proofs(claim, seat):
@@ -520,20 +538,11 @@ def _check_terms(state, after, route):
         sold.count_unplaced(state.codes, _claims_on_codes(s, claim), counted)
         for s in (state, after)
     )
-    usable = codes_with_a_place(state, claim)
     if now > was and len(sold.usable_codes(state.codes, claim)) < len(codes):
         return [Obstacle("terms", claim.feature)]
     if route.joins:
         return []
-    choices = [usable]
-    if (claim.prover or claim.offline_hours) and claim.units > 1:
-        choices = [
-            {c for c in usable if c.options == shown.options and sold.is_as_good(c, shown)}
-            for shown in usable
-        ]
-    elif state.count_places(counted):
-        choices = [{c for c in usable if c.options == one.options} for one in usable]
-    has_room = any(len(some) == len(codes) or _has_room(state, route, some) for some in choices)
+    has_room = _has_room_anywhere(state, route)
     may_combine = not has_room and claim.units > 1 and state.count_places(counted)
     return [
         *obstacle_if("terms", claim.feature, possible=not has_room),
@@ -541,20 +550,84 @@ def _check_terms(state, after, route):
     ]
 
 
+def _has_room_anywhere(state, route, reserved=()):
+    return any(
+        _has_room(state, route, some, reserved) for some in _list_choices(state, route.claim)
+    )
+
+
+def _list_choices(state, claim):
+    """Return the sets of codes whose free seats the pool must be willing to combine for a claim."""
+    usable = codes_with_a_place(state, claim)
+    if (claim.prover or claim.offline_hours) and claim.units > 1:
+        return [
+            {c for c in usable if c.options == shown.options and sold.is_as_good(c, shown)}
+            for shown in usable
+        ]
+    if not state.count_places(claim.counted):
+        return [usable]
+    covering = sold.usable_codes(state.codes, claim)
+    kinds = [{c for c in covering if c.options == one.options} for one in covering]
+    must_combine = all(sold.count_seats(kind) < claim.units for kind in kinds)
+    is_one_edition = len({code.application_options for code in covering}) == 1
+    if (must_combine or is_one_edition) and _has_spare_places(state, claim):
+        return [covering]
+    return [kind & usable for kind in kinds if kind & usable]
+
+
+def _check_options(state, after, route):
+    """No seat with an application option is granted while as many are held as the codes sell.
+
+    This holds whichever codes the seats were granted under, and whatever else has changed since.
+    """
+    claim = route.claim
+    held = state.holdings_of(claim.counted)
+    if route.joins or not any(each.is_outdated for each in held):
+        return
+    codes = state.seat_codes(claim.counted)
+    current = {code.application_options for code in codes}
+    withdrawn = [c for each in held for c in each.codes if c.application_options not in current]
+    for name in APPLICATION_OPTIONS:
+        for given in {getattr(c, name) for c in sold.usable_codes(state.codes, claim)} - {""}:
+            selling = [code for code in codes if getattr(code, name) == given]
+            was, _ = _count_with_option(state, claim.counted, name, given)
+            least, most = _count_with_option(after, claim.counted, name, given)
+            certain = least > max(was, sold.count_seats(selling)) and len(selling) < len(codes)
+            # The seats of one kind of code are already counted by `_check_terms`.
+            kinds = {
+                c.application_options for c in selling + withdrawn if getattr(c, name) == given
+            }
+            possible = len(kinds) > 1 and most > sum(code.count for code in selling)
+            yield from obstacle_if("terms", claim.feature, certain, possible)
+
+
+def _count_with_option(state, counted, name, given):
+    """Return the fewest and the most held seats that can have an application option."""
+    sure = []
+    possible = []
+    for each in state.holdings_of(counted):
+        values = {getattr(code, name) for code in each.codes}
+        if values == {given} and not (each.is_booking or each.claim.price):
+            sure.append(each.claim)
+        if given in values or each.is_booking or each.claim.price:
+            possible.append(each.claim)
+    return sold.charge(sure), sold.charge(possible + sites.list_lease_claims(state, counted))
+
+
 def _claims_on_codes(state, new):
     """Return the claims in use, as they count against a `new` one.
 
-    Seats whose code is gone are charged to codes with the same options, even of an older version.
-    Those with options that are no longer sold fit under any code. Either way, their version
+    Seats whose code is gone are charged to codes with the same application options, even of an
+    older version. If there are none, `_check_options` counts them. Either way, their version
     still counts against a request for that version, and their proof against one for a proof.
     """
     counted, codes = new.counted, state.seat_codes(new.counted)
 
     def loosen(holding):
         claim = replace(holding.claim, is_shared=False, offline_hours=0)
-        heirs = [[c.version for c in codes if c.options == old.options] for old in holding.codes]
+        heirs = [[c.version for c in codes if may_run_alike([c], [old])] for old in holding.codes]
         if not all(heirs):
-            claim, heirs = replace(claim, edition=""), [[0]]
+            claim, heirs = replace(claim, edition="", support=""), [[0]]
         if not (new.prover or holding.codes <= set(codes)):
             claim = replace(claim, prover="")
         newest = max(new.version, min(map(max, heirs), default=inf))
@@ -565,19 +638,26 @@ def _claims_on_codes(state, new):
     return claims + sites.list_lease_claims(state, counted)
 
 
-def _has_room(state, route, codes):
-    """Return whether some codes have room, even if the pool has put all it could under them."""
+def _has_room(state, route, codes, reserved=()):
+    """Return whether some codes have room, even if the pool has put all it could under them.
+
+    `reserved` are claims for which room must be left.
+    """
     claim = route.claim
     all_codes = frozenset(state.seat_codes(claim.counted))
     has_overdraft = state.capacity(claim.counted) == sold.count_seats(all_codes)
 
+    has_one_version = len({code.version for code in all_codes}) == 1
+
     def is_within(holding, some):
-        if holding.is_outdated or (
-            claim.prover and (holding.claim.prover or holding.request.proof)
-        ):
+        if claim.prover and (holding.claim.prover or holding.request.proof):
             return True
-        has_code = holding.is_booking or sites.is_pinned(state, holding)
-        if has_code or _is_counted_per_code(state, holding.request, holding.claim):
+        if holding.is_outdated:
+            is_known = has_one_version and not (
+                holding.is_booking or holding.claim.price or holding.site
+            )
+            return not is_known or may_run_alike(holding.codes, some)
+        if holding.is_booking or _is_counted_per_code(state, holding.request, holding.claim):
             return bool(holding.codes & some)
         return sold.usable_codes(state.codes, holding.claim) <= some
 
@@ -586,25 +666,33 @@ def _has_room(state, route, codes):
     ]
     needed = claim.units + sites.count_out_of_reach(state, claim)
     return all(
-        needed + sum(each.claim.units for each in others if is_within(each, some))
+        needed
+        + sum(each.claim.units for each in others if is_within(each, some))
+        + sum(each.count for each in reserved if any(map(each.is_covered_by, some)))
         <= (sold.count_seats(some) if has_overdraft else sum(code.count for code in some))
         for some in sold.subsets(all_codes)
         if codes <= some < all_codes
     )
 
 
-def _check_cap(after, route):
+def _check_cap(after, request, route):
     claim = route.claim
     if not claim.price:
         return []
-    held = [
-        each for each in after.holdings_of(claim.counted) if each.claim.feature == claim.feature
-    ]
+    held = [h for h in after.holdings if h.claim.price and h.claim.feature == claim.feature]
+    if isinstance(request, Enlarge) and (old := after.find_booked(request.booking, claim.feature)):
+        repriced = replace(old, claim=replace(old.claim, price=claim.price))
+        held = [repriced if each is old else each for each in held]
     running = [each.claim for each in held if not each.is_booking]
     booked = [each.claim for each in held if not each.job]
-    certain = sold.exceeds_cap(after.codes, running, claim) or (
-        not route.booking and sold.exceeds_cap(after.codes, booked, claim)
-    )
+    certain = False
+    for claims in [running] if route.booking else [running, booked]:
+        certain |= sold.exceeds_cap(after.codes, claims, claim)
+        # A cap does not count the seats that a site granted before it (sites.rst).
+        at_parent = [each for each in claims if not each.client.site]
+        certain |= not route.replaces and sold.exceeds_cap_with_old_prices(
+            after.codes, at_parent, claim
+        )
     if claim.level_group and claim.price.add_up:
         certain |= claim.price.cost(sum(c.count for c in sold.list_added_up(running, claim))) == inf
     # Seats at a price that is no longer sold count against one of its successors.
@@ -615,14 +703,42 @@ def _check_cap(after, route):
         if each.is_outdated or each.is_booking or each.claim.price.tariff == claim.price.tariff
     ]
     possible = sum(rivals) > sold.find_cap(after.codes, claim.price, claim.prover)
-    reserved = sum(rule.seats for rule in after.rules("reserve", claim.feature) if not rule.lend)
-    is_reserved = reserved and sum(h.claim.count for h in held) + reserved > sold.find_cap(
-        after.codes, claim.price, claim.prover
+    return obstacle_if("cap", claim.feature, certain, possible) + _check_reserved_cap(
+        after, route, held
     )
-    return [
-        *obstacle_if("cap", claim.feature, certain, possible),
-        *obstacle_if("reservation", claim.feature, possible=is_reserved),
-    ]
+
+
+def _check_reserved_cap(after, route, held):
+    """A grant must leave room under a product's cap for the others' unused reservations."""
+    claim = route.claim
+    cap = sold.find_cap(after.codes, claim.price, claim.prover)
+    rules = [rule for rule in after.rules("reserve", claim.feature) if not rule.lend]
+    own = next((rule for rule in rules if rule.matches(claim.client)), None)
+    all_rules = list_reserve_rules(after, claim.counted)
+    known = [h for h in held if not (h.site or is_reservation_unknown(h, all_rules))]
+
+    def count_unused(holdings):
+        return sum(
+            max(0, rule.seats - count_usage(holdings, claim.feature, rule.matches)[0])
+            for rule in rules
+            if rule is not own
+        )
+
+    least = count_unused(held)
+    most = count_unused(known)
+    taken = sum(
+        h.claim.count for h in held if not (h.job or h.site) and h.claim.counted == claim.counted
+    )
+    # Otherwise, the reservation can be served by own seats or at another price.
+    is_only_way = not sold.seat_codes(after.license, claim.feature) and all(
+        each.tariff == claim.price.tariff for each in after.prices(claim.feature)
+    )
+    takes_more = not (own or route.booking or route.replaces)
+    is_short = least and taken + least > sold.find_cap(after.codes, claim.price) >= taken
+    possible = most and sum(each.claim.count for each in held) + most > cap
+    return obstacle_if(
+        "reservation", claim.feature, is_only_way and takes_more and is_short, possible
+    )
 
 
 def count_usage(holdings, feature, selects):
@@ -686,20 +802,22 @@ def _check_reservations(state, after, route):
     """A grant must leave enough free seats for the unused part of other users' reservations."""
     claim, counted = route.claim, route.claim.counted
     reservations = list_reservations(state, counted)
-    if route.booking and claim.version and any(rule.version for rule, _ in reservations):
-        return obstacle_if("reservation", claim.feature, possible=True)
-    if route.joins or route.booking or state.island or not reservations:
+    if route.joins or state.island or not reservations:
         return []
     rules = [rule for rule, _ in reservations]
+    versions = _list_unused_versions(state.without(route.replaces), claim, rules)
+    needs_version = versions and not _has_room_anywhere(state, route, versions)
+    if route.booking:
+        return obstacle_if("reservation", claim.feature, possible=needs_version)
     free = state.capacity(counted) - after.count_taken(counted)
     surely_free = free - sites.count_out_of_reach(state, claim)
     if any(rule.version or rule.feature != counted for rule in rules):
         # What these keep free depends on the codes and prices that the pool has chosen.
-        is_tight = surely_free < sum(units for _, units in reservations) or any(
-            r.version for r in rules
-        )
+        unused = sum(max(0, n - _count_surely_used(after, r, counted)) for r, n in reservations)
         certain = _takes_reserved_seats(state, after, claim, reservations)
-        return obstacle_if("reservation", claim.feature, certain, is_tight)
+        return obstacle_if(
+            "reservation", claim.feature, certain, needs_version or surely_free < unused
+        )
 
     all_rules = list_reserve_rules(state, counted)
     overlap = any(is_reservation_unknown(each, all_rules) for each in after.holdings_of(counted))
@@ -721,6 +839,32 @@ def _check_reservations(state, after, route):
     return obstacle_if("reservation", claim.feature, certain, surely_free < kept_most)
 
 
+def _count_surely_used(state, rule, counted):
+    """Return the seats that fill a reservation, whichever codes and prices they are under."""
+    rules = list_reserve_rules(state, counted)
+    held = state.holdings_of(counted)
+    if any(is_reservation_unknown(each, rules) for each in held):
+        return 0
+    if rule.feature != counted:
+        held = [h for h in held if h.claim.feature == rule.feature and not h.claim.level_group]
+        held = [h for h in held if not h.is_outdated]
+    elif rule.version:
+        held = [h for h in held if all(code.version >= rule.version for code in h.codes)]
+        held = [h for h in held if not h.claim.level_group]
+    return count_usage(held, counted, rule.matches)[0]
+
+
+def _list_unused_versions(state, claim, rules):
+    """Return a claim for the seats that each reservation of a version may keep from `claim`."""
+    own = next((rule for rule in rules if rule.matches(claim.client)), None)
+    return [
+        Claim(claim.counted, unused, claim.client, rule.version)
+        for rule in rules
+        if rule.version and rule.feature == claim.counted and rule is not own
+        if (unused := rule.seats - _count_surely_used(state, rule, claim.counted)) > 0
+    ]
+
+
 def _takes_reserved_seats(state, after, claim, reservations):
     """Return whether a claim leaves too little for the reservations of versions and products."""
     counted, left, unused = claim.counted, state.capacity(claim.counted), []
@@ -737,8 +881,7 @@ def _takes_reserved_seats(state, after, claim, reservations):
         left -= most
 
     def count_missing(state):
-        used = [each for each in state.claims_in_use(counted) if not each.price]
-        used = [Claim(counted, each.count, each.client, each.version) for each in used]
+        used = [each for each in _claims_on_codes(state, claim) if not each.price]
         return sold.count_unplaced(state.codes, used + unused, counted)
 
     is_short = taken + sold.charge(unused) > state.capacity(counted)
@@ -822,7 +965,7 @@ def check_standing(state, holding):
 def _are_heirs_full(state, holding):
     """Offline seats whose code is gone keep its version, and its options if sold (offline.rst)."""
     pairs = [(new, old) for new in state.seat_codes(holding.claim.feature) for old in holding.codes]
-    alike = [(new, old) for new, old in pairs if new.options == old.options]
+    alike = [(new, old) for new, old in pairs if may_run_alike([new], [old])]
     oldest = holding.assumed_version
     heirs = {new for new, old in alike or pairs if new.version >= max(old.version, oldest)}
     is_moving = holding.is_outdated and not holding.is_booking

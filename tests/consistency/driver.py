@@ -10,6 +10,7 @@ from msgspec import UNSET
 
 from consistency import vocabulary as v
 from consistency import wire
+from consistency.offline_application import verify_each_day
 from consistency.responses import require
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingChange
@@ -29,10 +30,18 @@ MAX_WAITING = 4
 TIMEOUT_S = 20
 
 
-def make_pool(servers, seed, site=v.PARENT):
+class IncompletePool(InProcessPool):
+    """A pool that is formed without its last server."""
+
+    def start(self, name, **options):
+        is_forming = self.log.index == 0
+        return None if is_forming and name == self.names[-1] else super().start(name, **options)
+
+
+def make_pool(servers, seed, site=v.PARENT, has_unstarted_server=False):
     """Return a pool. A site's servers are named after it, and trust no vendor."""
     names = [f"{site}{number}" for number in range(servers)] if site else []
-    return InProcessPool(
+    return (IncompletePool if has_unstarted_server else InProcessPool)(
         names or servers,
         strangers=names,
         seed=seed,
@@ -96,7 +105,7 @@ class Driver:
         self.while_down = None
         """If set, a failover awaits this before and after the down server's clients move."""
         self._signed, self._codes, self._policies = {}, {}, 0
-        for name in pool.names:
+        for name in pool.running:
             self._trust_signers(name)
             self._hide_addresses_from(name)
 
@@ -115,7 +124,7 @@ class Driver:
         self.server(name).license_manager.reload(wire.trusted_keys())
 
     def server_name(self, operation):
-        names = self.pools[self.site_of(operation)].names
+        names = self.pools[self.site_of(operation)].running
         return names[operation.at % len(names)]
 
     def site_of(self, operation):
@@ -151,6 +160,8 @@ class Driver:
         """Return the operation with IDs for its targets, or None if it has nothing to apply to."""
         if isinstance(operation, v.Request):
             return self._resolve_request(operation)
+        if isinstance(operation, v.StartLastServer):
+            return None if self.pool.names[-1] in self.pool.running else operation
         if (
             isinstance(operation, v.Failover | v.Drain)
             and len(self.pools[operation.site].names) == 1
@@ -256,7 +267,7 @@ class Driver:
             self.events.append(wire.read_enlargement(request, job.response, response))
             job.response = response
             return
-        grant = wire.read_grant(request, response, self._codes)
+        grant = self._read_grant(request, response)
         self.events.append(grant)
         session.status = {v.Book: "booked", v.TakeOffline: "offline"}.get(type(request), "running")
         session.until_hour, session.changed_s = grant.seats[0].until, self.pool.now()
@@ -265,6 +276,12 @@ class Driver:
             session.proofs = {seats.feature: seats.proof for seats in grant.seats if seats.proof}
         if old:
             old.status = "ended"
+
+    def _read_grant(self, request, response):
+        grant = wire.read_grant(request, response, self._codes)
+        if isinstance(request, v.TakeOffline) and (proof := grant.seats[0].proof):
+            verify_each_day(request, response, proof.signer)
+        return grant
 
     async def _plan(self, session):
         request, body = session.request, wire.write_request(session.request)
@@ -358,7 +375,7 @@ class Driver:
     def _read_change(self, session, response):
         if isinstance(response, Problem):
             return response
-        grant = wire.read_grant(session.request, response, self._codes)
+        grant = self._read_grant(session.request, response)
         session.response, session.until_hour = response, grant.seats[0].until
         return grant
 
@@ -390,6 +407,9 @@ class Driver:
                     await self.send_heartbeats()
             case v.SetClockForward():
                 await self._set_clock_forward(operation.hours)
+            case v.StartLastServer():
+                self._start(pool.names[-1])
+                await pool.until(pool.serving, "the last server serves", TIMEOUT_S)
             case v.Outage():
                 await self._interrupt(operation, name)
         return None
@@ -441,10 +461,7 @@ class Driver:
         if isinstance(outage, v.Drain):
             await pool.server(name).drain(name, on=False)
         else:
-            pool.start(name)
-            self._hide_addresses_from(name)
-            if pool is self.pool:
-                self._trust_signers(name)
+            self._start(name)
         for _ in range(6):
             try:
                 await pool.until(pool.serving, within_s=HEARTBEAT_S)
@@ -455,6 +472,12 @@ class Driver:
         await self.send_heartbeats(in_outage=True)
         for session in self.sessions.values():
             session.changed_s = -inf
+
+    def _start(self, name):
+        self.pool_of(name).start(name)
+        self._hide_addresses_from(name)
+        if name in self.pool.names:
+            self._trust_signers(name)
 
     def _is_known_down(self, name):
         states = [self.pool.server(each).state.servers[name] for each in self.pool.running]

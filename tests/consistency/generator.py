@@ -5,7 +5,6 @@ This is swarm testing (Groce et al., 2012): each configuration has only a random
 every limit is reached.
 """
 
-import random
 from dataclasses import dataclass, replace
 from itertools import count
 from math import inf
@@ -15,8 +14,6 @@ from consistency.vocabulary import PARENT, RESELLER, SITES, VENDOR, Client, Code
 
 USERS = ("ann", "bob", "cy", "dan")
 HOSTS = ("ws1", "ws2")
-OPERATIONS = 30
-SITE_OPERATIONS = 20
 LINGER_S = 15
 
 LICENSE_TRAITS = (
@@ -74,28 +71,12 @@ class Configuration:
     ends_empty: bool = True
     """Whether everyone leaves in the end, and all seats are checked out once more."""
     site_servers: tuple[int, ...] = ()
+    serves_everyone: bool = False
+    """Whether the waiting requests stay in the end, while the holders leave one by one."""
 
-
-def generate(seed):
-    """Return the configuration for a seed."""
-    source = random.Random(seed)
-    generator = Generator(source, choose_traits(source, seed))
-    operations = [v.InstallLicense(0, generator.make_license()), generator.install_policy()]
-    operations += [generator.make_operation() for _ in range(OPERATIONS)]
-    return Configuration(seed, source.choice((1, 3, 3)), tuple(operations))
-
-
-def generate_with_sites(seed):
-    """Return the configuration of a parent and two sites. In one of eight, a pool has 3 servers."""
-    source = random.Random(f"sites {seed}")
-    traits = choose_traits(source, seed)
-    traits |= {each for each in SITE_TRAITS if source.random() < 0.4}
-    generator = SiteGenerator(source, traits)
-    operations = [v.InstallLicense(0, generator.make_license()), generator.install_policy()]
-    operations += [generator.set_limits(name) for name in SITES]
-    operations += [generator.make_operation() for _ in range(SITE_OPERATIONS)]
-    servers, *others = generator.servers.values()
-    return Configuration(seed, servers, tuple(operations), site_servers=tuple(others))
+    @property
+    def has_unstarted_server(self):
+        return self.servers > 1 and any(isinstance(o, v.StartLastServer) for o in self.operations)
 
 
 def choose_traits(source, seed):
@@ -103,6 +84,10 @@ def choose_traits(source, seed):
     density = source.choice((0.1, 0.2, 0.3, 0.5))
     central = ("version", "edition", "count", "booking", "renewal", "new_license")
     traits = {each for each in offered if source.random() < density + 0.25 * (each in central)}
+    return add_needed_traits(traits)
+
+
+def add_needed_traits(traits):
     for trait, needed in NEEDS.items():
         if trait in traits:
             traits.add(needed)
@@ -114,6 +99,8 @@ class Generator:
 
     `cad` and `sim` have seats, which also pay for the products `flow` and `mesh`.
     """
+
+    operation_count = 30
 
     def __init__(self, source, traits):
         self.random, self.traits = source, traits
@@ -396,6 +383,8 @@ class Generator:
 
 class SiteGenerator(Generator):
     """Spreads clients and outages over a parent and its sites, and changes limits and links."""
+
+    operation_count = 20
 
     def __init__(self, source, traits):
         super().__init__(source, traits)

@@ -28,8 +28,6 @@ class Model:
 
         def attempt(before, early):
             were_blocked = responses.list_blocked(before)
-            if isinstance(operation, v.GiveBack | v.WriteOff):
-                were_blocked |= responses.list_racing(before)
             states = [replace(before, now_s=start_s)]
             if early:
                 states = _explain(states[0], events[:early], end_s, were_blocked, is_final=False)
@@ -441,6 +439,7 @@ def _merge_seats(state, old, holder, into, end_s):
     if seat is old:
         return state
     require(admission.may_join(state, holder.request, old.claim, seat), "merged wrongly", old)
+    require(admission.may_run_alike(old.codes, seat.codes), "merged across editions", old)
     rest = tuple(each for each in old.holders if each is not holder)
     timeout = None if rest else Timer(state.now_s, end_s + TTL_S + SLACK_S)
     state = state.swap(old, replace(old, holders=rest, timeout=timeout, may_have_moved=True))
@@ -482,10 +481,23 @@ def _list_losses(state, holding, holder):
             yield "not_licensed", len(last_days) == len(codes)
 
 
+def _has_successor(state, holding):
+    """Return whether a code can prove a seat, and all that may compete with it for that code."""
+    old = holding.claim.proof
+    if not old or old.paid_with or holding.claim.is_shared or state.count_places(old.feature):
+        return False
+    taken = state.count_taken(old.feature)
+    return not state.sites and any(
+        sold.can_succeed(new, old) and new.prover == old.prover and taken <= new.count
+        for new in state.seat_codes(old.feature)
+    )
+
+
 def _accept_proof(state, holding, holder, proof):
     """A program moves to another code only if that has room, and keeps a code that is valid."""
     if not proof:
-        require(holding.is_outdated, "lost its proof", holding)
+        has_reason = holding.is_outdated and not _has_successor(state, holding)
+        require(has_reason, "lost its proof", holding)
         return state
     claim = holding.claim
     if claim.price or proof not in state.codes:
@@ -494,7 +506,7 @@ def _accept_proof(state, holding, holder, proof):
         holding,
         replace(
             holding,
-            claim=replace(claim, proof=proof, edition=proof.edition),
+            claim=replace(claim, proof=proof, edition=proof.edition, support=proof.support),
             codes=holding.codes | {proof},
         ),
     )

@@ -18,6 +18,10 @@ FINAL_CAUSES = {"license", "named_users", "access", "offline", "parent", "lease_
 """A request does not wait for these obstacles to go away."""
 NOT_COMPETING = FINAL_CAUSES | {"limit", "hours", "booking", "cap", "site_cap"}
 """A request with one of these obstacles does not hold up the queue."""
+SHORTAGES = {"seats", "terms", "reservation", "queue"}
+"""A request with only these obstacles waits for seats, and must not starve."""
+TURNS_PER_NEED = 2
+"""How often a request may lose its turn for each kind of seats that it can be short of."""
 LICENSE_CAUSES = {"license", "named_users", "seats", "terms", "cap"}
 
 
@@ -97,9 +101,7 @@ def check_denial(state, request, denial):
 
 def may_refer(state, request):
     """Return whether the parent has a way to serve a request that its site does not have."""
-    claims = [
-        route.claim for part in request.parts for _, route in list_routes(state, request, part)
-    ]
+    claims = [route.claim for route in _list_all_routes(state, request)]
     names = {*request.parts, *request.alternatives}
     names |= {code.paid_with for code in state.license if code.feature in names}
     if any(sites.needs_parent(code) for code in state.license if code.feature in names):
@@ -160,10 +162,30 @@ def _check_queue(state, request, route):
             competes = route.booking is its.booking
         else:
             competes = not (causes & NOT_COMPETING or _must_overtake(state, claim))
+            competes &= not ("terms" in causes and _leaves_enough(state, request, claim, its.claim))
         competes |= "cap" in causes and its.claim.feature == claim.feature
         shares_limit = any(rule.matches(other.client) for rule in limits)
         yield from obstacle_if("queue", claim.feature, possible=competes or shares_limit)
         yield from obstacle_if("limit", claim.feature, possible=shares_limit)
+
+
+def _leaves_enough(state, request, claim, waiting):
+    """A request that waits for some codes does not hold up the free seats of the others."""
+    own, its = (sold.usable_codes(state.codes, each) for each in (claim, waiting))
+    if (
+        state.sites
+        or claim.price
+        or claim.version
+        or claim.prover
+        or admission.list_reservations(state, claim.counted)
+    ):
+        return False
+    is_related = any(
+        a.edition == b.edition or (a.support and a.support == b.support) for a in own for b in its
+    )
+    wanted = sum(route.claim.units for _, route in _list_earlier(state, request, claim))
+    free = state.capacity(claim.counted) - state.count_taken(claim.counted)
+    return not is_related and claim.units + wanted <= free
 
 
 def _must_overtake(state, claim):
@@ -178,18 +200,12 @@ def list_blocked(state):
         request
         for request in state.pending
         if state.may_be_stalled(request)
-        or any(each.cause != "seats" for each in find_excuses(state, request, in_queue=False))
+        or any(each.cause not in SHORTAGES for each in find_excuses(state, request, in_queue=False))
     }
 
 
-def list_racing(state):
-    """Return the waiters that accept different codes, and so race for a seat in the free pool."""
-    wishes = {(each.version, each.edition, each.proof) for each in state.pending}
-    return set(state.pending) if len(wishes) > 1 and not state.has_one_server else set()
-
-
 def _list_overtaken(state, after, request, route, were_blocked):
-    """Yield the earlier requests that are waiting for the seats that a grant takes."""
+    """Yield the earlier requests that need the seats of a grant, and how often each may lose."""
     claim = route.claim
     overtake = state.first_rule("overtake", claim)
     reservations = admission.list_reservations(state, claim.counted)
@@ -200,40 +216,82 @@ def _list_overtaken(state, after, request, route, were_blocked):
     ):
         return
     for other, its in _list_earlier(state, request, claim):
-        if other in were_blocked or its.claim.counted != claim.counted:
+        if its.claim.counted != claim.counted:
             continue
         if other.client.site != claim.client.site and sites.is_within_floor(after, claim):
             continue
-        if not (excuses := find_excuses(state, other)):
-            is_harmed = is_blocked(find_excuses(after, other, in_queue=False))
-        else:
-            routes = [route for part in other.parts for route in list_routes(state, other, part)]
-            is_harmed = (
-                len(routes) == 1
-                and _wait_in_one_line(state, its.claim, claim)
-                and not (
-                    _may_prove_units(state, request, claim)
-                    or _may_prove_units(state, other, its.claim)
-                )
-                and {each.cause for each in excuses} <= {"seats", "queue"}
-                and is_blocked(excuses)
-                and not may_never_fit(state, other)
-            )
-        if is_harmed:
-            yield other.id
+        if _are_equal(state, request, other):
+            yield other.id, 0
+        elif other not in were_blocked and _is_harmed(state, after, request, other, its.claim):
+            yield other.id, _find_bound(state, other, its.claim, claim)
 
 
-def _may_prove_units(state, request, claim):
-    """A request for a proof accepts only its signer's units, even if the price has another one."""
-    provers = {code.prover for code in state.seat_codes(claim.counted)}
-    return claim.price and request.proof and not claim.prover and {request.proof} < provers
+def _list_all_routes(state, request):
+    return [route for part in request.parts for _, route in list_routes(state, request, part)]
 
 
-def _wait_in_one_line(state, one, other):
-    terms = {code.terms for code in state.seat_codes(one.counted)}
-    if len(terms) > 1 and admission.list_reserve_rules(state, one.counted):
-        return False
-    return len({admission.codes_with_a_place(state, claim) for claim in (one, other)}) == 1
+def _are_equal(state, one, other):
+    """Return whether two checkouts need the same seats under the same rules."""
+
+    def describe(request):
+        routes = _list_all_routes(state, request)
+        if not isinstance(request, Checkout) or any(r.joins or r.replaces for r in routes):
+            return request
+        if request in state.outdated_requests and any(
+            r.claim.price or request.alternatives for r in routes
+        ):
+            return request
+        client = request.client
+        rules = [rule for rule in state.policy if rule.matches(sites.at_parent(client))]
+        is_personal = any(rule.kind == "limit" for rule in rules) or any(
+            r.claim.level_group or state.count_places(r.claim.counted) for r in routes
+        )
+        wish = request.parts, request.alternatives, request.version, request.edition, request.proof
+        return wish, request.job, rules, client if is_personal else client.site
+
+    return describe(one) == describe(other)
+
+
+def _is_harmed(state, after, request, waiter, wanted):
+    """Return whether the grant of `request` takes seats that a waiter could have had or kept."""
+    if not (excuses := find_excuses(state, waiter)):
+        return is_blocked(find_excuses(after, waiter, in_queue=False))
+    usable = admission.codes_with_a_place(state, wanted)
+    return (
+        len(_list_all_routes(state, waiter)) == 1
+        and any(holding.codes <= usable for holding, _ in after.held_by(request.id))
+        and {each.cause for each in excuses} <= SHORTAGES
+        and is_blocked(excuses)
+        and not may_never_fit(state, waiter)
+    )
+
+
+def _find_bound(state, waiter, wanted, taken):
+    """Return how many later requests may take a waiter's seats. With only one need, none may."""
+    codes = state.seat_codes(wanted.counted)
+    rules = [rule for rule, _ in admission.list_reservations(state, wanted.counted)]
+    is_mixed = len({code.terms for code in codes}) > 1
+    needs_edition = is_mixed and not wanted.price and bool(waiter.edition)
+    needs = (
+        len(_list_all_routes(state, waiter))
+        + (is_mixed and bool(waiter.proof))
+        + (is_mixed and bool(state.count_places(wanted.counted)))
+        + any(code.version < waiter.version for code in codes)
+        + any(rule.version or needs_edition or rule.matches(waiter.client) for rule in rules)
+        + (needs_edition and taken.edition != waiter.edition)
+    )
+    return 0 if needs == 1 else TURNS_PER_NEED * (needs + needs_edition) * wanted.units
+
+
+def _count_overtakes(state, after, request, route, were_blocked):
+    """Return `after` with the grant counted against the bound of each request that it passes."""
+    bounds = dict(_list_overtaken(state, after, request, route, were_blocked))
+    for id, bound in bounds.items():
+        require(bound, "served out of turn", f"{request.id} before {id}")
+        require(
+            state.overtaken.count(id) < bound, "starved", f"{id}, most recently by {request.id}"
+        )
+    return replace(after, overtaken=tuple(sorted((*after.overtaken, *bounds))))
 
 
 # Grants.
@@ -245,7 +303,8 @@ def may_grant(state, request, parts=None):
     for _, route in list_routes(state, request, part):
         if not is_blocked(find_obstacles(state, request, route)):
             after = follow(state, request, route)
-            is_next = not any(_list_overtaken(state, after, request, route, list_blocked(state)))
+            passed = _list_overtaken(state, after, request, route, list_blocked(state))
+            is_next = all(state.overtaken.count(id) < bound for id, bound in passed)
             if is_next and (not rest or may_grant(after, request, rest)):
                 return True
     return False
@@ -278,8 +337,7 @@ def _accept_seats(start, state, request, part, seats, were_blocked):
         _check_takeover(state, request, route)
         _check_proof(state, request, wanted, seats)
         if after.count_taken(route.claim.counted) > start.count_taken(route.claim.counted):
-            overtaken = list(_list_overtaken(state, after, request, wanted, were_blocked))
-            require(not overtaken, "served out of turn", f"{request.id} before {overtaken}")
+            after = _count_overtakes(state, after, request, route, were_blocked)
         if not (request.waits or request in were_blocked) and len(request.parts) == 1:
             _check_preference(state, request, route, [r for its, r in routes if its < rank])
             _check_edition(state, request, wanted, seats)
@@ -324,6 +382,7 @@ def _claim_as_granted(state, request, claim, seats):
     return replace(
         claim,
         edition=proof.edition if proof else seats.edition,
+        support=proof.support if proof else seats.support,
         prover=(proof and proof.prover) or "",
         proof=proof,
         offline_hours=claim.offline_hours and seats.until - state.hour,
@@ -388,13 +447,16 @@ def _check_edition(state, request, route, seats):
     if not is_plain or claim.edition or not seats.edition or state.count_places(claim.feature):
         return
 
-    def size(edition):
-        return sold.count_seats(c for c in state.seat_codes(claim.feature) if c.edition == edition)
+    codes = state.seat_codes(claim.feature)
 
-    for edition in {code.edition for code in state.seat_codes(claim.feature)} - {""}:
+    def size(*options):
+        return sold.count_seats(code for code in codes if code.application_options == options)
+
+    granted = size(seats.edition, seats.support)  # 0 if the seats are of several kinds.
+    for edition, support in {code.application_options for code in codes if code.edition}:
         is_leased = sites.is_edition_leased(state, claim.feature, edition)
-        if size(edition) > size(seats.edition) and not is_leased:
-            better = admission.Route(replace(claim, edition=edition))
+        if size(edition, support) > granted > 0 and edition != seats.edition and not is_leased:
+            better = admission.Route(replace(claim, edition=edition, support=support))
             require(not _is_open(state, request, better), "took a scarce edition", request.id)
 
 
@@ -447,6 +509,7 @@ def accept_renewal(state, renewal, response, is_granted):
         claim = replace(
             old.claim,
             edition=seats.edition,
+            support=seats.support,
             proof=seats.proof,
             prover=prover,
             offline_hours=min(1, old.claim.offline_hours),

@@ -72,8 +72,22 @@ class Run(logging.Handler):
             logging.root.removeHandler(self)
         return self
 
+    def _make_pool(self):
+        given = self.configuration
+        return make_pool(given.servers, given.seed, v.PARENT, given.has_unstarted_server)
+
+    def count_served_waiters(self):
+        """Return how many requests were granted in a later step than their own."""
+        return sum(
+            isinstance(event, v.Granted)
+            and self.driver.sessions[event.id].request is not step.operation
+            for step in self.steps
+            if not isinstance(step.operation, v.Renew | v.Reduce)
+            for event in step.observed
+        )
+
     async def _play(self):
-        async with make_pool(self.configuration.servers, self.configuration.seed) as self.pool:
+        async with self._make_pool() as self.pool:
             self.driver = Driver(self.pool)
             self.views = views.ViewReader(self.pool, self.configuration.seed, self.all_views)
             if self.configuration.seed % 2 == 0:  # In other runs, clients move without delay.
@@ -91,6 +105,7 @@ class Run(logging.Handler):
         if not (operation := driver.resolve(operation)):
             return
         if isinstance(operation, v.Outage):
+            await self._perform(v.StartLastServer(0))
             await self._end_sessions(v.Withdraw, "waiting")
             if driver.while_down and isinstance(operation, v.Failover):
                 await pool.advance(SETTLE_S)  # Nobody can show what a server has not yet reported.
@@ -238,7 +253,16 @@ class Run(logging.Handler):
         while sessions := self.driver.list_sessions(*statuses):
             await self._perform(kind(sessions[-1].request.at, sessions[-1].request.id))
 
+    async def _serve_everyone(self):
+        """Let the holders leave, oldest first, for as long as anyone waits."""
+        list_sessions = self.driver.list_sessions
+        while list_sessions("waiting") and (held := list_sessions("running", "offline", "booked")):
+            kind = v.Checkin if held[0].status == "running" else v.GiveBack
+            await self._perform(kind(held[0].request.at, held[0].request.id))
+
     async def _end_all_sessions(self):
+        if self.configuration.serves_everyone:
+            await self._serve_everyone()
         await self._end_sessions(v.Withdraw, "waiting")
         await self._end_sessions(v.Checkin, "running")
         await self._end_sessions(v.GiveBack, "offline", "booked", "planned")
@@ -269,6 +293,7 @@ class Run(logging.Handler):
         lines = [
             f"servers: {self.configuration.servers}" + f", at sites {at_sites}" * bool(at_sites)
         ]
+        lines[0] += ", of which one starts later" * self.configuration.has_unstarted_server
         for step in self.steps:
             operation = step.operation
             if isinstance(operation, v.InstallLicense):
@@ -308,7 +333,11 @@ def shrink(failure):
     """Return a failure of the same kind with fewer servers, operations, codes, rules and terms."""
 
     def performed():
-        return tuple(step.operation for step in failure.run.steps)
+        done = tuple(step.operation for step in failure.run.steps)
+        is_unstarted = failure.run.configuration.has_unstarted_server and not any(
+            isinstance(each, v.StartLastServer) for each in done
+        )
+        return done + (v.StartLastServer(0),) * is_unstarted
 
     def attempt(operations, **changes):
         nonlocal failure

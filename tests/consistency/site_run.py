@@ -55,7 +55,7 @@ class SiteRun(Run):
                 mock.patch("secrets.token_hex", lambda n: source.randbytes(n).hex())
             )
             start = stack.enter_async_context
-            self.pool = await start(make_pool(configuration.servers, configuration.seed))
+            self.pool = await start(self._make_pool())
             self.driver = SiteDriver(self.pool)
             for name, servers in zip(SITES, configuration.site_servers, strict=True):
                 pool = await start(make_pool(servers, configuration.seed, name))
@@ -75,6 +75,8 @@ class SiteRun(Run):
         driver = self.driver
         if not (operation := driver.resolve(operation)):
             return
+        if isinstance(operation, v.Outage):
+            await self._perform(v.StartLastServer(0))
         if isinstance(operation, v.PoolEvent):
             await self._withdraw_requests(operation.site)
         if isinstance(operation, v.CutLink | v.RestoreLink):

@@ -45,28 +45,6 @@ def is_within_floor(state, claim):
     return site and count_taken_at(state, site.name, claim.counted) <= site.floor
 
 
-def may_need_exchange(state, claim):
-    """The seats that a claim takes over may be leased under a code that will not do for it."""
-    site, codes = state.find_site(claim.client.site), state.seat_codes(claim.counted)
-    needs_one_code = (claim.prover or claim.offline_hours) and claim.units > 1
-    return site and (1 if needs_one_code else len(sold.usable_codes(state.codes, claim))) < len(
-        codes
-    )
-
-
-def may_need_exchange_at_cap(state, claim):
-    site = state.find_site(claim.client.site)
-    return may_need_exchange(state, claim) and (
-        count_taken_at(state, site.name, claim.counted) + claim.units > site.cap
-    )
-
-
-def is_pinned(state, holding):
-    """A held seat cannot move to another code while its site is at its cap."""
-    site = state.find_site(holding.site)
-    return site and count_taken_at(state, site.name, holding.claim.counted) >= site.cap
-
-
 def is_edition_leased(state, feature, edition):
     """The parent recalls no seats of an edition for a request that another one can serve."""
     return any((feature, edition) in site.editions for site in state.sites if not site.is_cut_off)

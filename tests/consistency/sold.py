@@ -35,6 +35,7 @@ class Claim(Terse):
     offline_hours: float = 0
     paid: float | None = None
     """The units of a resized booking, which can differ from the price of its seats."""
+    support: str = ""
 
     @property
     def counted(self):
@@ -58,6 +59,7 @@ class Claim(Terse):
         return (
             self.version <= code.version
             and self.edition in ("", code.edition)
+            and self.support in ("", code.support)
             and self.prover in ("", code.prover)
             and self.offline_hours <= code.offline_hours
             and (bool(code.share) or not self.is_shared)
@@ -95,8 +97,13 @@ def usable_codes(codes, claim):
 
 def is_as_good(code, shown):
     """Return whether a seat under `code` may be proved with the code `shown`."""
-    is_alike = (code.edition, code.limits) == (shown.edition, shown.limits)
+    is_alike = (code.application_options, code.limits) == (shown.application_options, shown.limits)
     return is_alike and code.version >= shown.version and code.expires >= shown.expires
+
+
+def can_succeed(new, old):
+    """Return whether a program that started under the code `old` can continue under `new`."""
+    return new.application_options == old.application_options and new.version >= old.version
 
 
 def charge(claims):
@@ -156,6 +163,29 @@ def exceeds_cap(codes, claims, claim):
         sum(each.count for each in alike if prover in ("", each.prover))
         > find_cap(codes, claim.price, prover)
         for prover in {"", claim.prover}
+    )
+
+
+def exceeds_cap_with_old_prices(codes, claims, claim):
+    """Seats at a price that is no longer sold count against the prices that have replaced it.
+
+    Those are the product's prices for the same edition, or else all of them.
+    """
+    claims = [each for each in claims if each.price and each.feature == claim.feature]
+    prices = {c.tariff: c for c in codes if c.feature == claim.feature and c.paid_with}
+    used = Counter()
+    for each in claims:
+        used[each.price.tariff] += each.count
+    room = {tariff: find_cap(codes, price) - used[tariff] for tariff, price in prices.items()}
+
+    def list_heirs(old):
+        return {t for t, new in prices.items() if new.edition == old.edition} or set(prices)
+
+    old = [(c.count, list_heirs(c.price)) for c in claims if c.price.tariff not in prices]
+    return any(
+        sum(count for count, its in old if its == heirs) > sum(max(0, room[t]) for t in heirs)
+        for _, heirs in old
+        if claim.price.tariff in heirs
     )
 
 

@@ -155,6 +155,8 @@ class State:
     pending: tuple[Request, ...] = ()
     """The requests without a response, oldest first."""
     at_front: frozenset[str] = frozenset()
+    overtaken: tuple[str, ...] = ()
+    """The ID of a waiting request for each time that a later one has taken seats that it needed."""
     outdated_requests: frozenset[Request] = frozenset()
     """Those that have waited through a change of the rules, but keep their list of alternatives."""
     sites: tuple[Site, ...] = ()
@@ -287,6 +289,7 @@ class State:
         return replace(
             self,
             pending=tuple(each for each in self.pending if each.id != id),
+            overtaken=tuple(each for each in self.overtaken if each != id),
             plans=tuple(each for each in self.plans if each.request.id != id),
         )
 

@@ -9,14 +9,16 @@ from collections import Counter, defaultdict
 from itertools import combinations, takewhile
 
 from consistency.exercised import find_exercised
-from consistency.generator import TRAITS, generate, generate_with_sites
+from consistency.generator import TRAITS
 from consistency.run import Run, find_failure, shrink
+from consistency.seeds import generate, generate_with_sites
 from consistency.site_run import SiteRun
 from consistency.vocabulary import Disagreement
 
 SUMMARY = (
     "{agreed} of {played} configurations agree ({cut_short} cut short, {cpu_s} s of CPU); "
-    "the model left the outcome open for {open_requests} of {requests} requests"
+    "the model left the outcome open for {open_requests} of {requests} requests; "
+    "{served} were served after waiting"
 )
 
 
@@ -61,6 +63,7 @@ def main():
             exercised[seed] = find_exercised(run)
         totals.update(played=1, agreed=int(not failure), cut_short=int(run.is_ambiguous))
         totals.update(requests=run.requests, open_requests=run.open_requests)
+        totals.update(served=run.count_served_waiters())
     if arguments.cover:
         print_cover(exercised)
     for kind, seeds in failed_seeds.items():

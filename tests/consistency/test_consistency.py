@@ -15,8 +15,9 @@ from consistency import vocabulary as v
 from consistency import wire
 from consistency.driver import Driver, make_pool
 from consistency.exercised import find_exercised
-from consistency.generator import TRAITS, generate
+from consistency.generator import TRAITS
 from consistency.run import Run
+from consistency.seeds import generate
 from consistency.vocabulary import Code
 from licraft.errors import LicenseError
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec import structs
 from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
-from consistency.generator import generate_with_sites
+from consistency.seeds import generate_with_sites
 from consistency.site_run import SiteRun
 from licraft.server.admin.views import company_lists
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher

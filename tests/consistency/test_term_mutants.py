@@ -12,8 +12,8 @@ from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from consistency import vocabulary as v
 from consistency import wire
-from consistency.generator import generate
 from consistency.run import Run
+from consistency.seeds import generate
 from licraft.core.licenses import license_terms
 from licraft.core.rules import licenses, pool_held_seats
 from licraft.licensing import codes

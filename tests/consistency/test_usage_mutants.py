@@ -3,8 +3,8 @@
 import pytest
 from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
-from consistency.generator import generate
 from consistency.run import Run
+from consistency.seeds import generate
 from licraft.reports import metering
 from licraft.reports.analysis.usage_tables import UsageTables
 from licraft.reports.history import checkout_replay

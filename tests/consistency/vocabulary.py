@@ -15,6 +15,7 @@ VENDOR, RESELLER = "vendor", "reseller"
 PARENT, SITES = "", ("lyon", "pune")
 """The names of the pools. A pool without sites is `PARENT` too."""
 LEASE_HOURS = 72
+APPLICATION_OPTIONS = ("edition", "support")
 
 value = dataclass(frozen=True, repr=False)
 entity = dataclass(frozen=True, repr=False, eq=False)
@@ -71,6 +72,8 @@ class Code(Terse):
     level: tuple[str, ...] = ()
     add_up: bool = False
     order: int = 1
+    support: str = ""
+    """A second option for the application, which no request asks for."""
 
     @property
     def prover(self):
@@ -78,10 +81,14 @@ class Code(Terse):
         return self.signer if self.is_bound else None
 
     @property
+    def application_options(self):
+        return self.edition, self.support
+
+    @property
     def options(self):
         """The options that make seats differ. An overdraft only adds more of the same."""
         sharing = self.share, self.share_limit
-        return self.edition, sharing, self.linger_s, self.min_idle_s, self.offline_hours
+        return self.application_options, sharing, self.linger_s, self.min_idle_s, self.offline_hours
 
     @property
     def limits(self):
@@ -373,6 +380,10 @@ class Drain(Outage):
     """The server is drained until its clients have moved."""
 
 
+class StartLastServer(Operation):
+    """The pool was formed without one of its servers, which now starts for the first time."""
+
+
 @entity
 class Sleep(Operation):
     seconds: int
@@ -398,6 +409,7 @@ class Seats(Terse):
     units: int = 0
     ttl_s: float = TTL_S
     until: float = inf
+    support: str = ""
 
 
 @entity

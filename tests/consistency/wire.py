@@ -52,6 +52,7 @@ def _to_hour(timestamp):
 def sign_code(code, pool_key):
     options = {
         "edition": code.edition,
+        "support": code.support,
         "overdraft": code.overdraft,
         "share": ",".join(code.share),
         "share_limit": _finite(code.share_limit),
@@ -186,7 +187,8 @@ def read_grant(request, response, codes):
 
 def _read_seats(body, **more):
     version = int(body.version) if body.version else inf
-    return v.Seats(body.feature, version, (body.options or {}).get("edition", ""), **more)
+    options = {name: (body.options or {}).get(name, "") for name in v.APPLICATION_OPTIONS}
+    return v.Seats(body.feature, version, **options, **more)
 
 
 def _read_paid(body):

@@ -12,7 +12,8 @@ from unittest.mock import patch
 
 from consistency import sold, wire
 from consistency import vocabulary as v
-from consistency.generator import CHANGE_TRAITS, OPERATIONS, Generator, choose_traits
+from consistency.generator import CHANGE_TRAITS
+from consistency.seeds import make_generator
 
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.offline import OfflineReturn
@@ -144,13 +145,12 @@ def generate_operations(seed):
 
     Changes and unlicensed requests become rarer, so that more requests compete for seats.
     """
-    source = random.Random(seed)
-    traits = choose_traits(source, seed)
-    generator = Generator(source, traits)
+    generator = make_generator(seed)
+    traits = generator.traits
     yield v.InstallLicense(0, generator.make_license())
     yield generator.install_policy()
-    for number in range(OPERATIONS + MORE_OPERATIONS):
-        may_change = number < OPERATIONS or number % 5 == 0
+    for number in range(generator.operation_count + MORE_OPERATIONS):
+        may_change = number < generator.operation_count or number % 5 == 0
         generator.traits = traits if may_change else traits.difference(CHANGE_TRAITS)
         operation = generator.make_operation()
         for _ in range(0 if may_change else 5):

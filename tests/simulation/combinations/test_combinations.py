@@ -4,7 +4,7 @@ from collections import Counter
 from functools import cache
 
 import pytest
-from consistency.generator import generate
+from consistency.seeds import generate
 from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.licenses import license_terms, named_places
