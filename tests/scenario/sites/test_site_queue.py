@@ -14,6 +14,7 @@ from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteLimitsBody, SiteSettings
 from licraft.server.checkout.acquisition import site_demand
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
+from licraft.server.checkout.model.acquire_request import Denied
 from licraft.server.sites.uplink.link import ParentLink
 
 pytestmark = pytest.mark.gate
@@ -233,15 +234,17 @@ async def test_a_seat_that_is_claimed_while_it_is_returned_ties_up_no_other(monk
 @pytest.mark.plain
 async def test_seats_that_come_back_just_after_a_failed_search_are_granted(monkeypatch):
     async with Company({"cad": 3}, servers=1) as company:
-        lyon, confirm_denial = await company.add_site(floor=2), SeatAcquirer._confirm_denial
+        lyon = await company.add_site(floor=2)
+        run_pass = SeatAcquirer._run_pass_with_rollback
 
-        async def return_the_seats_first(self, attempt, denied):
-            if company.leased():
+        async def return_the_seats_first(self, attempt):
+            result = await run_pass(self, attempt)
+            if isinstance(result, Denied) and company.leased():
                 await company.admin.sites.set_limits("lyon", SiteSettings(SiteLimitsBody(cap=0)))
                 await lyon.until(lambda: not company.leased())
-            return await confirm_denial(self, attempt, denied)
+            return result
 
-        monkeypatch.setattr(SeatAcquirer, "_confirm_denial", return_the_seats_first)
+        monkeypatch.setattr(SeatAcquirer, "_run_pass_with_rollback", return_the_seats_first)
         assert isinstance(await ask(company.parent, 3), Authorization)
 
 

@@ -2,8 +2,8 @@
 
 `SeatAcquirer.acquire_all` runs passes until one ends in `Granted` or `Denied`. A pass plans each
 part, waits for what is missing, commits what other servers must know, and grants. If the state
-changes meanwhile, it ends in `Retry` and gives back what it has obtained. A waiting request
-therefore holds neither seats nor quota claims, and each decision is based on the current state.
+changes meanwhile, it ends in `Retry` and gives back its `PassResources`. A waiting request
+therefore holds no quota claims, and each decision is based on the current state.
 """
 
 from __future__ import annotations
@@ -33,12 +33,15 @@ from licraft.server.checkout.acquisition.wait_evaluator import (
 from licraft.server.checkout.eligibility.named_users import build_place_commands, list_own_classes
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.acquire_request import (
-    RETRY,
     AcquireAttempt,
     AcquiredCheckout,
     AcquireRequest,
     Denied,
     Granted,
+    Phase,
+    ReleaseHooks,
+    Retry,
+    RetryReason,
     Setback,
 )
 from licraft.server.checkout.model.denial_helpers import is_worth_waiting
@@ -102,6 +105,12 @@ class SeatAcquirer:
         self._undelivered = UndeliveredSteps(grants)
         self._seat_modes = seat_modes
         self.remote_seats = remote_seats
+        self._release_hooks = ReleaseHooks(
+            quota_claimer.unpin_claims,
+            seat_modes.offers.stop_expecting_seat,
+            remote_seats.leave_shared_seats,
+            self._undelivered.abandon,
+        )
         self.wait_evaluator = WaitEvaluator(
             context,
             grants,
@@ -144,6 +153,7 @@ class SeatAcquirer:
     async def acquire_all(self, acquire_request: AcquireRequest) -> Granted | Denied:
         """Acquire seats of every requested feature, or of none."""
         attempt = self._start_attempt(acquire_request)
+        reason = RetryReason.QUOTAS_CHANGED
         try:
             while attempt.late_passes < _MAX_LATE_PASSES:
                 result = await self._run_pass_with_rollback(attempt)
@@ -151,32 +161,34 @@ class SeatAcquirer:
                     return result
                 if attempt.withdrawal is not None:
                     return _superseded(attempt)
-                if isinstance(result, Denied) and await self._confirm_denial(attempt, result):
-                    attempt.denial = result
-                    return result
+                if isinstance(result, Retry):
+                    reason = result.reason
+                    if reason is RetryReason.SEATS_FREED:
+                        attempt.phase = Phase.ACQUIRING
+                elif not self._hold_for_other_pools(attempt, result):
+                    if attempt.phase is Phase.CONFIRMING_DENIAL or not result.is_for_capacity:
+                        attempt.denial = result
+                        return result
+                    if not await self._await_group_changes(attempt, result.request):
+                        attempt.phase = Phase.CONFIRMING_DENIAL
                 if self._context.now() > attempt.timeouts.search_s:
                     attempt.late_passes += 1
         finally:
             self._end_attempt(attempt)
-        return Denied(acquire_request.parts[0], self._build_changed_quotas_error())
+        return Denied(acquire_request.parts[0], self._build_retry_error(reason))
 
-    def _build_changed_quotas_error(self) -> Problem:
-        detail = "the quotas changed while this server was granting the seats: try again"
+    def _build_retry_error(self, reason: RetryReason) -> Problem:
+        detail = f"{reason.value} while this server was granting the seats: try again"
         return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
 
-    async def _confirm_denial(self, attempt: AcquireAttempt, denied: Denied) -> bool:
-        """Return False, and prepare another pass, if other pools or a second look may help."""
+    def _hold_for_other_pools(self, attempt: AcquireAttempt, denied: Denied) -> bool:
+        """Give a denied request more time if other pools may help. Return whether it got any."""
         is_step = bool(denied.request.booking and self._job_steps.find_booked_entry(denied.request))
         # Other pools cannot enlarge a booking, but may have the version or edition for its step.
         needs_code = attempt.has_waited and attempt.waiter.condition.reason != WaitReason.BOOKING
-        if (needs_code or not is_step) and self._demand_publisher.hold_for_other_pools(
+        return (needs_code or not is_step) and self._demand_publisher.hold_for_other_pools(
             attempt, denied.request, denied.problem
-        ):
-            return False
-        if attempt.is_final_check or not denied.is_for_capacity:
-            return True
-        attempt.is_final_check = not await self._await_group_changes(attempt, denied.request)
-        return False
+        )
 
     async def _await_group_changes(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
         """Before a denial, wait for changes to groups that are under way on other servers.
@@ -226,7 +238,7 @@ class SeatAcquirer:
         now, waiter = self._context.now(), self._find_queue_position(acquire_request)
         if (race := acquire_request.race) is not None:
             race.entry, waiter.entry.has_alternatives = waiter.entry, True
-        attempt = AcquireAttempt(acquire_request, waiter, self._grants, now)
+        attempt = AcquireAttempt(acquire_request, waiter, self._grants, self._release_hooks, now)
         if not acquire_request.is_failover:
             key = waiter.entry.id, acquire_request.client.id
             self._running.setdefault(key, []).append(attempt)
@@ -279,25 +291,16 @@ class SeatAcquirer:
 
     async def _run_pass_with_rollback(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Try once to acquire a request's seats, and release what it obtained if it fails."""
-        done: Granted | Setback = RETRY
+        result: Granted | Denied | Retry | None = None
         try:
-            done = await self._run_pass(attempt)
+            result = await self._run_pass(attempt)
         finally:
-            attempt.release_set_aside_seats(starts_over=done is RETRY)
-            self._quota_claimer.unpin_claims(attempt.pinned_claim_ids)
-            for group in attempt.offered_groups:
-                self._seat_modes.offers.stop_expecting_seat(group)
-            if not isinstance(done, Granted):
-                self.remote_seats.leave_shared_seats(attempt.remote_shared_seats.values())
-                for id in attempt.booked_ids.values():
-                    self._undelivered.abandon(id)
-        if attempt.claimed_ids and not isinstance(done, Granted):
-            await self._wait_for_release(attempt.claimed_ids)
-        attempt.pinned_claim_ids, attempt.remote_shared_seats, attempt.replaced_ids = [], {}, {}
-        attempt.claimed_ids, attempt.booked_ids, attempt.offered_groups = set(), {}, set()
-        return done
+            rolled_back = attempt.held.release(result)
+        if rolled_back:
+            await self._wait_for_release(rolled_back)
+        return result
 
-    async def _wait_for_release(self, ids: set[str]) -> None:
+    async def _wait_for_release(self, ids: list[str]) -> None:
         """Wait until the claims of a failed pass have ended, or the next pass would count them."""
 
         def is_released() -> bool:
@@ -310,7 +313,9 @@ class SeatAcquirer:
         """Try once to acquire all seats of a request, or wait for whatever is missing."""
         await self._policy_evaluator.wait_until_loaded()
         attempt.ldap_generation = self._policy_evaluator.ldap_generation
-        if attempt.is_final_check and (setback := await self._try_offers_first(attempt)):
+        if attempt.phase is Phase.CONFIRMING_DENIAL and (
+            setback := await self._try_offers_first(attempt)
+        ):
             return setback
         plans = self.wait_evaluator.plan_all(attempt)
         may_wait = self._context.now() < attempt.timeouts.deadline_s
@@ -325,9 +330,9 @@ class SeatAcquirer:
         )
         if condition and (condition.blocker is not None or self._is_short(attempt, needed)):
             return await self._wait_then_grant(attempt, condition)
-        if needed or not attempt.is_final_check:
+        if needed or attempt.phase is Phase.ACQUIRING:
             self._wait_queue.pause_waiting(attempt.waiter)
-        attempt.set_aside(needed)
+        attempt.held.set_aside(needed)
         return await self._grant_unless_superseded(attempt, plans)
 
     def _is_short(self, attempt: AcquireAttempt, needed: Sequence[SeatRequest]) -> bool:
@@ -352,7 +357,7 @@ class SeatAcquirer:
     ) -> Granted | Setback:
         """Wait in the queue until the request's seats are set aside, and then grant them."""
         if attempt.withdrawal is not None:
-            return RETRY
+            return Retry(RetryReason.WITHDRAWN)
         if self._is_waiting_futile(attempt, condition):
             return self._deny_part(attempt, condition.feature, DenialCode.NO_SEATS)
         if not self._wait_queue.enqueue(attempt.waiter, condition, attempt.timeouts):
@@ -362,10 +367,10 @@ class SeatAcquirer:
             return self._deny_part(attempt, attempt.waiter.condition.feature, code)
         plans = self.wait_evaluator.plan_all(attempt)
         if isinstance(plans, Denied):
-            return RETRY
+            return Retry(RetryReason.WAIT_ENDED)
         needed = list_needed_seats(plans)
-        if not (needed and all(map(attempt.has_seats_for, needed))):
-            return RETRY
+        if not (needed and all(map(attempt.held.has_seats_for, needed))):
+            return Retry(RetryReason.WAIT_ENDED)
         return await self._grant_unless_superseded(attempt, plans)
 
     def _deny_part(self, attempt: AcquireAttempt, feature: str, code: DenialCode) -> Denied:
@@ -397,7 +402,7 @@ class SeatAcquirer:
         own_classes = self._list_own_classes(attempt, plans)
         # Announce new shared seats first, so that only one server collects their lingering seats.
         for group in [plan.share_group for _, plan in plans if plan.share_group]:
-            attempt.offered_groups.add(group)
+            attempt.held.offered_groups.add(group)
             self._seat_modes.offers.expect_seat(group)
             if setback := await self.remote_seats.commit_offer(attempt, group):
                 return setback
@@ -433,7 +438,8 @@ class SeatAcquirer:
         if not (isinstance(claimed, Denied) or any(plan.new_user for _, plan in claimed)):
             return None
         if self._list_own_classes(attempt, plans) != planned:
-            return RETRY  # A concurrent request has taken a place, which may serve this one too.
+            # A concurrent request has taken a place, which may serve this one too.
+            return Retry(RetryReason.PLACES_CHANGED)
         if isinstance(claimed, Denied):
             return claimed
         places = [plan.new_user for _, plan in claimed if plan.new_user]
@@ -442,15 +448,17 @@ class SeatAcquirer:
             return Denied(next(part for part, plan in claimed if plan.new_user), commands)
         for command in commands:
             effect = await self._quota_claimer.await_effect(self._context.proposer.submit(command))
+            if isinstance(effect, Problem):
+                return Denied(plans[0][0], effect)
             if effect is not CommandEffect.DONE:
-                return Denied(plans[0][0], effect) if isinstance(effect, Problem) else RETRY
+                return Retry(RetryReason.PLACES_CHANGED)
         return None
 
     # -- waiting ----------------------------------------------------------------------------
 
     def _is_waiting_futile(self, attempt: AcquireAttempt, condition: WaitCondition) -> bool:
         """Return whether a request is out of time, and a search of the pool would not help."""
-        if attempt.is_final_check and (
+        if attempt.phase is Phase.CONFIRMING_DENIAL and (
             condition.feature == attempt.exhausted_feature
             or condition.blocker is not None
             or attempt.timeouts.resumes
@@ -514,7 +522,7 @@ class SeatAcquirer:
         plans = self.wait_evaluator.plan_all(attempt)
         needed = [] if isinstance(plans, Denied) else list_needed_seats(plans)
         if not self._is_short(attempt, needed):
-            attempt.set_aside(needed)
+            attempt.held.set_aside(needed)
 
     # -- quotas -----------------------------------------------------------------------------
 
@@ -529,7 +537,7 @@ class SeatAcquirer:
                 attempt.has_recalled_claims = True
                 self._wait_queue.pause_waiting(attempt.waiter)
                 await self._quota_claimer.claim_cache.recall(keys)
-                return RETRY
+                return Retry(RetryReason.QUOTAS_CHANGED)
             # It waits in the queue, to keep its position.
             self._quota_claimer.claim_cache.start_recall(keys)
         if not may_wait:
@@ -559,14 +567,14 @@ class SeatAcquirer:
         if (
             is_under_way
             and self._context.now() < attempt.timeouts.blocked_s
-            and not attempt.is_final_check
+            and attempt.phase is Phase.ACQUIRING
         ):
             return None
         if denial is None:
             return Denied(request, deny_for_earlier_requests(request))
         is_informed = (
             attempt.has_waited
-            or attempt.is_final_check
+            or attempt.phase is Phase.CONFIRMING_DENIAL
             or attempt.has_fresh_quotas
             or plan.demand is None
         )
@@ -579,7 +587,7 @@ class SeatAcquirer:
         if request.is_leveled or plan.earlier or plan.takeover.ended:
             attempt.has_fresh_quotas = True
             await self._quota_claimer.catch_up()
-            return RETRY
+            return Retry(RetryReason.QUOTAS_CHANGED)
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
     # -- committing -------------------------------------------------------------------------
@@ -596,7 +604,7 @@ class SeatAcquirer:
         * Takes seats from the job's booking.
         """
         if plan.kind is GrantKind.TRY_OFFERS:
-            is_joined = request.client_request.feature in attempt.remote_shared_seats
+            is_joined = request.client_request.feature in attempt.held.remote_shared_seats
             return (
                 None
                 if is_joined
@@ -613,18 +621,18 @@ class SeatAcquirer:
             effect = await self._undelivered.commit(
                 id, self._job_steps.take_booked_seats(request, client)
             )
-        elif plan.demand is None or id in attempt.claimed_ids:
+        elif plan.demand is None or id in attempt.held.claimed_ids:
             return None
         else:
             if request.is_leveled:
-                if request.count and not attempt.has_seats_for(request):
-                    return RETRY
+                if request.count and not attempt.held.has_seats_for(request):
+                    return Retry(RetryReason.PLAN_CHANGED)
                 if request.count and self._quota_claimer.must_await_recount(request, plan.demand):
                     return await self._wait_for_recount(attempt, request)  # It keeps its seats.
-                attempt.hand_over_seats(request)
-            old_ids = attempt.replaced_ids[id] = plan.takeover.claim_ids
+                attempt.held.hand_over_seats(request)
+            old_ids = attempt.held.replaced_ids[id] = plan.takeover.claim_ids
             ids = [id, *old_ids]
-            attempt.pinned_claim_ids += ids
+            attempt.held.pinned_claim_ids += ids
             self._quota_claimer.pin_claims(ids)
             may_cache = plan.cacheable_demand(attempt.acquire_request.options) is not None
             effect = await self._quota_claimer.commit_claim(
@@ -637,9 +645,9 @@ class SeatAcquirer:
             return Denied(request, effect)
         if effect is CommandEffect.DONE:
             if plan.kind is GrantKind.BOOKED:
-                attempt.booked_ids[request.client_request.feature] = id
+                attempt.held.booked_ids[request.client_request.feature] = id
             else:
-                attempt.claimed_ids.add(id)
+                attempt.held.claimed_ids.add(id)
             return None
         if effect is CommandEffect.REFUSED:
             return await self._handle_refused_claim(attempt, request, plan)
@@ -653,21 +661,21 @@ class SeatAcquirer:
         if now > attempt.recount_since_s + RECOUNT_TIMEOUT_S:
             return Denied(request, self._responses.recount_error())
         await asyncio.sleep(_RETRY_DELAY_S)
-        return RETRY
+        return Retry(RetryReason.RECOUNTING)
 
     async def _handle_refused_claim(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> Setback:
         """Start over after the state machine has refused a claim, unless the time is up."""
         now = self._context.now()
-        if attempt.has_fresh_quotas and not attempt.is_final_check:
+        if attempt.has_fresh_quotas and attempt.phase is Phase.ACQUIRING:
             # Avoid spinning if the local view of the quotas stays stale.
             await asyncio.sleep(_RETRY_DELAY_S)
         attempt.recount_since_s, attempt.has_fresh_quotas = None, True
-        if now < attempt.timeouts.blocked_s and not attempt.is_final_check:
-            return RETRY
+        if now < attempt.timeouts.blocked_s and attempt.phase is Phase.ACQUIRING:
+            return Retry(RetryReason.QUOTAS_CHANGED)
         denial = self.wait_evaluator.quota_checker.find_denial(request, plan)
-        return Denied(request, denial or self._build_changed_quotas_error())
+        return Denied(request, denial or self._build_retry_error(RetryReason.QUOTAS_CHANGED))
 
     # -- granting ---------------------------------------------------------------------------
 
@@ -694,23 +702,24 @@ class SeatAcquirer:
     def _grant_all_features(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Grant every feature, unless the state changed after seats were held for the request."""
         if self._policy_evaluator.loading is not None:
-            return RETRY
+            return Retry(RetryReason.POLICY_CHANGED)
         if (
-            attempt.claimed_ids
+            attempt.held.claimed_ids
             and attempt.ldap_generation != self._policy_evaluator.ldap_generation
         ):
-            return RETRY  # The quota claims may be for groups that the user has since left.
+            # The quota claims may be for groups that the user has since left.
+            return Retry(RetryReason.POLICY_CHANGED)
         plans = self.wait_evaluator.plan_all(attempt)
         if isinstance(plans, Denied):
-            return RETRY if is_worth_waiting(plans.problem) else plans
+            return Retry(RetryReason.PLAN_CHANGED) if is_worth_waiting(plans.problem) else plans
         if not all(_is_ready_to_grant(attempt, plan) for _, plan in plans):
-            return RETRY
-        if not all(map(attempt.has_seats_for, list_needed_seats(plans))):
-            return RETRY
+            return Retry(RetryReason.PLAN_CHANGED)
+        if not all(map(attempt.held.has_seats_for, list_needed_seats(plans))):
+            return Retry(RetryReason.PLAN_CHANGED)
         if not all(self._can_take_over(attempt, request, plan) for request, plan in plans):
-            return RETRY
+            return Retry(RetryReason.OFFERS_CHANGED)
         for old in [old for _, plan in plans for old in plan.takeover.ended]:
-            attempt.take_over(old)
+            attempt.held.take_over(old)
             self._seat_modes.lingering.withdraw(old.id)
             self._quota_claimer.release_stale_claims([old.id])
         return Granted(
@@ -724,7 +733,7 @@ class SeatAcquirer:
         takeover, ledger = plan.takeover, self._grants.ledger
         if takeover.leaves_groups or any(ledger.get(old.id) is not old for old in takeover.ended):
             return False
-        return all(id in takeover.claim_ids for id in attempt.replaced_ids.get(request.id, ()))
+        return all(id in takeover.claim_ids for id in attempt.held.replaced_ids.get(request.id, ()))
 
     def _grant_one_feature(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
@@ -736,7 +745,7 @@ class SeatAcquirer:
             request.id,
         )
         if kind is GrantKind.TRY_OFFERS:
-            return attempt.remote_shared_seats[request.feature]
+            return attempt.held.remote_shared_seats[request.feature]
         if kind is GrantKind.SHARE and checkout is not None:
             join = self.remote_seats.build_join_request(request, acquire_request)
             return AcquiredCheckout(request, self._seat_modes.sharing.join(checkout, join), kind)
@@ -756,7 +765,9 @@ class SeatAcquirer:
             return AcquiredCheckout(
                 request,
                 checkout,
-                GrantKind.BOOKED if request.client_request.feature in attempt.booked_ids else kind,
+                GrantKind.BOOKED
+                if request.client_request.feature in attempt.held.booked_ids
+                else kind,
             )
         if details is not None and details.sharer is not None:
             sharing.start_sharing(checkout, request.client)
@@ -773,5 +784,5 @@ def _is_ready_to_grant(attempt: AcquireAttempt, plan: GrantPlan) -> bool:
     """Return whether a request needs no further commit or RPC."""
     needs_commit = plan.demand is not None or plan.kind is GrantKind.BOOKED or plan.new_user
     needs_others = bool(plan.offers) and plan.kind is GrantKind.TRY_OFFERS
-    needs_offer = bool(plan.share_group) and plan.share_group not in attempt.offered_groups
+    needs_offer = bool(plan.share_group) and plan.share_group not in attempt.held.offered_groups
     return not (needs_commit or needs_others or needs_offer)

@@ -28,12 +28,12 @@ from licraft.schema.checkouts import (
 from licraft.schema.events import LINGERING
 from licraft.server.checkout.ending.checkin import CheckinProcessor
 from licraft.server.checkout.model.acquire_request import (
-    RETRY,
     AcquireAttempt,
     AcquiredCheckout,
     AcquireRequest,
     Denied,
     Retry,
+    RetryReason,
     Setback,
 )
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
@@ -130,7 +130,7 @@ class RemoteSeatBroker:
         """Announce to the pool that this server will have a shared seat for `group`.
 
         `group` names the clients that may share the seat. Return None once the offer is committed,
-        `RETRY` if another server's offer was committed first, or a denial.
+        `Retry` if another server's offer was committed first, or a denial.
         """
         if not is_publishing_enabled(self._context.state):
             return None
@@ -145,7 +145,7 @@ class RemoteSeatBroker:
         outcome = await wait_for_outcome(offering)
         effect = outcome.effect if outcome else None
         if effect in (CommandEffect.DONE, CommandEffect.REFUSED):
-            return None if effect is CommandEffect.DONE else RETRY
+            return None if effect is CommandEffect.DONE else Retry(RetryReason.OFFERS_CHANGED)
         return Denied(attempt.acquire_request.parts[0], self._responses.commit_error())
 
     async def try_offers(
@@ -168,14 +168,14 @@ class RemoteSeatBroker:
             if reply.shared is not None:
                 kind = GrantKind.ALREADY_GRANTED if reply.is_repeated else GrantKind.SHARE
                 acquired = AcquiredCheckout(request, reply.shared, kind, offer.server)
-                attempt.remote_shared_seats[request.feature] = acquired
+                attempt.held.remote_shared_seats[request.feature] = acquired
                 return None
             attempt.tried_offers.add(offer)
             if (reply.busy or reply.pending) and self._context.now() < attempt.timeouts.deadline_s:
                 asyncio.get_running_loop().call_later(
                     _OFFER_RETRY_DELAY_S, self._retry_offer, attempt, offer
                 )
-        return RETRY
+        return Retry(RetryReason.OFFERS_CHANGED)
 
     async def collect_lingering_seats(
         self, attempt: AcquireAttempt, plans: Sequence[tuple[SeatRequest, GrantPlan]]
@@ -195,7 +195,7 @@ class RemoteSeatBroker:
         if away := [(group, old) for group, old in seats if ledger.get(old.id) is None]:
             await self._move_here(away)
         if any(ledger.get(old.id) is None for _, old in seats):
-            return RETRY
+            return Retry(RetryReason.OFFERS_CHANGED)
         paying = {part.feature for part, _ in plans if part.is_leveled and part.count}
         if not (
             any(plan.takeover.leaves_groups for _, plan in plans)
@@ -204,8 +204,7 @@ class RemoteSeatBroker:
             return None
         lingering.end([old.id for _, old in seats])
         await self._quota_claimer.catch_up()
-        attempt.is_final_check = False
-        return RETRY
+        return Retry(RetryReason.SEATS_FREED)
 
     async def _move_here(self, seats: Sequence[tuple[str, LedgerCheckout]]) -> None:
         """Ask the servers that have these lingering seats of these groups to hand them over."""

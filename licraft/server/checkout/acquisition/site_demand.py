@@ -24,7 +24,7 @@ from licraft.core.site_records.sites import (
 )
 from licraft.schema.problems import RESERVED, Problem
 from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
-from licraft.server.checkout.model.acquire_request import AcquireAttempt
+from licraft.server.checkout.model.acquire_request import AcquireAttempt, Phase
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.shortage_denials import explain_borrowing_limit
 from licraft.server.context import ServerContext
@@ -145,7 +145,7 @@ class DemandPublisher:
         if not search_s and self._have_seats_arrived(attempt, request):
             search_s = _ALTERNATIVE_S
         deadline_s = self._find_deadline_s(attempt, search_s)
-        if attempt.is_final_check or deadline_s <= self._context.now():
+        if attempt.phase is Phase.CONFIRMING_DENIAL or deadline_s <= self._context.now():
             return False
         search_s = max(deadline_s, attempt.timeouts.search_s)
         attempt.timeouts = WaitDeadlines(deadline_s, deadline_s, search_s)

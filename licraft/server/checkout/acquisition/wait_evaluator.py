@@ -17,7 +17,7 @@ from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
-from licraft.server.checkout.model.acquire_request import AcquireAttempt, Denied
+from licraft.server.checkout.model.acquire_request import AcquireAttempt, Denied, Phase
 from licraft.server.checkout.model.denial_helpers import is_worth_waiting
 from licraft.server.checkout.model.grant_plan import (
     NO_TAKEOVER,
@@ -133,7 +133,7 @@ class WaitEvaluator:
         plan = self._admission.admit(request, client, request.id, options, claim_id=request.id)
         if isinstance(plan, Problem):
             return Denied(request, plan)
-        if request.client_request.feature in attempt.remote_shared_seats:
+        if request.client_request.feature in attempt.held.remote_shared_seats:
             return request, GrantPlan(GrantKind.TRY_OFFERS, new_user=plan.new_user)
         if offers := self._untried_offers(attempt, plan):
             return request, GrantPlan(GrantKind.TRY_OFFERS, offers=offers, new_user=plan.new_user)
@@ -167,8 +167,8 @@ class WaitEvaluator:
             request = request if isinstance(priced, Problem) else priced
         id, job, client_request = request.id, request.booking, request.client_request
         client, ledger = attempt.acquire_request.client, self._grants.ledger
-        if client_request.feature in attempt.booked_ids:
-            return structs.replace(request, id=attempt.booked_ids[client_request.feature])
+        if client_request.feature in attempt.held.booked_ids:
+            return structs.replace(request, id=attempt.held.booked_ids[client_request.feature])
         if job and self._job_steps.find_booked_entry(request):
             id = self._job_steps.step_checkout_id(job, id)
         elif request.product is not None:
@@ -190,7 +190,7 @@ class WaitEvaluator:
         denied, every live server is tried, in case one has a seat that it has not advertised yet.
         """
         offers = list(plan.offers)
-        if attempt.is_final_check and not attempt.timeouts.resumes:
+        if attempt.phase is Phase.CONFIRMING_DENIAL and not attempt.timeouts.resumes:
             servers = [
                 server.name for server in self._context.state.servers.values() if server.is_active
             ]
@@ -205,7 +205,7 @@ class WaitEvaluator:
         """Return what an admitted request has to wait for, or None if it needs no unused seats."""
         waiter, checks = attempt.waiter, {}
         for request, plan in plans:
-            is_counted = request.id in attempt.claimed_ids
+            is_counted = request.id in attempt.held.claimed_ids
             quota_check = checks[request.feature] = (
                 QuotaCheckResult() if is_counted else self.check_quotas(waiter, request, plan)
             )
@@ -415,8 +415,8 @@ def _find_takeover_scope(
     ]
     last = rivals[-1][1].takeover if rivals else NO_TAKEOVER  # It includes the parts before it.
     return TakeoverScope(
-        attempt.replaced_ids.get(request.id),
-        attempt.is_final_check,
+        attempt.held.replaced_ids.get(request.id),
+        attempt.phase is Phase.CONFIRMING_DENIAL,
         tuple(old.id for _, plan in rivals for old in plan.takeover.ended),
         sum(plan.takeover.seats - part.count for part, plan in rivals),
         sum(part.count for part, plan in rivals if plan.demand),

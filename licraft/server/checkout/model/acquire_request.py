@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from enum import Enum
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
@@ -105,53 +105,56 @@ class Denied:
         return self.problem.code in (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
 
 
+class RetryReason(Enum):
+    """Why a pass starts over. A client sees the value if its request runs out of passes."""
+
+    WITHDRAWN = "the request was sent again"
+    WAIT_ENDED = "the queue changed"
+    PLAN_CHANGED = "the available seats changed"
+    POLICY_CHANGED = "the policy or its groups changed"
+    QUOTAS_CHANGED = "the quotas changed"
+    RECOUNTING = "the seats in use were being recounted"
+    PLACES_CHANGED = "the named users changed"
+    OFFERS_CHANGED = "the shared or lingering seats changed"
+    SEATS_FREED = "seats became free"
+    """The request ended its own lingering seats, so an earlier denial no longer applies."""
+
+
+@dataclass(frozen=True, slots=True)
 class Retry:
     """The result of a pass whose plans are out of date. The request is evaluated again."""
 
+    reason: RetryReason
 
-RETRY: Final = Retry()
 
 Setback = Denied | Retry
 """Why a step ends its pass. A step that lets the pass continue returns None."""
 
 
-class AcquireAttempt:
-    """The progress of an `AcquireRequest`: its deadlines and what it has obtained so far."""
+class Phase(Enum):
+    """What a request's passes are for. Only `SeatAcquirer.acquire_all` changes it."""
 
-    def __init__(
-        self, acquire_request: AcquireRequest, waiter: Waiter, grants: GrantManager, now: float
-    ) -> None:
-        self.began_s = now
-        self.acquire_request = acquire_request
-        self.waiter = waiter
-        search_s = grants.state.lease_s / 2 if acquire_request.is_failover else SEARCH_TIMEOUT_S
-        self.timeouts = WaitDeadlines(
-            now + acquire_request.wait_s,
-            now + max(acquire_request.wait_s, _GRACE_S),
-            now + max(acquire_request.wait_s, search_s),
-            resumes=acquire_request.wait_s >= SLICE_S,
-        )
-        self.has_waited = False
-        self._capped_product = ""
-        """The product whose cap has most recently blocked the request."""
-        self._capped_until_s = 0.0
-        self.withdrawal: asyncio.Event | None = None
-        """Created when a retry withdraws this attempt, and set when the attempt has ended."""
-        self.has_fresh_quotas = False
-        """Whether a commit, such as a rejected claim, has brought the quota counters up to date."""
-        self.has_recalled_claims = False
-        """Whether the request has already waited for a recall of cached claims."""
-        self.has_caught_up = False
-        """Whether the request has already waited for leveled checkouts on other servers."""
-        self.is_final_check = False
-        """Whether the request is about to be denied, and is only checking that the reason still
-        applies.
-        """
-        self.late_passes = 0
-        self.denial: Denied | None = None
-        """The final result, if the request was denied rather than withdrawn or canceled."""
-        self.exhausted_feature = ""
-        """The feature for which the request has waited, or searched the pool, in vain."""
+    ACQUIRING = "acquiring"
+    CONFIRMING_DENIAL = "confirming denial"
+    """A pass has found no room. The next ones check that this is still so, and ask every server
+    for seats to reuse, but do not wait for the same seats or quotas again.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class ReleaseHooks:
+    """The functions with which `PassResources` gives each kind of resource back."""
+
+    unpin_claims: Callable[[list[str]], None]
+    withdraw_offer: Callable[[str], None]
+    leave_shared_seats: Callable[[Iterable[AcquiredCheckout]], None]
+    abandon_step: Callable[[str], None]
+
+
+class PassResources:
+    """Everything that a request's current pass has obtained. It is empty between passes."""
+
+    def __init__(self, grants: GrantManager, hooks: ReleaseHooks) -> None:
         self.pinned_claim_ids: list[str] = []
         """The checkouts being granted or replaced. Their quota claims are kept until this pass
         ends.
@@ -160,21 +163,14 @@ class AcquireAttempt:
         """The checkouts for which a quota claim has been committed in this pass."""
         self.replaced_ids: dict[str, tuple[str, ...]] = {}
         """For each claim of this pass, the claims in whose place it was judged."""
-        self.ldap_generation = 0
-        """The `PolicyEvaluator.ldap_generation` at the start of this pass."""
         self.booked_ids: dict[str, str] = {}
         """The ids of the checkouts that got their seats from a booking, by feature."""
         self.offered_groups: set[str] = set()
         """The sharing groups for which this request is about to get a seat."""
         self.remote_shared_seats: dict[str, AcquiredCheckout] = {}
         """The seats that this request shares on other servers, by feature."""
-        self.tried_offers: set[SeatOffer] = set()
-        """The seat offers that were tried without success."""
-        self.recount_since_s: float | None = None
-        """When quota claims first failed because some servers had not yet counted their
-        checkouts.
-        """
         self._grants = grants
+        self._hooks = hooks
         self._incarnation = 0
         self._seats_set_aside: dict[str, int] = {}
 
@@ -200,7 +196,7 @@ class AcquireAttempt:
         self._seats_set_aside[old.feature] = self._seats_set_aside.get(old.feature, 0) + old.count
 
     def has_seats_for(self, request: SeatRequest) -> bool:
-        """Return whether this attempt holds enough unused seats to grant `request`.
+        """Return whether this pass holds enough unused seats to grant `request`.
 
         Seats do not count if this server has left service and reentered it since they were held.
         """
@@ -211,6 +207,99 @@ class AcquireAttempt:
         """Leave it to the caller to use or release the seats that are held for `request`."""
         if request.count:
             self._seats_set_aside[request.feature] -= request.count
+
+    def release(self, result: Granted | Denied | Retry | None) -> list[str]:
+        """End the pass, and give back whatever has not become part of a granted checkout.
+
+        `result` is None if the pass was interrupted. Return the IDs of the claims that are being
+        rolled back, which takes a commit.
+        """
+        hooks = self._hooks
+        self._release_set_aside_seats(starts_over=result is None or isinstance(result, Retry))
+        hooks.unpin_claims(self.pinned_claim_ids)
+        for group in self.offered_groups:
+            hooks.withdraw_offer(group)
+        rolled_back: list[str] = []
+        if not isinstance(result, Granted):
+            rolled_back.extend(self.claimed_ids)
+            hooks.leave_shared_seats(self.remote_shared_seats.values())
+            for id in self.booked_ids.values():
+                hooks.abandon_step(id)
+        self.pinned_claim_ids = []
+        self.claimed_ids = set()
+        self.replaced_ids = {}
+        self.booked_ids = {}
+        self.offered_groups = set()
+        self.remote_shared_seats = {}
+        return rolled_back
+
+    def _release_set_aside_seats(self, *, starts_over: bool) -> None:
+        """Make the seats that this pass still holds available to other requests.
+
+        If it `starts_over`, its next pass gets the first chance, so that it keeps its turn.
+        """
+        aside, self._seats_set_aside = self._seats_set_aside, {}
+        if self._incarnation != self._grants.incarnation:
+            return
+        for feature, count in aside.items():
+            if count:
+                queue = self._grants.queue(feature)
+                queue.set_aside -= count
+                if starts_over:
+                    asyncio.get_running_loop().call_soon(self._grants.serve_queue, queue)
+                else:
+                    self._grants.serve_queue(queue)
+
+
+class AcquireAttempt:
+    """The progress of an `AcquireRequest`: its deadlines, its phase and what it has tried."""
+
+    def __init__(
+        self,
+        acquire_request: AcquireRequest,
+        waiter: Waiter,
+        grants: GrantManager,
+        hooks: ReleaseHooks,
+        now: float,
+    ) -> None:
+        self.held = PassResources(grants, hooks)
+        self.began_s = now
+        self.acquire_request = acquire_request
+        self.waiter = waiter
+        search_s = grants.state.lease_s / 2 if acquire_request.is_failover else SEARCH_TIMEOUT_S
+        self.timeouts = WaitDeadlines(
+            now + acquire_request.wait_s,
+            now + max(acquire_request.wait_s, _GRACE_S),
+            now + max(acquire_request.wait_s, search_s),
+            resumes=acquire_request.wait_s >= SLICE_S,
+        )
+        self.has_waited = False
+        self._capped_product = ""
+        """The product whose cap has most recently blocked the request."""
+        self._capped_until_s = 0.0
+        self.withdrawal: asyncio.Event | None = None
+        """Created when a retry withdraws this attempt, and set when the attempt has ended."""
+        self.has_fresh_quotas = False
+        """Whether a commit, such as a rejected claim, has brought the quota counters up to date."""
+        self.has_recalled_claims = False
+        """Whether the request has already waited for a recall of cached claims."""
+        self.has_caught_up = False
+        """Whether the request has already waited for leveled checkouts on other servers."""
+        self.phase = Phase.ACQUIRING
+        self.late_passes = 0
+        self.denial: Denied | None = None
+        """The final result, if the request was denied rather than withdrawn or canceled."""
+        self.exhausted_feature = ""
+        """The feature for which the request has waited, or searched the pool, in vain."""
+        self.ldap_generation = 0
+        """The `PolicyEvaluator.ldap_generation` at the start of this pass."""
+        self.tried_offers: set[SeatOffer] = set()
+        """The seat offers that were tried without success."""
+        self.recount_since_s: float | None = None
+        """When quota claims first failed because some servers had not yet counted their
+        checkouts.
+        """
+        self._grants = grants
 
     def track_cap(self, product: str, is_at_cap: bool, now: float) -> None:
         """Record whether a product's cap is blocking the request."""
@@ -231,7 +320,7 @@ class AcquireAttempt:
         self, request: SeatRequest, details: TokenDetails | None, waited_s: float, at_cap: bool
     ) -> LedgerCheckout:
         """Grant `request` the seats that `set_aside` has held for it."""
-        self.hand_over_seats(request)
+        self.held.hand_over_seats(request)
         queue, id, client = (
             self._grants.queue(request.feature),
             request.id,
@@ -240,20 +329,3 @@ class AcquireAttempt:
         return self._grants.grant_set_aside_seats(
             queue, id, request.count, client, details, waited_s, at_cap
         )
-
-    def release_set_aside_seats(self, *, starts_over: bool) -> None:
-        """Make the seats that this attempt still holds available to other requests.
-
-        If it `starts_over`, its next pass gets the first chance, so that it keeps its turn.
-        """
-        aside, self._seats_set_aside = self._seats_set_aside, {}
-        if self._incarnation != self._grants.incarnation:
-            return
-        for feature, count in aside.items():
-            if count:
-                queue = self._grants.queue(feature)
-                queue.set_aside -= count
-                if starts_over:
-                    asyncio.get_running_loop().call_soon(self._grants.serve_queue, queue)
-                else:
-                    self._grants.serve_queue(queue)
