@@ -31,6 +31,7 @@ DENIAL_CODES = {
     "offline": {"not_licensed", "excluded", "limit_reached"},
     "reservation": {"limit_reached", "no_seats"},
     **{cause: {"no_seats"} for cause in ("seats", "terms", "cap", "booking", "queue")},
+    "reserved_cap": {"limit_reached", "no_seats"},
     "reuse": set(),
     "parent": {"not_licensed", "excluded"},
     "lease_time": {"limit_reached"},
@@ -737,7 +738,7 @@ def _check_reserved_cap(after, route, held):
     is_short = least and taken + least > sold.find_cap(after.codes, claim.price) >= taken
     possible = most and sum(each.claim.count for each in held) + most > cap
     return obstacle_if(
-        "reservation", claim.feature, is_only_way and takes_more and is_short, possible
+        "reserved_cap", claim.feature, is_only_way and takes_more and is_short, possible
     )
 
 

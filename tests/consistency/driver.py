@@ -23,6 +23,7 @@ from licraft.schema.problems import PREFER_REFERRAL, Problem
 from licraft.schema.release_own_seats import ReleaseRequest
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.testing import InProcessPool
+from licraft.testing.pool import NAMES
 
 LEASE_S = 6.0
 HEARTBEAT_S = 10
@@ -30,20 +31,13 @@ MAX_WAITING = 4
 TIMEOUT_S = 20
 
 
-class IncompletePool(InProcessPool):
-    """A pool that is formed without its last server."""
-
-    def start(self, name, **options):
-        is_forming = self.log.index == 0
-        return None if is_forming and name == self.names[-1] else super().start(name, **options)
-
-
 def make_pool(servers, seed, site=v.PARENT, has_unstarted_server=False):
     """Return a pool. A site's servers are named after it, and trust no vendor."""
     names = [f"{site}{number}" for number in range(servers)] if site else []
-    return (IncompletePool if has_unstarted_server else InProcessPool)(
+    return InProcessPool(
         names or servers,
         strangers=names,
+        unstarted=[NAMES[servers - 1]] if has_unstarted_server else [],
         seed=seed,
         key=wire.signing_key(v.VENDOR),
         secret=site.encode().hex().ljust(64, "0") if site else "5e" * 32,

@@ -138,7 +138,7 @@ TRACES = {
         granted(ask("r2", BOB, 1, "flow"), moved, 2),
     ),
     "a reservation within a cap goes to another user": (
-        "granted despite reservation",
+        "granted despite reserved_cap",
         install(UNITS, CAPPED),
         reserve_for_ann("flow"),
         granted(ask("r1", BOB, 3, "flow"), CAPPED, 6),

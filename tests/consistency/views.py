@@ -362,7 +362,7 @@ async def _read_policy_preview(reading):
     rules = [v.Rule("limit", each.feature, each=1) for each in reading.features]
     preview = await reading.server.preview_policy(PolicyRequest(wire.write_policy(99, rules)))
     check_wording("the policy preview", "\n".join(each.detail for each in preview.doubts))
-    is_down = any(each.state == "down" for each in reading.status.servers)
+    is_down = any(each.state in ("down", "new") for each in reading.status.servers)
     require(is_down or not preview.missing, "holders are missing in the policy preview", preview)
     if not is_down:
         reading.over_limit = {r: each.refused for r, each in zip(rules, preview.rules, strict=True)}
