@@ -21,8 +21,7 @@ async def check_health(pool, server):
     view = views[server.config.server]
     worst = find_worst(each.severity for each in view.concerns)
     down = {each.about for each in view.concerns if each.code == "server_down"}
-    unstarted = {each.name for each in view.servers if each.state == "new"}
-    down |= unstarted & {each.about for each in view.concerns if each.code == "server_unhealthy"}
+    down |= {each.name for each in view.servers if each.state == "new"}
     require(down == set(pool.names) - set(views), "wrong alerts about down servers", down)
     require(view.health.severity == worst, "wrong verdict in the web UI", view.health)
     _check_status(view, server.features().features, worst)

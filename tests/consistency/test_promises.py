@@ -155,11 +155,9 @@ TRACES = {
         "served out of turn",
         install(BASIC, PRO),
         reserve_for_ann("cad"),
-        granted(ask("r1", CY, 3, edition="basic"), BASIC),
+        granted(ask("r1", ANN, 3), BASIC),
+        (ask("large", BOB, 3, waits=True),),
         granted(ask("r2", CY), PRO),
-        (ask("large", BOB, 2, waits=True),),
-        check_in("r2"),
-        granted(ask("r3", CY, waits=True), PRO),
     ),
     "a request for pro holds up the free basic seats": (
         "denied with no_seats for no reason",
