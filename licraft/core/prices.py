@@ -108,6 +108,13 @@ class ProductClaim:
     """Whether it belongs to a server, and covers that server's checkouts of the same kind."""
     signer_cap: int = field(default=0, metadata=added_in_version(5))
     """If other signers sell the same price: the lower cap under which the claim was admitted."""
+    repriced_seats: int = field(default=0, metadata=added_in_version(6))
+    """If it enlarges a booking at another price: the booked seats, which move to this price too."""
+
+    @property
+    def capped_seats(self) -> int:
+        """The seats that count against the cap of its price."""
+        return self.seats + self.repriced_seats
 
     def is_like(self, product: Product) -> bool:
         """Return whether it is for the same seats, price and group as a checkout's `product`."""
@@ -121,12 +128,14 @@ class ProductDemand:
     claim: ProductClaim
     limits: tuple[tuple[str, int], ...] = ()
     reserved: tuple[tuple[str, int], ...] = ()
-    """The reservations within the cap, as in `TakeRight.reserved`."""
+    """The reservations within the cap, as in `ProposedClaim.reserved`."""
     cap: int | None = None
     other_terms: tuple[str, ...] = ()
-    """The product's other prices in the same units. All remaining seats count against `cap`."""
+    """The product's prices that other caps cover. All remaining seats count against `cap`."""
     owner: tuple[str, ...] = ()
     """The `LevelGroup.owner` of the group that it joins or starts."""
+    former_units: tuple[str, ...] = field(default=(), metadata=added_in_version(6))
+    """The features that no longer pay for the product, whose holders count against `cap` too."""
 
 
 def rank_payment(

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 from datetime import date
 from difflib import get_close_matches
 
+from licraft.core.licenses.editions import SERVER_OPTIONS
 from licraft.core.licenses.license import OVERDRAFT, REPLACES, LicenseCode
 from licraft.licensing.quoting import shown
 from licraft.offline.machine_id import find_weakness
@@ -25,7 +26,7 @@ SHARE_ATTRIBUTES = ("id", "user", "host", "display", "project", "app")
 _MIN_OFFLINE_S = 3600
 _WILDCARD_VERSIONS = ("*", "all", "any", "every", "latest", "none")
 _DURATION_OPTIONS = ("linger", "min_idle", "offline")
-_SERVER_OPTIONS = ("share", "share_limit", *_DURATION_OPTIONS, OVERDRAFT, REPLACES)
+_SERVER_OPTIONS = (*sorted(SERVER_OPTIONS), OVERDRAFT, REPLACES)
 _ID = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 
 

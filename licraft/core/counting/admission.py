@@ -1,10 +1,10 @@
 """The one rule for what may be held: does a claim fit, in place of the claim that it replaces?
 
 A *holding* is anything that uses up part of a license, such as a checkout, a lingering or offline
-seat, a booking, a job step or a lease. To get or change one, a server builds a `TakeRight` with the
-holding's claim and the limits that the license and the policy set for it. `find_shortage` compares
-it with the other claims. The state machine is the authority, and the wait queue, `licraft why` and
-denials compare the same quotas, so they cannot disagree with it.
+seat, a booking, a job step or a lease. A `ProposedClaim` has a holding's claim, and the limits that
+the policy and the license set for it (see `core.counting.supply`). `find_shortage` compares it with
+the other claims. The state machine is the authority, and the wait queue, `licraft why` and denials
+compare the same quotas, so they cannot disagree with it.
 
 `core.counting.hold_periods` applies the rule to later days, for holdings that have an end, and
 `core.counting.lease_admission` applies it to the leases of sites.
@@ -18,18 +18,19 @@ from enum import IntEnum, auto
 from itertools import accumulate
 from typing import NamedTuple
 
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.leveling import MAX_GROUP_MEMBERS, seats_left_in_table
 from licraft.core.licenses.license_terms import (
     SeatsByTerms,
     count_choosable_seats,
+    count_free_seats,
     drop_seats,
     free_seats_within_limits,
     parse_terms,
 )
-from licraft.core.log.commands import TakeRight
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductDemand
-from licraft.core.product_version import count_too_old_versions
+from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.pool_held_seats import (
     HoldPurpose,
@@ -90,7 +91,7 @@ def make_quota(kind: QuotaKind, key: str, limit: int, used: int, needed: int) ->
 
 def find_shortage(
     state: PoolState,
-    claim: TakeRight,
+    claim: ProposedClaim,
     other_claims: QuotaState | None = None,
     seats: FeatureSeats | None = None,
 ) -> Quota | None:
@@ -103,7 +104,7 @@ def find_shortage(
 
 def iter_quotas(
     state: PoolState,
-    claim: TakeRight,
+    claim: ProposedClaim,
     other_claims: QuotaState | None = None,
     seats: FeatureSeats | None = None,
 ) -> Iterator[Quota]:
@@ -129,14 +130,23 @@ def iter_quotas(
         proved = other_claims.count_proofs(claim.feature, claim.foreign)
         yield make_quota(QuotaKind.PROOFS, "", claim.proofs, proved, claim.count)
     if claim.terms is not None:
-        free = list_free_terms(state, other_claims, seats, claim)
-        headroom = count_choosable_seats(free, proved=claim.proofs is not None)
-        # The claim lists only the terms that have a free seat, so `limit` is their sum.
-        yield Quota(QuotaKind.TERMS, "", sum(count for _, count in free), 0, headroom, claim.count)
+        yield _terms_quota(state, other_claims, seats, claim)
+
+
+def _terms_quota(
+    state: PoolState, other_claims: QuotaState, seats: FeatureSeats, claim: ProposedClaim
+) -> Quota:
+    """Its `limit` is the free seats, and `used` the headroom that reserved versions take away."""
+    free = list_free_terms(state, other_claims, seats, claim)
+    headroom = count_choosable_seats(free, proved=claim.proofs is not None)
+    if claim.sold:
+        whole = _terms_quota(state, other_claims, seats, replace(claim, sold=()))
+        return whole._replace(used=whole.headroom - headroom, headroom=headroom)
+    return Quota(QuotaKind.TERMS, "", sum(count for _, count in free), 0, headroom, claim.count)
 
 
 def list_free_terms(
-    state: PoolState, other_claims: QuotaState, seats: FeatureSeats, claim: TakeRight
+    state: PoolState, other_claims: QuotaState, seats: FeatureSeats, claim: ProposedClaim
 ) -> list[tuple[str, int]]:
     """Return the free seats under each of the license terms that a claim may get."""
     proved = (
@@ -147,13 +157,19 @@ def list_free_terms(
     free = free_seats_within_limits(
         claim.terms or (), other_claims.terms.get(claim.feature, {}), proved
     )
-    if proved is None or len(seats.versions) < 2 or state.version < SINCE:
+    if (proved is None and not claim.sold) or len(seats.versions) < 2 or state.version < SINCE:
         return free
-    # A proof is good for its code's version, whose seats programs without a proof may be using.
+    # The seats of a code's version may be reserved, or used by programs that have no terms.
+    unused = None
+    if claim.sold:
+        held = other_claims.terms.get(claim.feature, {})
+        unused = count_free_seats(claim.sold, held, state.editions)
+    else:
+        claim = replace(claim, newer=(), newer_positions=())
     found, taken = [], 0
     for key, count in free:
-        shown = replace(claim, version=parse_terms(key).version, newer=(), newer_positions=())
-        quotas = _iter_version_quotas(other_claims, seats, shown, state.version)
+        shown = replace(claim, version=parse_terms(key).version)
+        quotas = _iter_version_quotas(other_claims, seats, shown, state.version, unused)
         headroom = min((each.headroom for each in quotas if each.limit), default=claim.count)
         usable = count if headroom >= claim.count else max(0, min(count, headroom - taken))
         taken += usable if headroom < claim.count else 0
@@ -173,7 +189,7 @@ def find_proved_version(state: PoolState, feature: str, terms: SeatsByTerms) -> 
 # The replaced claim
 
 
-def count_others(state: PoolState, claim: TakeRight) -> QuotaState:
+def count_others(state: PoolState, claim: ProposedClaim) -> QuotaState:
     """Return the counters that concern a claim, without the claims that it replaces."""
     if not claim.instead_of:
         return state.quotas
@@ -191,7 +207,7 @@ def count_others(state: PoolState, claim: TakeRight) -> QuotaState:
     return other_claims
 
 
-def _iter_overbooked_terms(state: PoolState, step: TakeRight) -> Iterator[SeatsByTerms]:
+def _iter_overbooked_terms(state: PoolState, step: ProposedClaim) -> Iterator[SeatsByTerms]:
     """Yield the idle seats of other bookings, if the license has shrunk below what is held.
 
     A job step may use them, as for the feature's total. Otherwise, bookings would block each other.
@@ -236,7 +252,7 @@ def count_booked_terms(state: PoolState, booked: PoolHeldSeats) -> int:
 
 
 def _iter_booking_quotas(
-    state: PoolState, seats: FeatureSeats, booked: PoolHeldSeats, step: TakeRight
+    state: PoolState, seats: FeatureSeats, booked: PoolHeldSeats, step: ProposedClaim
 ) -> Iterator[Quota]:
     id = step.instead_of
     if seats.excess_seats and (step.count or state.version < SINCE):
@@ -254,7 +270,7 @@ def _iter_booking_quotas(
 
 
 def _iter_product_quotas(
-    other_claims: QuotaState, claim: TakeRight, demand: ProductDemand
+    other_claims: QuotaState, claim: ProposedClaim, demand: ProductDemand
 ) -> Iterator[Quota]:
     new = demand.claim
     for key, limit in demand.limits:
@@ -263,11 +279,13 @@ def _iter_product_quotas(
         )
     if (cap := demand.cap) is not None:
         used = other_claims.count_capped_seats(claim.feature, demand)
-        yield make_quota(QuotaKind.CAP, f"{new.feature}/cap {new.terms}", cap, used, new.seats)
+        yield make_quota(
+            QuotaKind.CAP, f"{new.feature}/cap {new.terms}", cap, used, new.capped_seats
+        )
         if demand.reserved and new.keys:
             idle = other_claims.idle_reserved_seats(cap, max(0, cap - used), demand.reserved)
             used += sum(seats for key, seats in idle.items() if key not in new.keys)
-            yield make_quota(QuotaKind.RESERVED_CAP, new.keys[-1], cap, used, new.seats)
+            yield make_quota(QuotaKind.RESERVED_CAP, new.keys[-1], cap, used, new.capped_seats)
     if new.group in other_claims.groups:
         members = other_claims.list_members(new.group, claim.instead_of)
         key = f"{new.feature}/group {new.group}"
@@ -279,7 +297,7 @@ def _iter_product_quotas(
 
 
 def _reservation_quota(
-    other_claims: QuotaState, in_service: int, claim: TakeRight, state_version: int
+    other_claims: QuotaState, in_service: int, claim: ProposedClaim, state_version: int
 ) -> Quota:
     """A group can always use its own reservation, and competes for the unreserved seats."""
     unreserved, beyond, own_idle, key = in_service, 0, list[int](), ""
@@ -303,7 +321,11 @@ def _reservation_quota(
 
 
 def _iter_version_quotas(
-    other_claims: QuotaState, seats: FeatureSeats, claim: TakeRight, state_version: int
+    other_claims: QuotaState,
+    seats: FeatureSeats,
+    claim: ProposedClaim,
+    state_version: int,
+    free_terms: dict[str, int] | None = None,
 ) -> Iterator[Quota]:
     """Programs that need a version or later may hold only the seats for those versions.
 
@@ -321,6 +343,8 @@ def _iter_version_quotas(
         for place in range(count_too_old_versions(versions, claim.version or ""), 0, -1)
     ]
     yield from quotas
+    if free_terms:  # A program that needs only an edition can occupy a seat of any version.
+        quotas = [_limit_to_free_terms(each, versions, free_terms) for each in quotas]
     top = len(quotas)
     positions = claim.newer_positions or (top,) * len(claim.newer)
     for place in sorted({min(each, top) for each in positions}, reverse=True):
@@ -331,11 +355,20 @@ def _iter_version_quotas(
             )
 
 
+def _limit_to_free_terms(quota: Quota, versions: SeatsByVersion, free: dict[str, int]) -> Quota:
+    room = sum(
+        count
+        for key, count in free.items()
+        if count_too_old_versions(versions, parse_terms(key).version) >= int(quota.key)
+    )
+    return quota._replace(headroom=min(quota.headroom, room))
+
+
 def _version_reservation_quota(
     other_claims: QuotaState,
     quotas: list[Quota],
     reservations: list[tuple[str, int]],
-    claim: TakeRight,
+    claim: ProposedClaim,
     state_version: int,
 ) -> Quota:
     """The unused seats of other users' reservations must stay free in each of the `quotas`."""

@@ -19,7 +19,9 @@ from licraft.core.counting.admission import (
     make_quota,
 )
 from licraft.core.counting.lease_admission import make_lease_claim
-from licraft.core.licenses import named_places
+from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.counting.supply import derive_product_demand, derive_terms_demand, limit_to_terms
+from licraft.core.licenses import editions, named_places
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -30,15 +32,14 @@ from licraft.core.licenses.license import (
 from licraft.core.licenses.license_expiry import MAX_SCHEDULE_DATES, future_change_dates
 from licraft.core.licenses.license_terms import (
     SeatsByTerms,
-    TermsDemand,
     parse_terms,
     terms_of_code,
 )
 from licraft.core.licenses.licensed_prices import find_current_price, merge_price_codes
 from licraft.core.licenses.named_users import NamedUser, NamedUserList, PlaceRequest, user_key
-from licraft.core.log.commands import ChangeBooking, TakeRight
+from licraft.core.log.commands import ChangeBooking
 from licraft.core.pool.state import PoolState
-from licraft.core.prices import ProductClaim, ProductDemand
+from licraft.core.prices import ProductClaim
 from licraft.core.product_version import version_coverage_sort_key
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.pool_held_seats import (
@@ -221,8 +222,8 @@ class _Holding:
             for name in (user_key(each.client.user, self._state.version) for each in lasting)
         }
         users |= {n: u for n, u in today.users.items() if n not in users and not u.is_removed}
-        names = NamedUserList(named_places.count_places(classes), users=users, classes=classes)
-        named_places.redistribute_places(names)
+        names = NamedUserList(named_places.count_places(classes), users=users)
+        named_places.set_classes(names, classes, self._state.editions)
         return named_places.has_room(names, replace(request, provable=provable))
 
     # What the license allows
@@ -244,17 +245,18 @@ class _Holding:
     def _is_useful(self, code: LicenseCode) -> bool:
         """Return whether a code can take over any seats that are granted today."""
         terms = terms_of_code(code)
-        return terms in self._terms_today or any(map(terms.can_succeed, self._terms_today))
+        can_succeed = self._state.editions.can_succeed
+        return terms in self._terms_today or any(can_succeed(terms, t) for t in self._terms_today)
 
     def _build_claim(
         self, codes: list[LicenseCode], supply: _Supply, is_today: bool
-    ) -> TakeRight | Quota:
+    ) -> ProposedClaim | Quota:
         """Return the holding's claim under `codes`, or the price that it has not paid."""
         holding, own, demand = self._holding, self._claim, None
         limits = self._limits.policy if is_today else ()
         if (product := holding.product) is not None:
             prices = merge_price_codes(codes)
-            price = find_current_price(prices, holding.feature, product)
+            price = find_current_price(prices, holding.feature, product, self._state.editions)
             cost = price.price.units_for(product.seats) if price else None
             is_offline = holding.purpose is HoldPurpose.OFFLINE
             if price is None or (is_offline and (cost is None or cost > holding.count)):
@@ -263,22 +265,23 @@ class _Holding:
                 # As at checkout, other signers' prices have their own caps. Seats at an outdated
                 # price must not hide behind a copy of it that somebody else has signed.
                 prices = (*prices, *merge_price_codes(supply.licensed))
-            demand = ProductDemand(
-                ProductClaim(product.feature, product.seats, price.key),
-                _select_limits(limits, own.product.keys if own.product else ()),
-                cap=price.price.cap,
-                other_terms=tuple(each.key for each in prices if each.key != price.key),
+            claim = ProductClaim(product.feature, product.seats, price.key)
+            demand = replace(
+                derive_product_demand(self._state, claim, price, prices),
+                limits=_select_limits(limits, own.product.keys if own.product else ()),
             )
-        return TakeRight(
-            *("", self._id, holding.feature, holding.count, 0, own.keys),
+        return ProposedClaim(
+            holding.feature,
+            holding.count,
+            self._id,
+            keys=own.keys,
             limits=_select_limits(limits, own.keys if holding.count else ()),
-            reserved=(),
             version=own.version if holding.count else None,
             product=demand,
         )
 
     def _judge(
-        self, claim: TakeRight, other_claims: QuotaState, seats: FeatureSeats, supply: _Supply
+        self, claim: ProposedClaim, other_claims: QuotaState, seats: FeatureSeats, supply: _Supply
     ) -> Quota | None:
         """Apply the rule to the claim, and then to its seats under each of its license terms."""
         feature, provable = claim.feature, _count_by_terms(supply.provable or ())
@@ -286,18 +289,14 @@ class _Holding:
         foreign = self._list_foreign_seats(supply)
         claim = replace(claim, proofs=proofs if claim.count else None, foreign=foreign)
         shortage = find_shortage(self._state, claim, other_claims, seats)
-        # A code that somebody else has signed may have superseded the provable ones.
         licensed = tuple((dict(provable) | dict(_count_by_terms(supply.licensed))).items())
         for key, count in self._claim.terms:
-            offered = licensed if proofs is None else provable
-            demand = TermsDemand(self._list_successors(key, offered), licensed, provable, "")
-            terms = demand.limits(
-                other_claims.terms.get(feature, {}),
-                other_claims.count_proved_terms(feature, foreign),
-            )
-            part = TakeRight(
-                "", "", feature, count, 0, (), (), (), proofs=proofs, terms=terms, foreign=foreign
-            )
+            eligible = self._list_successors(key, licensed if proofs is None else provable)
+            demand = derive_terms_demand(eligible, licensed, provable, foreign)
+            if self._state.version < editions.SINCE:  # Superseded codes did not count in full.
+                demand = replace(demand, licensed=licensed)
+            part = ProposedClaim(feature, count, proofs=proofs)
+            part = limit_to_terms(self._state, part, demand, other_claims)
             shortage = shortage or find_shortage(self._state, part, other_claims, seats)
             counted = ((key, count),)
             other_claims.adjust_counters(
@@ -319,14 +318,16 @@ class _Holding:
         )
 
     def _list_successors(self, key: str, offered: SeatsByTerms) -> tuple[str, ...]:
-        """Return the terms that can take over seats. Options that are no longer sold can change."""
+        """Return the terms that can take over seats. Only an edition that is gone can change."""
         old = parse_terms(key)
-        is_sold = any(each.options == old.options for each in self._terms_today)
-        terms = (parse_terms(each) for each, _ in offered)
+        known = self._state.editions
+        closest = known.list_closest(old.options, (each.options for each in self._terms_today))
         return tuple(
             new.key
-            for new in terms
-            if new.can_succeed(old if is_sold else replace(old, options=new.options))
+            for new in (parse_terms(each) for each, _ in offered)
+            if any(
+                known.can_succeed(new, replace(old, options=o)) for o in closest or [new.options]
+            )
         )
 
     # What others hold. There may be 100,000 of them, so running totals are tried first.
@@ -359,7 +360,7 @@ class _Holding:
         feature = self._holding.feature
         return sum(k.count - k.idle_count for k in booked if k and k.feature == feature)
 
-    def _fits_beside_all(self, claim: TakeRight, seats: FeatureSeats, supply: _Supply) -> bool:
+    def _fits_beside_all(self, claim: ProposedClaim, seats: FeatureSeats, supply: _Supply) -> bool:
         product, stored = claim.product, self._state.pool_held.get(self._id)
         has_new_cap = (
             product and product.cap and product.claim.feature not in self._seats.capped_products

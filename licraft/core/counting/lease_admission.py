@@ -11,8 +11,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from licraft.core.counting.admission import iter_quotas
-from licraft.core.licenses.license_terms import TermsDemand, parse_terms, signed_terms_key
-from licraft.core.log.commands import TakeRight
+from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.counting.supply import derive_terms_demand, limit_to_terms
+from licraft.core.licenses.editions import Editions
+from licraft.core.licenses.license_terms import parse_terms, signed_terms_key
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import SeatsByVersion, version_coverage_sort_key
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -69,33 +71,27 @@ class LeaseRoom:
 
     def count(self, seat_class: SeatClass) -> int:
         """Return the most seats of a class that a claim can have."""
-        licensed, provable, foreign = Counter[str](), Counter[str](), Counter[str]()
+        valid, provable, foreign = [], [], []
         # Seats under codes that are gone are charged to the first terms that have room.
         for each in sorted(
             self._sold_classes, key=lambda each: each.seat_class.terms == seat_class.terms
         ):
             its = each.seat_class
-            licensed[its.terms] += each.count
+            valid.append((its.terms, each.count))
             if seat_class.is_bound and its.is_bound and its.signer == seat_class.signer:
-                provable[its.terms] += each.count
+                provable.append((its.terms, each.count))
             elif seat_class.is_bound and its.signer:
-                foreign[signed_terms_key(its.signer, its.terms)] += each.count
-        feature, other_claims, beside = (
-            seat_class.feature,
-            self._other_claims,
-            tuple(foreign.items()),
-        )
-        demand = TermsDemand(
-            (seat_class.terms,), tuple(licensed.items()), tuple(provable.items()), ""
-        )
-        proved = other_claims.count_proved_terms(feature, beside)
-        claim = TakeRight(
-            *("", "", feature, 1, 0, (), (), ()),
+                foreign.append((signed_terms_key(its.signer, its.terms), each.count))
+        feature = seat_class.feature
+        other_claims = self._other_claims
+        claim = ProposedClaim(
+            feature,
+            1,
             version=parse_terms(seat_class.terms).version,
-            proofs=provable.total() if seat_class.is_bound else None,
-            terms=demand.limits(other_claims.terms.get(feature, {}), proved),
-            foreign=beside,
+            proofs=sum(count for _, count in provable) if seat_class.is_bound else None,
         )
+        demand = derive_terms_demand([seat_class.terms], valid, provable, foreign)
+        claim = limit_to_terms(self._state, claim, demand, other_claims)
         seats = FeatureSeats(feature, versions=self._versions)
         rooms = (quota.headroom for quota in iter_quotas(self._state, claim, other_claims, seats))
         return max(
@@ -162,7 +158,7 @@ def move_to_sold_classes(
     )
     moved = Counter(held_seats)
     for old in most_demanding_first(gone):
-        for new in list_successors(old, sold_classes):
+        for new in list_successors(old, sold_classes, state.editions):
             count = lease_room.take(new, moved[old])
             moved.update({old: -count, new: count})
     return +moved
@@ -184,21 +180,27 @@ def most_demanding_first(classes: Iterable[SeatClass]) -> list[SeatClass]:
     return sorted(classes, key=lambda each: (_reach(each), each.is_bound, each.id), reverse=True)
 
 
-def list_successors(old: SeatClass, sold_classes: Sequence[ClassSeats]) -> list[SeatClass]:
+def list_successors(
+    old: SeatClass, sold_classes: Sequence[ClassSeats], editions: Editions
+) -> list[SeatClass]:
     """Return the classes that can take over seats, best first.
 
-    Their holders may need the options, the signer and the version, so each of these can change
+    Their holders may need the edition, the signer and the version, so each of these can change
     only if it is no longer sold.
     """
     terms = parse_terms(old.terms)
     found = [each.seat_class for each in sorted(sold_classes, key=lambda each: -each.count)]
-    found = [new for new in found if parse_terms(new.terms).options == terms.options] or found
+    closest = editions.list_closest(terms.options, (parse_terms(n.terms).options for n in found))
+    found = [new for new in found if parse_terms(new.terms).options in closest] or found
     if old.is_bound:
         found = [new for new in found if new.is_bound and new.signer == old.signer] or found
     found = [new for new in found if _reach(new) >= _reach(old)] or found
-    return sorted(
-        found, key=lambda new: (new.is_bound != old.is_bound, new.terms != old.terms, _reach(new))
-    )
+
+    def rank(new: SeatClass) -> tuple[object, ...]:
+        has_other_options = parse_terms(new.terms).options != terms.options
+        return has_other_options, new.is_bound != old.is_bound, new.terms != old.terms, _reach(new)
+
+    return sorted(found, key=rank)
 
 
 def count_rotated_proofs(

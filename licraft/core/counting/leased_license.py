@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import date
 
+from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -75,7 +76,7 @@ def count_code_seats(
     superseded = (n for n, status in enumerate(statuses) if status is CodeStatus.SUPERSEDED)
     for id, n in {ids[n]: n for n in superseded if ids[n] in lease.proofs}.items():
         bound = ((terms_of_code(codes[m]).key, counts[m]) for m in valid if codes[m].pool_key)
-        covering = count_covering_seats(terms_of_code(codes[n]).key, bound)
+        covering = count_covering_seats(terms_of_code(codes[n]).key, bound, state.editions)
         counts[n] = max(0, min(lease.proofs[id], covering) - lease.seats.get(id, 0))
     return counts
 
@@ -84,10 +85,10 @@ def _find_valid(statuses: Sequence[CodeStatus]) -> list[int]:
     return [n for n, status in enumerate(statuses) if status is CodeStatus.VALID]
 
 
-def count_covering_seats(terms: str, bound: Iterable[tuple[str, int]]) -> int:
+def count_covering_seats(terms: str, bound: Iterable[tuple[str, int]], editions: Editions) -> int:
     """Return how many `bound` seats, listed by their terms, stand for a superseded code's."""
     old = parse_terms(terms)
-    fitting = [(key, count) for key, count in bound if parse_terms(key).can_succeed(old)]
+    fitting = [(key, count) for key, count in bound if editions.can_succeed(parse_terms(key), old)]
     return sum(count for _, count in [each for each in fitting if each[0] == terms] or fitting)
 
 

@@ -5,8 +5,8 @@ last day and vendor limits. Codes with equal terms are interchangeable, so seats
 terms, under the string `SeatTerms.key`. The counters are part of `core.seats.quota.QuotaState`.
 
 A checkout keeps its terms when the license changes. If no valid code has those terms anymore, its
-seats are charged to codes with the same options. Renewing a code, or switching between license
-files, therefore never frees seats that are still in use.
+seats are charged to codes of the same edition (see `core.licenses.editions`). Renewing a code, or
+switching between license files, therefore never frees seats that are still in use.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from itertools import product
 
+from licraft.core.licenses.editions import Edition, Editions
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.product_version import version_coverage_sort_key
 
@@ -53,17 +54,12 @@ class SeatTerms:
         limits = f"{self.max_ttl} {self.no_write_off:d} {self.grace_days}"
         return f"{self.options} {limits} {self.expires} {self.version}"
 
-    def can_succeed(self, old: SeatTerms) -> bool:
-        """Return whether an application that started under `old` can go on under these terms."""
-        is_as_new = version_coverage_sort_key(self.version) >= version_coverage_sort_key(
-            old.version
-        )
-        return self.options == old.options and is_as_new
-
     def includes(self, other: SeatTerms) -> bool:
         """Return whether these terms allow everything that `other` allows."""
-        mine, theirs = ((t.max_ttl, t.no_write_off, t.grace_days) for t in (self, other))
-        return self.can_succeed(other) and self.expires >= other.expires and mine == theirs
+        both = self, other
+        mine, theirs = ((t.options, t.max_ttl, t.no_write_off, t.grace_days) for t in both)
+        own_version, other_version = (version_coverage_sort_key(t.version) for t in both)
+        return mine == theirs and own_version >= other_version and self.expires >= other.expires
 
 
 def terms_of_code(code: LicenseCode) -> SeatTerms:
@@ -91,11 +87,14 @@ def parse_terms(key: str) -> SeatTerms:
         return SeatTerms(key, 0, False, -1, _NEVER, "")
 
 
-def count_free_seats(licensed: SeatsByTerms, held: Mapping[str, int]) -> dict[str, int]:
+def count_free_seats(
+    licensed: SeatsByTerms, held: Mapping[str, int], editions: Editions
+) -> dict[str, int]:
     """Return how many seats are free under each of the `licensed` terms.
 
     Seats that are `held` beyond the licensed number, or under terms that are no longer licensed,
-    are charged to other terms with the same options: first to those that cover their version.
+    are charged to other terms of the same edition: first to those that cover their version. If
+    their edition has no room, they still count toward each of its options.
     """
     sold = dict(licensed)
     free = {key: max(0, seats - held.get(key, 0)) for key, seats in licensed}
@@ -105,14 +104,55 @@ def count_free_seats(licensed: SeatsByTerms, held: Mapping[str, int]) -> dict[st
         key=lambda each: version_coverage_sort_key(each[0].version),
         reverse=True,
     )
+    unplaced = 0
     for terms, count in newest_first:
-        alike = [key for key in free if parse_terms(key).options == terms.options]
-        covering = [key for key in alike if parse_terms(key).can_succeed(terms)]
-        for key in (*covering, *reversed(alike)):
-            charged = min(count, free[key])
-            free[key] -= charged
-            count -= charged
+        alike = [key for key in free if editions.are_same(parse_terms(key).options, terms.options)]
+        covering = [key for key in alike if editions.can_succeed(parse_terms(key), terms)]
+        covering.sort(key=lambda key: parse_terms(key).options != terms.options)
+        unplaced += _charge_seats(free, (*covering, *reversed(alike)), count)
+    if unplaced:
+        for keys, room in _list_option_rooms(sold, held, editions):
+            _charge_seats(free, keys, max(0, sum(free[key] for key in keys) - room))
     return free
+
+
+def count_excess_seats(sold: Mapping[str, int], held: Mapping[str, int], editions: Editions) -> int:
+    """Return by how many seats the `held` ones exceed the editions or an option that are `sold`."""
+    left = Counter[Edition]()
+    for key, count in sold.items():
+        left[editions.of(parse_terms(key).options)] += count
+    for key, count in held.items():
+        if (edition := editions.of(parse_terms(key).options)) in left:
+            left[edition] -= count
+    return max([(-left).total(), *(-room for _, room in _list_option_rooms(sold, held, editions))])
+
+
+def _charge_seats(free: dict[str, int], keys: Sequence[str], count: int) -> int:
+    """Take `count` seats off the `free` ones under `keys`, and return how many found no room."""
+    for key in keys:
+        charged = min(count, free[key])
+        free[key] -= charged
+        count -= charged
+    return count
+
+
+def _list_option_rooms(
+    sold: Mapping[str, int], held: Mapping[str, int], editions: Editions
+) -> list[tuple[list[str], int]]:
+    """Return the terms that have each application option, and its seats that are not held.
+
+    The rarest option comes first. One that all terms have is left to the feature's total.
+    """
+    keys: dict[str, list[str]] = {}
+    room = Counter[str]()
+    for key, count in sold.items():
+        for option in editions.of(parse_terms(key).options):
+            keys.setdefault(option, []).append(key)
+            room[option] += count
+    for key, count in held.items():
+        room.subtract(dict.fromkeys(editions.of(parse_terms(key).options), count))
+    found = [(its, room[option]) for option, its in keys.items() if len(its) < len(sold)]
+    return sorted(found, key=lambda each: len(each[0]))
 
 
 def choose_terms(free: Sequence[tuple[str, int]], count: int, *, proved: bool) -> SeatsByTerms:
@@ -147,7 +187,7 @@ def count_choosable_seats(free: Sequence[tuple[str, int]], *, proved: bool) -> i
     )
 
 
-def remove_seats(seats: SeatsByTerms, taken: SeatsByTerms) -> SeatsByTerms:
+def remove_seats(seats: SeatsByTerms, taken: SeatsByTerms, editions: Editions) -> SeatsByTerms:
     """Return the `seats` without as many as `taken` has, removing the most similar ones first."""
     left, missing = Counter[str](), dict(taken)
     for key, count in seats:
@@ -155,7 +195,11 @@ def remove_seats(seats: SeatsByTerms, taken: SeatsByTerms) -> SeatsByTerms:
 
     def difference(pair: tuple[str, str]) -> tuple[bool, ...]:
         new, old = map(parse_terms, pair)
-        return new != old, new.options != old.options, new.version != old.version
+        return (
+            new != old,
+            not editions.are_same(new.options, old.options),
+            new.version != old.version,
+        )
 
     for new, old in sorted(product(missing, reversed(left)), key=difference):
         count = min(missing[new], left[old])
@@ -201,20 +245,22 @@ class TermsDemand:
     eligible: tuple[str, ...]
     licensed: SeatsByTerms
     provable: SeatsByTerms
-    name: str
+    name: str = ""
     """A short name that is equal for equal demands, under which they wait in the queue."""
     signer: str = ""
     """The fingerprint of the vendor key whose codes will prove the seats, if that is certain."""
     foreign: SeatsByTerms = ()
     """The seats that other keys have sold in addition, by `signed_terms_key`."""
 
-    def limits(self, held: Mapping[str, int], proved: Mapping[str, int]) -> TermsLimits:
+    def limits(
+        self, held: Mapping[str, int], proved: Mapping[str, int], editions: Editions
+    ) -> TermsLimits:
         """Return the eligible terms that have a free seat, and the limits of their counters.
 
         `held` and `proved` give the seats in use under each terms, in total and with a proof.
         """
-        free = count_free_seats(self.licensed, held)
-        free_proved = count_free_seats(self.provable, proved)
+        free = count_free_seats(self.licensed, held, editions)
+        free_proved = count_free_seats(self.provable, proved, editions)
         found = (
             (key, held.get(key, 0) + free.get(key, 0), proved.get(key, 0) + free_proved.get(key, 0))
             for key in self.eligible

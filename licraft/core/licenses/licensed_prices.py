@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import date
 from math import inf
 
+from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.prices import Price, Product
 from licraft.core.product_version import covers_version, version_coverage_sort_key
@@ -62,12 +63,12 @@ def merge_price_codes(codes: Iterable[LicenseCode]) -> tuple[LicensedPrice, ...]
 
 
 def find_current_price(
-    prices: Iterable[LicensedPrice], feature: str, product: Product
+    prices: Iterable[LicensedPrice], feature: str, product: Product, editions: Editions
 ) -> LicensedPrice | None:
     """Return the price that a holder has paid with `feature`, or else the one that succeeds it.
 
-    A holder does not record its options, so the successor is the cheapest price that fits. That
-    way, a change of prices upgrades nobody to a better edition.
+    The successor is the cheapest price of the closest edition, so that a change of prices neither
+    upgrades nor downgrades anybody.
     """
     fitting = []
     for each in prices:
@@ -80,4 +81,5 @@ def find_current_price(
         units = each.price.units_for(product.seats)
         return inf if units is None else units
 
-    return min(fitting, key=cost, default=None)
+    closest = editions.list_closest(product.terms, (each.key for each in fitting))
+    return min(fitting, key=lambda each: (each.key not in closest, cost(each)), default=None)

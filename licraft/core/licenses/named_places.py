@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 
+from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_terms import terms_of_code
 from licraft.core.licenses.named_users import (
@@ -102,6 +103,16 @@ def take_places(names: NamedUserList, request: PlaceRequest) -> None:
     names.users[request.user] = replace(user, used=used, classes=after)
 
 
+def set_classes(names: NamedUserList, classes: tuple[PlaceClass, ...], editions: Editions) -> None:
+    """Give a list the classes of a license. Users keep their editions as far as it allows."""
+    sold = dict.fromkeys(each.options for each in classes)
+    used = {place.options for user in names.users.values() for place in user.used}
+    closest = {old: editions.list_closest(old, sold) for old in sorted(used.difference(sold))}
+    names.classes = classes
+    names.successors = {old: tuple(new) for old, new in closest.items() if new}
+    redistribute_places(names)
+
+
 def redistribute_places(names: NamedUserList) -> None:
     """Give all users the places that they have used, as far as the license now allows.
 
@@ -139,14 +150,16 @@ def _reenter(
     names: NamedUserList, held: tuple[int, ...], place: Place, *, must_fit: bool
 ) -> tuple[int, ...]:
     """Count a user in the class of a used place, or an older version's. Return the classes."""
-    alike, best = _list_versions(names.classes, place.options), _find_class(names.classes, place)
-    if place.is_proved or any(each in held for each in alike):
+    current = names.list_current_options(place.options)
+    if place.is_proved or any(names.classes[each].options in current for each in held):
         return held
-    for each in reversed(alike):
-        if (best is None or each <= best) and (not must_fit or _can_enter(names, each, ())):
-            _count_user(names, held, -1)
-            _count_user(names, (*held, each), 1)
-            return (*held, each)
+    for options in current:
+        best = _find_class(names.classes, Place(options, place.version))
+        for each in reversed(_list_versions(names.classes, options)):
+            if (best is None or each <= best) and (not must_fit or _can_enter(names, each, ())):
+                _count_user(names, held, -1)
+                _count_user(names, (*held, each), 1)
+                return (*held, each)
     return held
 
 
@@ -173,14 +186,18 @@ def _can_enter(names: NamedUserList, wanted: int, held: tuple[int, ...]) -> bool
 
 def _has_proved_room(names: NamedUserList, request: PlaceRequest, place: Place) -> bool:
     """Return whether the trusted signer's own codes have room beside the others with a proof."""
-    own = NamedUserList(classes=request.provable)
+    own = NamedUserList(classes=request.provable, successors=names.successors)
     for name, user in names.users.items():
         if name == request.user:
             if any(old.covers(place) for old in user.used):
                 break  # If the codes have shrunk, only those earlier on the list come first.
         elif not user.is_suspended:
             rivals = [
-                old.unproved for old in user.used if old.is_proved and old.competes_with(place)
+                old.unproved
+                for old in user.used
+                if old.is_proved
+                and old.shares_signer_with(place)
+                and place.options in names.list_current_options(old.options)
             ]
             if rivals:
                 _reenter(own, (), max(rivals, key=lambda old: reach(old.version)), must_fit=True)

@@ -53,10 +53,9 @@ class Place:
         """Return this place with a proof under the codes of `signers`."""
         return Place(self.options, self.version, is_proved=True, signers=signers)
 
-    def competes_with(self, other: Place) -> bool:
-        """Return whether two places with a proof may be under the same codes."""
-        is_foreign = self.signers and other.signers and set(self.signers).isdisjoint(other.signers)
-        return self.options == other.options and not is_foreign
+    def shares_signer_with(self, other: Place) -> bool:
+        """Return whether two places with a proof may be under the same signer's codes."""
+        return not (self.signers and other.signers and set(self.signers).isdisjoint(other.signers))
 
     def covers(self, other: Place) -> bool:
         """Return whether a user who has this place needs nothing more for `other`."""
@@ -137,6 +136,14 @@ class NamedUserList:
     """The number of users in each of the `classes`, by position."""
     second_places: int = field(default=0, metadata=added_in_version(5))
     """The places that users have in addition to their first."""
+    successors: dict[str, tuple[str, ...]] = field(
+        default_factory=dict, metadata=added_in_version(6)
+    )
+    """For options that users have used and no class has: the options that stand in for them."""
+
+    def list_current_options(self, options: str) -> tuple[str, ...]:
+        """Return the options of the classes in which a place with `options` may be counted."""
+        return options, *self.successors.get(options, ())
 
     @property
     def taken(self) -> int:

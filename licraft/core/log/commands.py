@@ -687,9 +687,7 @@ class OfferSeats(Command):
 class TakeRight(Command):
     """Count a checkout against pool-wide seat limits and reservations (a quota claim).
 
-    `limits` and `reserved` are pairs of a quota key and its seats. `reserved` ends with 0 seats for
-    those without a reservation, and `newer` has the reservations on seats of a version that is new
-    enough. `core.counting.admission` decides whether the checkout fits.
+    `ProposedClaim` describes the fields, and `core.counting.admission` decides whether it fits.
 
     The class cannot be renamed, because the Raft log stores its name. Treat it as immutable: it is
     not frozen only because that would slow down every limited checkout.
@@ -709,13 +707,9 @@ class TakeRight(Command):
     version: str | None = None
     newer: tuple[tuple[str, int], ...] = ()
     instead_of: str = ""
-    """The ID of a checkout that ends when this one is granted, or of a step's booked seats."""
     proofs: int | None = field(default=None, metadata=added_in_version(3))
-    """If the checkout needs a license proof: how many seats of the feature may have one."""
     terms: TermsLimits | None = field(default=None, metadata=added_in_version(4))
-    """If the seats are counted under license terms: the terms from which the rule chooses."""
     sequence: int = field(default=0, metadata=added_in_version(4))
-    """The sequence number of the license file from which `terms` and caps were computed."""
     changes_terms: bool = field(default=False, metadata=added_in_version(4))
     """Whether the chosen terms replace those that the checkout already has."""
     product: ProductDemand | None = field(default=None, metadata=added_in_version(4))
@@ -723,9 +717,8 @@ class TakeRight(Command):
     also_instead_of: tuple[str, ...] = field(default=(), metadata=added_in_version(5))
     signer: str = field(default="", metadata=added_in_version(5))
     foreign: SeatsByTerms = field(default=(), metadata=added_in_version(5))
-    """See `TermsDemand` for this and `signer`."""
     newer_positions: tuple[int, ...] = field(default=(), metadata=added_in_version(5))
-    """For each of `newer`: how many licensed versions are too old. By default, as for `version`."""
+    sold: SeatsByTerms = field(default=(), metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,8 +10,10 @@ its connection to the parent, but no lease. `core.backup_parts` splits a large b
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
+from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.named_users import NamedUserList
 from licraft.core.pool.ldap_groups import LdapState
 from licraft.core.pool.state import PoolState, ServerState
@@ -91,6 +93,7 @@ def extract_backup(state: PoolState) -> PoolState:
         site_membership=SiteMembership(usage_since_s=state.site_membership.usage_since_s),
         site_gaps=state.site_gaps,
         quotas=quotas,
+        editions=state.editions.select(_iter_edition_references(state, quotas)),
         pool_held=holding,
         bookings={
             job: Booking(
@@ -105,6 +108,14 @@ def extract_backup(state: PoolState) -> PoolState:
             for job, b in state.bookings.items()
         },
     )
+
+
+def _iter_edition_references(state: PoolState, quotas: QuotaState) -> Iterator[str]:
+    """Yield the options and prices under which a backup's seats and places are held."""
+    yield from (parse_terms(key).options for held in quotas.terms.values() for key in held)
+    yield from (each.product.terms for each in state.pool_held.values() if each.product)
+    for names in state.named_users.values():
+        yield from (place.options for user in names.users.values() for place in user.used)
 
 
 def _copy_without_job_step_seats(holding: PoolHeldSeats, state_version: int) -> PoolHeldSeats:

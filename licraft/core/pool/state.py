@@ -12,6 +12,7 @@ from datetime import date
 from enum import StrEnum
 
 from licraft.core.command_outcomes import CommandOutcome
+from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import NO_LICENSE, LicenseFile
 from licraft.core.licenses.named_users import NamedUserList
 from licraft.core.licenses.past_licenses import PastLicenses
@@ -322,6 +323,7 @@ class PoolState:
     site_gaps: tuple[SiteGap, ...] = field(default=(), metadata=added_in_version(5))
     """The gaps that usage statements declare for replaced, written-off and removed sites."""
     ldap_login: LdapLogin = field(default=LdapLogin(), metadata=added_in_version(5))
+    editions: Editions = field(default_factory=Editions, metadata=added_in_version(6))
     past_licenses: PastLicenses = field(default_factory=PastLicenses, metadata=added_in_version(6))
     grace_s: float = field(default=UPGRADED_POOL_GRACE_S, metadata=added_in_version(6))
     """How long `licraft exec` keeps a command suspended without seats, by default."""

@@ -20,6 +20,7 @@ from licraft.core.command_outcomes import (
 )
 from licraft.core.counting import admission
 from licraft.core.counting.hold_periods import judge_booking_change
+from licraft.core.licenses import editions
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.license_terms import drop_seats
 from licraft.core.log.commands import (
@@ -35,7 +36,12 @@ from licraft.core.log.events import AllocationsChanged, CheckoutMoved, Event, Qu
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.prices import requested_feature
 from licraft.core.rules.checkout_moves import MAX_MOVE_HISTORY, record_checkout_move
-from licraft.core.rules.job_steps import claim_for_step, record_activity, release_step
+from licraft.core.rules.job_steps import (
+    claim_for_step,
+    record_activity,
+    release_step,
+    reprice_booking,
+)
 from licraft.core.rules.pool_held_seats import (
     free_held_seats,
     hold_checkout_seats,
@@ -351,6 +357,8 @@ def _move_checkouts_to_booking(
         holding = PoolHeldSeats(HoldPurpose.BOOKING, feature, count, client, until_s, until_s, job)
         holding.product, holding.origin = command.products.get(id), booking.origin
         entry = booked_seats_id(job, holding.requested_feature)
+        if holding.product and entry in state.pool_held and state.version >= editions.SINCE:
+            reprice_booking(state, entry, id, holding.product.terms)
         hold_checkout_seats(
             state, state.table.features[feature], server, id, holding, entry, events
         )

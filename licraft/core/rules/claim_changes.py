@@ -12,8 +12,8 @@ from licraft.core.command_outcomes import (
     refused_outcome,
 )
 from licraft.core.counting.admission import Quota, find_shortage
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.log.claim_commands import RekeyClaim, RenameClaim
-from licraft.core.log.commands import TakeRight
 from licraft.core.log.events import Event, GroupChanged, QuotasChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.quota import is_recounting
@@ -61,12 +61,10 @@ def rekey_claim(state: PoolState, command: RekeyClaim, events: list[Event]) -> C
 
 def find_full_limit(state: PoolState, command: RekeyClaim) -> Quota | None:
     """Return a limit that does not count a shared seat yet, and has no room for it."""
-    id, existing = command.id, state.quotas.claims.get(command.id)
+    existing = state.quotas.claims.get(command.id)
     limits = tuple(
         each for each in command.limits if existing is None or each[0] not in existing.keys
     )
     if not limits or command.feature not in state.table.features:
         return None
-    return find_shortage(
-        state, TakeRight("", id, command.feature, command.count, command.policy, (), limits, ())
-    )
+    return find_shortage(state, ProposedClaim(command.feature, command.count, limits=limits))

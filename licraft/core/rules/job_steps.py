@@ -10,9 +10,11 @@ from dataclasses import replace
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome
 from licraft.core.counting import admission
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.license_terms import SeatsByTerms, choose_terms, remove_seats, take_seats
 from licraft.core.log.commands import TakeRight
 from licraft.core.pool.state import PoolState
+from licraft.core.prices import ProductClaim
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.rules.quota import judge_claim
 from licraft.core.seats.pool_held_seats import (
@@ -26,8 +28,9 @@ from licraft.core.seats.quota import QuotaClaim
 _NO_CLAIM = QuotaClaim((), "", 0)
 
 
-def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> CommandOutcome:
+def claim_for_step(state: PoolState, command: TakeRight, step: JobStepSeats) -> CommandOutcome:
     """Add the claim of a new step, if it fits in place of its booking's idle seats."""
+    claim = ProposedClaim.of(command)
     quotas, part = state.quotas, claim.instead_of
     if claim.id in quotas.claims or (claim.product and claim.product.claim.group):
         return NO_EFFECT
@@ -39,7 +42,7 @@ def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> Co
     terms = choose_terms(free, claim.count, proved=is_proved)
     if terms and booked.terms:
         step.has_booked_terms = True
-        _set_terms(state, part, remove_seats(booked.terms, terms))
+        _set_terms(state, part, remove_seats(booked.terms, terms, state.editions))
     version, demand = claim.version, claim.product
     if is_proved and terms:
         version = admission.find_proved_version(state, claim.feature, terms)
@@ -59,6 +62,24 @@ def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> Co
     if own.is_for_license:
         quotas.add_claim(claim.id, own)
     return DONE
+
+
+def reprice_booking(state: PoolState, part: str, added: str, terms: str) -> None:
+    """Move booked seats to the price `terms`, at which the claim `added` was admitted for all."""
+    booked = state.pool_held[part]
+    if booked.product is None or booked.product.terms == terms:
+        return
+    new = state.quotas.claims.get(added, _NO_CLAIM).product
+    if new is not None and new.repriced_seats:
+        # Running steps keep their price, whose cap the booking no longer covers.
+        for id, step in booked.lent.items():
+            if (product := step.product) is not None:
+                own = ProductClaim(product.feature, product.seats, product.terms)
+                claim = QuotaClaim((step.server,), booked.feature, step.count, product=own)
+                state.quotas.add_claim(id, claim)
+    booked.product = booked.product._replace(terms=terms)
+    for id in (part, added):
+        state.quotas.set_price(id, terms)
 
 
 def record_activity(state: PoolState, booking: Booking) -> None:

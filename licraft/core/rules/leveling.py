@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from licraft.core.counting import admission
 from licraft.core.leveling import LevelGroup, price_members
+from licraft.core.licenses import editions
 from licraft.core.licenses.license_terms import SeatsByTerms, drop_seats
 from licraft.core.log.commands import TakeRight
 from licraft.core.log.events import AllocationsChanged, Event, GroupChanged, QuotasChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.rules import seat_borrowing
-from licraft.core.seats.quota import QuotaClaim
+from licraft.core.seats.quota import Lot, QuotaClaim, slice_lots
 
 
 def find_join_cost(state: PoolState, command: TakeRight, demand: ProductDemand) -> int | None:
@@ -102,7 +104,10 @@ def _settle_group(
     missing = charge - sum(claim.count for claim in claims.values())
     if missing > 0:
         successor = max(members, key=lambda id: (prices[id], -claims[id].count))
-        claims[successor] = _inherit_seats(claims[successor], ended, missing)
+        heir = _inherit_seats(claims[successor], ended, missing)
+        if state.version >= editions.SINCE:
+            heir = replace(heir, inherited=_inherit_lots(heir, ended, missing))
+        claims[successor] = heir
     for id in reversed(members):
         if missing < 0 and (count := claims[id].count):
             claims[id] = claims[id].shrunk_to(max(0, count + missing))
@@ -131,10 +136,7 @@ def _trim_added_up_products(
         allowed[product] -= count
         if count < claim.count:
             claims[id] = claim.shrunk_to(count)
-            terms, proved = (drop_seats(each, count) for each in (claim.terms, claim.proved_terms))
-            trimmed.append(
-                replace(claim, count=claim.count - count, terms=terms, proved_terms=proved)
-            )
+            trimmed.append(claim.without_first(count))
     return trimmed
 
 
@@ -155,6 +157,16 @@ def _inherit_seats(successor: QuotaClaim, ended: list[QuotaClaim], count: int) -
         terms=add(successor.terms, (claim.terms for claim in ended)),
         proved_terms=add(successor.proved_terms, (claim.proved_terms for claim in ended)),
     )
+
+
+def _inherit_lots(heir: QuotaClaim, ended: list[QuotaClaim], count: int) -> tuple[Lot, ...]:
+    """Return all that `heir` has inherited once it has the last `count` seats of `ended`."""
+    offered = sum(claim.count for claim in ended)
+    lots = slice_lots((lot for claim in ended for lot in claim.lots), offered - count, offered)
+    total = Counter[str | None]()
+    for lot in heir.inherited + lots:
+        total[lot.version] += lot.count
+    return tuple(Lot(seats, version) for version, seats in total.items())
 
 
 def _free_units(

@@ -30,6 +30,7 @@ from licraft.core.counting.site_write_offs import (
     count_withheld_after_write_offs,
     remember_protected_prices,
 )
+from licraft.core.licenses import editions
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -38,6 +39,7 @@ from licraft.core.licenses.license import (
     unpack_license,
 )
 from licraft.core.licenses.license_terms import terms_of_code
+from licraft.core.licenses.licensed_prices import merge_price_codes
 from licraft.core.log.commands import InstallLicense, LicenseConflict
 from licraft.core.log.events import AllocationsChanged, Event, LicenseChanged
 from licraft.core.pool.state import PoolState
@@ -121,6 +123,8 @@ def sync_seats_with_license(
     If only the counts of the features `resized` have changed, the others are skipped. A site's
     counts change all day, and its license may have 5,000 features.
     """
+    if state.version >= editions.SINCE and resized is None:
+        _record_editions(state)
     part = state if resized is None else _select_features(state, resized)
     granted = compute_entitlements(
         part.license,
@@ -156,6 +160,15 @@ def sync_seats_with_license(
     if state.version >= 4 and resized is None:
         named_users.sync_lists_with_license(state)
     events.append(LicenseChanged(state.license.sequence, resized))
+
+
+def _record_editions(state: PoolState) -> None:
+    current = {}
+    for code in state.license.codes:
+        edition = editions.edition_of(code.program_options)
+        current[terms_of_code(code).options] = edition
+        current |= {price.key: edition for price in merge_price_codes([code])}
+    state.editions = state.editions.with_current(current)
 
 
 def _distribute_changed_seats(

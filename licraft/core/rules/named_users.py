@@ -172,8 +172,8 @@ def sync_lists_with_license(state: PoolState) -> None:
         if reassign_s > names.reassign_s and state.version >= TakePlaces.SINCE:
             _extend_waiting_times(names, reassign_s)
         names.reassign_s = reassign_s
-        names.classes = classes if state.version >= TakePlaces.SINCE else ()
-        named_places.redistribute_places(names)
+        has_classes = state.version >= TakePlaces.SINCE
+        named_places.set_classes(names, classes if has_classes else (), state.editions)
         if not (names.limit or names.users):
             del lists[feature]
 

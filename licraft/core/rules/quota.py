@@ -24,6 +24,7 @@ from licraft.core.counting.admission import (
     find_shortage,
     list_free_terms,
 )
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.license_terms import SeatsByTerms, choose_terms, free_seats_within_limits
 from licraft.core.log.commands import EndRights, NoteRights, TakeRight
 from licraft.core.log.events import Event, QuotasChanged
@@ -86,8 +87,13 @@ def _try_claim_product(
         return NO_EFFECT
     if new.group:
         if (cost := leveling.find_join_cost(state, command, demand)) is None:
-            alone = TakeRight("", "", command.feature, 0, state.quotas.policy, (), (), ())
-            alone = replace(alone, sequence=command.sequence, product=demand)
+            alone = ProposedClaim(
+                command.feature,
+                0,
+                policy=state.quotas.policy,
+                sequence=command.sequence,
+                product=demand,
+            )
             outcome = judge_claim(state, alone, find_shortage(state, alone))
             return refused_outcome(DenialCode.NO_SEATS) if outcome is DONE else outcome
         if cost != command.count:
@@ -100,7 +106,7 @@ def _try_claim_product(
     return outcome
 
 
-def judge_claim(state: PoolState, claim: TakeRight, shortage: Quota | None) -> CommandOutcome:
+def judge_claim(state: PoolState, claim: ProposedClaim, shortage: Quota | None) -> CommandOutcome:
     """Return the outcome for a claim: done if it fits, and no effect if that is not known yet."""
     unknown = find_unknown_quota(state, claim)
     if unknown is not None and (shortage is None or shortage.kind >= unknown):
@@ -112,7 +118,7 @@ def judge_claim(state: PoolState, claim: TakeRight, shortage: Quota | None) -> C
     return refused_outcome(code, shortage.used)
 
 
-def find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
+def find_unknown_quota(state: PoolState, claim: ProposedClaim) -> QuotaKind | None:
     """Return the first kind of quota whose limits are outdated or whose counters are incomplete."""
     seats, existing = state.table.features[claim.feature], state.quotas.claims.get(claim.id)
     demand, is_outdated = claim.product, claim.sequence != state.license.sequence
@@ -132,17 +138,17 @@ def find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
     return None
 
 
-def _drop_counted_parts(command: TakeRight, existing: QuotaClaim | None) -> TakeRight:
+def _drop_counted_parts(claim: ProposedClaim, existing: QuotaClaim | None) -> ProposedClaim:
     """Return the part of a claim that the checkout's existing claim does not cover."""
-    is_counted = not command.keys or (existing is not None and existing.keys)
-    if is_counted and (command.limits or command.reserved):
-        command = replace(command, limits=(), reserved=())
+    is_counted = not claim.keys or (existing is not None and existing.keys)
+    if is_counted and (claim.limits or claim.reserved):
+        claim = replace(claim, limits=(), reserved=())
     if existing is None:
-        is_booked = command.terms is not None and is_step_checkout(command.id)
-        return replace(command, terms=None) if is_booked else command
-    version = command.version if existing.version is None else None
-    proofs = None if existing.is_proved_for(command.signer) else command.proofs
-    return replace(command, version=version, proofs=proofs, terms=None)
+        is_booked = claim.terms is not None and is_step_checkout(claim.id)
+        return replace(claim, terms=None) if is_booked else claim
+    version = claim.version if existing.version is None else None
+    proofs = None if existing.is_proved_for(claim.signer) else claim.proofs
+    return replace(claim, version=version, proofs=proofs, terms=None)
 
 
 def is_recounting(state: PoolState) -> bool:
@@ -154,7 +160,7 @@ def is_recounting(state: PoolState) -> bool:
 def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome:
     quotas, id, count = state.quotas, command.id, command.count
     seats, existing = state.table.features[command.feature], quotas.claims.get(id)
-    new = _drop_counted_parts(command, existing)
+    new = _drop_counted_parts(ProposedClaim.of(command), existing)
     if (outcome := judge_claim(state, new, find_shortage(state, new, quotas))) is not DONE:
         return outcome
     # Offline seats are held by the pool, not by a server.
@@ -201,9 +207,9 @@ def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim)
         proved = quotas.count_proved_terms(feature, command.foreign) if is_proved else None
         free = free_seats_within_limits(command.terms or (), None, proved)
     else:
-        whole = (
-            replace(command, count=count, proofs=0 if is_proved else None) if existing else command
-        )
+        whole = ProposedClaim.of(command)
+        if existing:
+            whole = replace(whole, count=count, proofs=0 if is_proved else None)
         free = list_free_terms(state, quotas, state.table.features[feature], whole)
     terms = choose_terms(free, count, proved=is_proved)
     if is_proved and terms and (version := find_proved_version(state, feature, terms)) is not None:

@@ -80,6 +80,7 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         state.clock_s, state.set_back_s = saved.clock_s, saved.set_back_s
         state.jumps = saved.jumps
     _restore_settings(state, saved, events)
+    state.editions = command.saved.editions  # Later parts may refer to them.
     state.restored = saved_s, state.time_s
     if state.version >= RestorePart.SINCE:
         state.ancestors = _select_ancestors(state, saved)

@@ -26,7 +26,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from licraft.core.leveling import LevelGroup, group_charge
-from licraft.core.licenses.license_terms import SeatsByTerms, signed_terms_key, take_seats
+from licraft.core.licenses.license_terms import (
+    SeatsByTerms,
+    drop_seats,
+    signed_terms_key,
+    take_seats,
+)
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.state_version import added_in_version
@@ -48,6 +53,26 @@ def unreserved_counter(feature: str) -> str:
 def group_cache_key(feature: str) -> str:
     """Return the key that counts the cached claims of groups that pay with `feature`."""
     return f" groups {feature}"
+
+
+@dataclass(frozen=True, slots=True)
+class Lot:
+    """Seats of a claim that were admitted together, and count at one version."""
+
+    count: int
+    version: str | None
+
+
+def slice_lots(lots: Iterable[Lot], start: int, end: int) -> tuple[Lot, ...]:
+    """Return the lots of the seats from position `start` up to `end`."""
+    found = []
+    position = 0
+    for lot in lots:
+        count = min(end, position + lot.count) - max(start, position)
+        position += lot.count
+        if count > 0:
+            found.append(Lot(count, lot.version))
+    return tuple(found)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +101,14 @@ class QuotaClaim:
     product: ProductClaim | None = field(default=None, metadata=added_in_version(4))
     signer: str = field(default="", metadata=added_in_version(5))
     """The only vendor key that may prove the seats. If empty, they count against every key."""
+    inherited: tuple[Lot, ...] = field(default=(), metadata=added_in_version(6))
+    """The last of the `count` seats, if they come from ended members of its group."""
+
+    @property
+    def lots(self) -> tuple[Lot, ...]:
+        """Its own seats, and then the inherited ones."""
+        own = self.count - sum(lot.count for lot in self.inherited)
+        return Lot(own, self.version), *self.inherited
 
     def is_proved_for(self, *signers: str) -> bool:
         """Return whether the seats count against the proofs of one of these vendor keys."""
@@ -109,7 +142,25 @@ class QuotaClaim:
         claimed = self.product
         if claimed is not None and product is not None:
             claimed = replace(claimed, seats=product.seats)
-        return replace(self, count=count, terms=terms, proved_terms=proved, product=claimed)
+        inherited = slice_lots(self.inherited, 0, count - self.lots[0].count)
+        return replace(
+            self,
+            count=count,
+            terms=terms,
+            proved_terms=proved,
+            product=claimed,
+            inherited=inherited,
+        )
+
+    def without_first(self, count: int) -> QuotaClaim:
+        """Return a copy that counts only the seats that `shrunk_to` leaves out."""
+        return replace(
+            self,
+            count=self.count - count,
+            terms=drop_seats(self.terms, count),
+            proved_terms=drop_seats(self.proved_terms, count),
+            inherited=slice_lots(self.inherited, count - self.lots[0].count, self.count),
+        )
 
 
 @dataclass(slots=True)
@@ -202,6 +253,7 @@ class QuotaState:
                 existing.proved_terms or claim.proved_terms,
                 _merge_products(existing, claim),
                 existing.signer if existing.proved else claim.signer,
+                existing.inherited,
             )
         self.adjust_counters(claim, 1)
         self.claims[id] = claim
@@ -328,8 +380,30 @@ class QuotaState:
 
         That includes the seats that were granted at a price which is no longer licensed.
         """
-        by_terms = self.products.get(f"{demand.claim.feature} {feature}", {})
-        return sum(seats for terms, seats in by_terms.items() if terms not in demand.other_terms)
+        return sum(
+            seats
+            for units in (feature, *demand.former_units)
+            for terms, seats in self.products.get(f"{demand.claim.feature} {units}", {}).items()
+            if terms not in demand.other_terms
+        )
+
+    def list_held_prices(self, product: str) -> dict[str, set[str]]:
+        """Return the keys of the prices at which a product is claimed, by the paying feature."""
+        prefix = f"{product} "
+        return {
+            name.removeprefix(prefix): set(held)
+            for name, held in self.products.items()
+            if name.startswith(prefix)
+        }
+
+    def set_price(self, id: str, terms: str) -> None:
+        """Count the seats of a claim's product at another price."""
+        claim = self.claims.get(id)
+        if claim is not None and claim.product is not None:
+            self.remove_claim(id)
+            seats = claim.product.seats
+            product = ProductClaim(claim.product.feature, seats, terms, claim.product.keys)
+            self.add_claim(id, replace(claim, product=product))
 
     def count_newer_version_seats(
         self, feature: str, versions: SeatsByVersion, position: int
@@ -363,7 +437,7 @@ class QuotaState:
 
     def copy_counters(self, feature: str, keys: Iterable[str], product: str) -> QuotaState:
         """Return a copy of the counters of a feature, a product and `keys`, for a dry run."""
-        paid = f"{product} {feature}"
+        paid = [f"{product} {units}" for units in self.list_held_prices(product)] if product else []
         return QuotaState(
             claims=self.claims,
             counts={key: self.counts.get(key, 0) for key in keys},
@@ -371,7 +445,7 @@ class QuotaState:
             proofs={feature: self.proofs.get(feature, 0)},
             terms={feature: dict(self.terms.get(feature, {}))},
             proved_terms={feature: dict(self.proved_terms.get(feature, {}))},
-            products={paid: dict(self.products.get(paid, {}))},
+            products={name: dict(self.products[name]) for name in paid},
             groups=self.groups,
             signed_terms={feature: dict(self.signed_terms.get(feature, {}))},
         )
@@ -381,8 +455,11 @@ class QuotaState:
         count = sign * claim.count
         for key in claim.keys:
             _add_to_counter(self.counts, key, count)
-        if claim.version is not None:
-            _add_to_feature_counter(self.versions, claim.feature, claim.version, count)
+        if claim.version is not None or claim.inherited:
+            for lot in claim.lots:
+                if lot.version is not None:
+                    seats = sign * lot.count
+                    _add_to_feature_counter(self.versions, claim.feature, lot.version, seats)
         for key, seats in claim.terms:
             _add_to_feature_counter(self.terms, claim.feature, key, sign * seats)
         for key, seats in claim.proved_terms:
@@ -398,7 +475,7 @@ class QuotaState:
             for key in product.keys:
                 _add_to_counter(self.counts, key, sign * product.seats)
             name = f"{product.feature} {claim.feature}"
-            _add_to_feature_counter(self.products, name, product.terms, sign * product.seats)
+            _add_to_feature_counter(self.products, name, product.terms, sign * product.capped_seats)
 
 
 def _merge_products(existing: QuotaClaim, new: QuotaClaim) -> ProductClaim | None:

@@ -24,8 +24,10 @@ from typing import TypeVar
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting import admission
+from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.licenses.editions import SHARE
 from licraft.core.licenses.license import LicenseCode
-from licraft.core.licenses.license_terms import choose_terms, parse_terms
+from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import TakeRight
 from licraft.core.pool.state import PoolState
@@ -60,7 +62,7 @@ from licraft.server.license.code_selection import (
     is_counted_under,
 )
 from licraft.server.license.proof_signer import ProofSigner
-from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE, CodeGroup
+from licraft.server.license.terms import COUNTING_MIN_VERSION, CodeGroup
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields, client_fields
 from licraft.server.seats.tokens import decode_trusted_token
@@ -582,33 +584,19 @@ class ProofIssuer:
         state, selection = self._state, self._code_selector.select(feature, code_filter)
         provable = self._proof_signer.provable_seats(feature, code_filter.vendors or ())
         claim, seats = state.quotas.claims.get(id, _NO_CLAIM), state.table.features.get(feature)
-        command = TakeRight(
-            self._context.name,
-            id,
-            feature,
-            count,
-            state.quotas.policy,
-            (),
-            (),
-            (),
-            proofs=provable.seats,
-        )
+        new = ProposedClaim(feature, count, id, policy=state.quotas.policy, proofs=provable.seats)
         if seats is None or selection.provable is None or selection.demand is None:
-            return command if provable.needs_counting and not claim.proved else None
+            is_needed = provable.needs_counting and not claim.proved
+            return new.to_command(self._server) if is_needed else None
         if is_counted_under(claim, provable, code_filter):
             return None
         demand, moves = selection.demand, bool(code_filter.succeeds)
         if is_step_checkout(id) and not claim.terms:
             demand = self._code_selector.restrict_to_booking(id, demand)
-        limits = self._code_selector.limits(feature, demand, id, moves=moves)
-        if not choose_terms(
-            self._code_selector.free_seats(feature, demand, id, moves=moves), count, proved=True
-        ):
-            limits = ()
+        new = self._code_selector.limit_existing(new, demand, moves=moves)
         # Limits from incomplete counts must not take effect, so they get no sequence number.
         sequence = 0 if seats.recounts_terms else state.license.sequence
-        command = replace(command, signer=demand.signer, foreign=demand.foreign)
-        return replace(command, terms=limits, sequence=sequence, changes_terms=True)
+        return replace(new, sequence=sequence).to_command(self._server, changes_terms=True)
 
 
 def _limit_ttl(ttl_s: float, max_ttl_s: int | None) -> float:

@@ -25,6 +25,7 @@ from licraft.core.counting.hold_periods import (
     short_signature,
     start_of_day_s,
 )
+from licraft.core.licenses.editions import OFFLINE
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import EndKept, EndRights, ExtendKept, KeepSeats
@@ -82,7 +83,6 @@ from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import (
     DEFAULT_MAX_OFFLINE_S,
     DEFAULT_OFFLINE_S,
-    OFFLINE,
     CodeGroup,
     parse_duration_option,
 )

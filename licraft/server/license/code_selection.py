@@ -18,11 +18,14 @@ from typing import Protocol
 from msgspec import Struct, UnsetType, structs
 
 from licraft.core.counting import admission
+from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.counting.supply import derive_terms_demand, limit_to_terms
+from licraft.core.licenses.editions import edition_of
 from licraft.core.licenses.license import add_code_seats
 from licraft.core.licenses.license_terms import (
     SeatsByTerms,
     TermsDemand,
-    TermsLimits,
+    choose_terms,
     free_seats_within_limits,
     parse_terms,
     signed_terms_key,
@@ -30,7 +33,7 @@ from licraft.core.licenses.license_terms import (
 )
 from licraft.core.product_version import covers_version
 from licraft.core.seats.allocation_table import FeatureSeats
-from licraft.core.seats.quota import QuotaClaim, QuotaState
+from licraft.core.seats.quota import QuotaClaim
 from licraft.licensing.codes import vendor_of
 from licraft.schema.checkouts import CheckoutsRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints
@@ -185,27 +188,24 @@ class CodeSelector:
         """Return the part of a quota claim that counts seats under the terms of `groups`."""
         licensed = self._license_manager.terms.groups(feature)
         offered = licensed if provable is None else provable.groups
-        # A code that the customer signed may have superseded the vendor's.
-        seats = {key: group.seats for key, group in licensed.items()}
-        seats |= {key: max(group.seats, seats.get(key, 0)) for key, group in offered.items()}
-        keys = tuple(group.key for group in groups)
-        proved = () if provable is None else tuple((k, group.seats) for k, group in offered.items())
+        is_current = self._replicated.state.version >= admission.SINCE
+        demand = derive_terms_demand(
+            (group.key for group in groups),
+            ((key, group.seats) for key, group in licensed.items()),
+            ((key, group.seats) for key, group in offered.items() if provable),
+            self._list_foreign_seats(feature, provable) if provable and is_current else (),
+        )
+        keys = demand.eligible
+        proved = demand.provable
         # Requests that compete for the same seats have the same name, and so wait in one order.
         # An offline checkout prefers the same codes in another order.
-        is_current = self._replicated.state.version >= admission.SINCE
         named = tuple(key for key in offered if key in keys) if is_current else keys
-        has_all = is_current and dict(proved) == seats
+        has_all = is_current and dict(proved) == dict(demand.licensed)
         name = hashlib.sha256(repr((named, () if has_all else proved)).encode()).hexdigest()[:16]
-        demand = TermsDemand(keys, tuple(seats.items()), proved, name)
-        if provable is not None and is_current:
-            # A client that names no key may be shown the codes of another one by the next server.
-            signer = (
-                provable.signers[0] if code_filter.vendors and len(provable.signers) == 1 else ""
-            )
-            foreign = self._list_foreign_seats(feature, provable)
-            name += signer if foreign else ""
-            demand = replace(demand, name=name, signer=signer, foreign=foreign)
-        return demand
+        # A client that names no key may be shown the codes of another one by the next server.
+        signers = provable.signers if provable and is_current and code_filter.vendors else ()
+        signer = signers[0] if len(signers) == 1 else ""
+        return replace(demand, name=name + signer if demand.foreign else name, signer=signer)
 
     def _list_foreign_seats(self, feature: str, provable: ProvableSeats) -> SeatsByTerms:
         """Return the bound seats of other keys, unless they have replaced any provable ones."""
@@ -238,40 +238,14 @@ class CodeSelector:
         if not code_filter.succeeds:
             return fitting
         old = parse_terms(code_filter.succeeds)
-        successors = tuple(group for group in fitting if group.terms.can_succeed(old))
-        # A client with a proof could go on under its old code while it is counted under another.
+        editions = self._replicated.state.editions
+        if successors := [group for group in fitting if editions.can_succeed(group.terms, old)]:
+            return tuple(sorted(successors, key=lambda group: group.terms.options != old.options))
         is_expired = old.expires < self._replicated.state.pool_day.isoformat()
-        return successors or (fitting if is_expired or code_filter.vendors is None else ())
-
-    # -- counters -----------------------------------------------------------------------------
-
-    def limits(
-        self, feature: str, demand: TermsDemand, *old_ids: str, moves: bool = False
-    ) -> TermsLimits:
-        """Return the limits with which the state machine chooses the terms of a quota claim.
-
-        The seats of the claims `old_ids` count as free. If a claim `moves` to other terms, so do
-        those of all other claims that need to move: the first to claim the new terms gets them.
-        """
-        held, proved = _count_without(self._replicated.state.quotas, feature, demand, old_ids)
-        if moves:
-            options = {parse_terms(key).options for key in demand.eligible}
-            for counter, seats in ((held, demand.licensed), (proved, demand.provable)):
-                for key in counter.keys() - dict(seats).keys():
-                    if parse_terms(key).options in options:
-                        del counter[key]
-        return demand.limits(held, proved)
-
-    def free_seats(
-        self, feature: str, demand: TermsDemand, *old_ids: str, moves: bool = False
-    ) -> list[tuple[str, int]]:
-        """Return the free seats of the eligible terms. See `limits` for the arguments."""
-        held, proved = _count_without(self._replicated.state.quotas, feature, demand, old_ids)
-        return free_seats_within_limits(
-            self.limits(feature, demand, *old_ids, moves=moves),
-            held if demand.licensed else None,
-            proved if demand.provable else None,
-        )
+        if code_filter.vendors is not None and not is_expired:
+            return ()  # The client could go on under its old code while counted under another.
+        closest = editions.list_closest(old.options, (group.terms.options for group in fitting))
+        return tuple(group for group in fitting if group.terms.options in closest) or fitting
 
     # -- existing checkouts -------------------------------------------------------------------
 
@@ -281,15 +255,45 @@ class CodeSelector:
         seats = claim and (claim.proved_terms or claim.terms)
         return seats[0][0] if seats else fields.license_terms if fields else ""
 
-    def terms_for_sharer(self, feature: str, key: str, code_filter: CodeFilter) -> str:
-        """Return the terms of a client that joins a seat with the terms `key`.
+    def has_licensed_edition(self, id: str, fields: TokenFields) -> bool:
+        """Return whether a checkout counts toward the edition that a new sharer would be given."""
+        state = self._replicated.state
+        claim = state.quotas.claims.get(id)
+        terms = self._license_manager.terms
+        for key in dict(claim.terms if claim else ()) or [fields.license_terms]:
+            given = edition_of(terms.options_under(fields.feature, key))
+            if given != state.editions.known.get(parse_terms(key).options, given if key else ()):
+                return False
+        return True
 
-        If all codes have other options by now, the client runs with those.
+    def limit_existing(
+        self, claim: ProposedClaim, demand: TermsDemand, *, moves: bool
+    ) -> ProposedClaim:
+        """Return the claim with which an existing checkout gets new terms, with a license proof.
+
+        If it `moves` to other terms, the seats of all others that need to move count as free: the
+        first to claim the new terms gets them.
         """
-        if feature in self._license_manager.terms.different_options:
-            return key
-        current = self.select(feature, code_filter).best_key or key
-        return key if parse_terms(key).options == parse_terms(current).options else current
+        state = self._replicated.state
+        feature = claim.feature
+        others = state.quotas.copy_counters(feature, (), "")
+        if (own := state.quotas.claims.get(claim.id)) is not None:
+            others.adjust_counters(own, -1)
+        held = others.terms.get(feature, {})
+        proved = others.proved_terms.get(feature, {})
+        if moves:
+            wanted = {state.editions.of(parse_terms(key).options) for key in demand.eligible}
+            for counter, seats in ((held, demand.licensed), (proved, demand.provable)):
+                for key in counter.keys() - dict(seats).keys():
+                    if state.editions.of(parse_terms(key).options) in wanted:
+                        del counter[key]
+        claim = limit_to_terms(state, claim, demand, others)
+        free = free_seats_within_limits(
+            claim.terms or (),
+            held if demand.licensed else None,
+            others.count_proved_terms(feature, demand.foreign),
+        )
+        return claim if choose_terms(free, claim.count, proved=True) else replace(claim, terms=())
 
     def find_proving_group(
         self, id: str, feature: str, code_filter: CodeFilter, fields: TokenFields | None = None
@@ -325,7 +329,9 @@ class CodeSelector:
         """Return whether all holders under the terms `key` can move to `group` without a claim."""
         state, old = self._replicated.state, parse_terms(key)
         seats = state.table.features.get(feature)
-        is_same = (old.options, old.version) == (group.terms.options, group.terms.version)
+        is_same = old.version == group.terms.version and state.editions.can_succeed(
+            group.terms, old
+        )
         has_room = seats is not None and not seats.excess_seats
         return is_same and has_room and old.expires < state.pool_day.isoformat()
 
@@ -384,15 +390,3 @@ def is_counted_under(claim: QuotaClaim, provable: ProvableSeats, code_filter: Co
     if claim.signer and not claim.is_proved_for(*(code_filter.vendors or provable.signers)):
         return False
     return bool(claim.proved_terms) and all(key in provable.groups for key, _ in claim.proved_terms)
-
-
-def _count_without(
-    quotas: QuotaState, feature: str, demand: TermsDemand, ids: tuple[str, ...]
-) -> tuple[Counter[str], Counter[str]]:
-    """Return the feature's seats per terms, in total and with a proof, without these claims."""
-    other_claims = quotas.copy_counters(feature, (), "")
-    for claim in map(quotas.claims.get, ids):
-        if claim is not None and claim.feature == feature:
-            other_claims.adjust_counters(claim, -1)
-    proved = other_claims.count_proved_terms(feature, demand.foreign)
-    return Counter(other_claims.terms.get(feature)), Counter(proved)

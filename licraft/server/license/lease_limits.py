@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from math import inf
 
+from licraft.core.licenses.editions import OFFLINE
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_terms import parse_terms, terms_of_code
 from licraft.core.licenses.licensed_prices import merge_price_codes
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
-from licraft.server.license.terms import DEFAULT_MAX_OFFLINE_S, OFFLINE, parse_duration_option
+from licraft.server.license.terms import DEFAULT_MAX_OFFLINE_S, parse_duration_option
 from licraft.server.seats.tokens import decode_trusted_token
 
 SHORTEST_VENDOR_LEASE_S = 600

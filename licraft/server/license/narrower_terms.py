@@ -17,6 +17,7 @@ from itertools import islice
 from typing import Any
 
 from licraft.core.counting.leased_license import list_statuses
+from licraft.core.licenses import editions
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, LicenseCode, LicenseFile
 from licraft.core.licenses.license_expiry import group_codes_by_feature, schedule_dates
 from licraft.core.pool.state import PoolState
@@ -53,7 +54,7 @@ def _parse_seconds(value: str | None, default_s: float = 0.0) -> float:
 
 
 def _shares_as_much(new: str | None, old: str | None) -> bool:
-    now, before = (set(terms.share_attributes({terms.SHARE: each or ""})) for each in (new, old))
+    now, before = (set(terms.share_attributes({editions.SHARE: each or ""})) for each in (new, old))
     return not before or (bool(now) and now <= before)
 
 
@@ -68,7 +69,7 @@ _COVERS: dict[str, _Covers] = {
     "option linger": _ranked_by(lambda text: -_parse_seconds(text)),
     "option min_idle": _ranked_by(lambda text: -_parse_seconds(text)),
     "option share": _shares_as_much,
-    "option share_limit": _ranked_by(lambda n: terms.share_limit({terms.SHARE_LIMIT: n or ""})),
+    "option share_limit": _ranked_by(lambda n: terms.share_limit({editions.SHARE_LIMIT: n or ""})),
 }
 
 

@@ -66,7 +66,11 @@ class RenewalFinder:
         ids = _find_replacing_ids([code, *ending], codes)
         found = [each for each in later if each.id in ids]
         if not found:
-            found = [c for c in later if not c.replaces and terms_of_code(c).can_succeed(terms)]
+            found = [
+                c
+                for c in later
+                if not c.replaces and self._state.editions.can_succeed(terms_of_code(c), terms)
+            ]
             if self._loses_seats(code, ending, found):
                 return None
         return max(found, key=lambda each: each.expires or date.max, default=None)

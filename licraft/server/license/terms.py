@@ -9,6 +9,15 @@ from datetime import date
 from math import inf
 from typing import Any
 
+from licraft.core.licenses.editions import (
+    LINGER,
+    MIN_IDLE,
+    OFFLINE,
+    SHARE,
+    SHARE_LIMIT,
+    Edition,
+    edition_of,
+)
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -30,13 +39,6 @@ from licraft.util.value_parsing import parse_duration
 
 COUNTING_MIN_VERSION = 4
 """The first state version that can count seats per license terms."""
-SHARE, SHARE_LIMIT, LINGER, MIN_IDLE, OFFLINE = (
-    "share",
-    "share_limit",
-    "linger",
-    "min_idle",
-    "offline",
-)
 DEFAULT_OFFLINE_S = 7 * 86_400.0
 """The duration of an offline checkout if the request gives none."""
 DEFAULT_MAX_OFFLINE_S = 30 * 86_400.0
@@ -73,7 +75,7 @@ def group_codes(
     `others` are the feature's remaining codes. They only count toward how common an edition is.
     """
     codes = list(codes)
-    editions: dict[frozenset[tuple[str, str]], tuple[int, int, int]] = {}
+    editions: dict[Edition, tuple[int, int, int]] = {}
     groups: dict[str, CodeGroup] = {}
     for code in codes:
         terms = terms_of_code(code)
@@ -81,27 +83,18 @@ def group_codes(
         seats, signature = add_code_seats(before, code), code.code.rpartition(".")[2]
         groups[terms.key] = CodeGroup(terms.key, terms, seats, code, signature)
     for code in (*codes, *others):
-        total, users, position = editions.get(_edition_of(code), (0, 0, len(editions)))
-        editions[_edition_of(code)] = (
-            add_code_seats(total, code),
-            users + code.named_users,
-            position,
-        )
+        edition = edition_of(code.program_options)
+        total, users, position = editions.get(edition, (0, 0, len(editions)))
+        editions[edition] = add_code_seats(total, code), users + code.named_users, position
 
     def rank(group: CodeGroup) -> tuple[object, ...]:
         is_bound, last = group.code.pool_key is not None, group.code.expires or date.max
         version = version_coverage_sort_key(group.terms.version)
-        total, users, position = editions[edition := _edition_of(group.code)]
+        total, users, position = editions[edition := edition_of(group.code.program_options)]
         scarcity = bool(edition), -total, -users
         return scarcity, is_bound, version, position, -last.toordinal(), -group.seats
 
     return {group.key: group for group in sorted(groups.values(), key=rank)}
-
-
-def _edition_of(code: LicenseCode) -> frozenset[tuple[str, str]]:
-    """Return the options of a code that only the application interprets."""
-    own = SHARE, SHARE_LIMIT, LINGER, MIN_IDLE, OFFLINE
-    return frozenset(each for each in code.program_options.items() if each[0] not in own)
 
 
 class LicensedTerms:
@@ -111,6 +104,7 @@ class LicensedTerms:
         statuses = license_code_statuses(
             state.license, state.pool, state.pool_day, state.pool_key, state.version
         )
+        self._editions = state.editions
         self._valid: dict[str, list[LicenseCode]] = {}
         self._options: dict[tuple[str, str], dict[str, str]] = {}
         self._in_force: dict[str, list[LicenseCode]] = {}
@@ -189,7 +183,9 @@ class LicensedTerms:
 
     def price_of(self, feature: str, product: Product) -> LicensedPrice | None:
         """Return the price of a checkout that pays with `feature`, or the one that succeeds it."""
-        return find_current_price(self.licensed_prices(product.feature), feature, product)
+        return find_current_price(
+            self.licensed_prices(product.feature), feature, product, self._editions
+        )
 
     def options_of(self, feature: str, key: str, product: Product | None) -> dict[str, str]:
         """Return the options of a checkout: those of its price code, if it is for a product."""
@@ -212,20 +208,24 @@ class LicensedTerms:
         """Return the options of a seat with the given terms.
 
         A superseded code still applies, because a code that the customer signed can supersede it.
-        If the terms are unknown ("") or no code has their options anymore, the current options
-        apply, or the feature's `modes` if its codes differ.
         """
         digest = parse_terms(key).options
         if (feature, digest) not in self._options:
             codes = self._in_force.get(feature, ())
-            alike = (c.program_options for c in codes if terms_of_code(c).options == digest)
-            valid = self._valid.get(feature)
-            is_uniform = valid and feature not in self.different_options
-            current = (
-                valid[0].program_options if valid and is_uniform else self.modes.get(feature, {})
+            alike = [c.program_options for c in codes if terms_of_code(c).options == digest]
+            self._options[feature, digest] = (
+                alike[0] if alike else self._find_successor_options(feature, digest)
             )
-            self._options[feature, digest] = next(alike, current)
         return self._options[feature, digest]
+
+    def _find_successor_options(self, feature: str, digest: str) -> dict[str, str]:
+        """Return what the closest codes have in common, and the strictest of their modes."""
+        sold = {group.terms.options: group.code for group in self.groups(feature).values()}
+        closest = sold if len(sold) == 1 else self._editions.list_closest(digest, sold)
+        if not closest:
+            return self.modes.get(feature, {})
+        modes = _merge_modes([(sold[each], CodeStatus.VALID) for each in closest])
+        return modes | _keep_common([sold[each].program_options for each in closest])
 
     def of_checkout(self, state: PoolState, id: str, feature: str) -> VersionAndOptions:
         """Return the version and options of a checkout's seats.
@@ -239,16 +239,17 @@ class LicensedTerms:
         if feature in self.different_options and is_step_checkout(id) and not has_own:
             claim = state.quotas.claims.get(state.find_lending_entry(id), claim)
         if claim is not None and claim.terms:
-            options = [self.options_under(feature, key).items() for key, _ in claim.terms]
+            common = _keep_common([self.options_under(feature, key) for key, _ in claim.terms])
             named = (parse_terms(key).version for key, _ in claim.terms)
-            common = {
-                name: text for name, text in options[0] if all((name, text) in o for o in options)
-            }
             return min(named, key=version_coverage_sort_key) or None, common
         if claim is None or claim.version is None or len(versions) == 1:
             return versions[0]
         too_old = count_too_old_versions(state.table.features[feature].versions, claim.version)
         return versions[min(too_old, len(versions) - 1)]
+
+
+def _keep_common(options: list[dict[str, str]]) -> dict[str, str]:
+    return dict(item for item in options[0].items() if all(item in o.items() for o in options))
 
 
 def _list_versions(codes: list[LicenseCode]) -> list[VersionAndOptions]:

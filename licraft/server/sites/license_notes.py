@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from licraft.core.licenses.editions import OFFLINE
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -18,7 +19,6 @@ from licraft.core.site_records.sites import SiteLimits, resolve_limits
 from licraft.policies.policy import Policy
 from licraft.policies.site_exceptions import SiteException, announce_policy
 from licraft.server.license.lease_limits import longest_lease_s
-from licraft.server.license.terms import OFFLINE
 from licraft.server.sites.parent.catalog import find_refused_features
 from licraft.util.value_parsing import format_duration
 

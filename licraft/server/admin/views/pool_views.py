@@ -358,9 +358,14 @@ class PoolViews:
             found.seats += group.seats
             if found.seats >= UNCOUNTED_SEATS:
                 found.seats, found.uncounted = UNCOUNTED_SEATS, True
-        for key, count in state.quotas.terms.get(feature, {}).items():
-            if (view := views.get(parse_terms(key).options)) is not None:
-                view.in_use += count
+        held = [(parse_terms(k).options, n) for k, n in state.quotas.terms.get(feature, {}).items()]
+        for old, count in sorted(held, key=lambda each: each[0] not in views):
+            closest = [old] if old in views else state.editions.list_closest(old, views)
+            for each in closest:
+                room = max(0, views[each].seats - views[each].in_use)
+                charged = count if each == closest[-1] else min(count, room)
+                views[each].in_use += charged
+                count -= charged
         return list(views.values())
 
     def _build_version_views(self, seats: FeatureSeats, counts: SeatCounts) -> list[VersionView]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.site_seats import list_site_seats
+from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_terms import MAX_CANDIDATES, parse_terms
 from licraft.core.log.site_commands import NoteDemand, SetTurns
@@ -427,7 +428,12 @@ class DemandPublisher:
         fitting = (
             each.id
             for group in selection.groups
-            for each in _match_classes(classes, group, needs_proof=selection.provable is not None)
+            for each in _match_classes(
+                classes,
+                group,
+                self._context.state.editions,
+                needs_proof=selection.provable is not None,
+            )
         )
         return tuple(dict.fromkeys(fitting))
 
@@ -441,7 +447,7 @@ def _needs_proof(attempt: AcquireAttempt, count: int) -> bool:
 
 
 def _match_classes(
-    classes: tuple[LeasedClass, ...], group: CodeGroup, *, needs_proof: bool
+    classes: tuple[LeasedClass, ...], group: CodeGroup, editions: Editions, *, needs_proof: bool
 ) -> list[LeasedClass]:
     """Return the classes of a group of codes, or those that have superseded a rotated key's."""
     same = [each for each in classes if each.terms == group.key]
@@ -451,7 +457,7 @@ def _match_classes(
     return (
         [each for each in same if each.code.code == group.code.code]
         or [each for each in same if each.code.pool_key]
-        or [each for each in bound if parse_terms(each.terms).can_succeed(group.terms)]
+        or [each for each in bound if editions.can_succeed(parse_terms(each.terms), group.terms)]
     )
 
 

@@ -10,7 +10,13 @@ from itertools import islice
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses import named_places
-from licraft.core.licenses.license_terms import SeatsByTerms, TermsDemand, parse_terms
+from licraft.core.licenses.license_terms import (
+    SeatsByTerms,
+    TermsDemand,
+    count_choosable_seats,
+    parse_terms,
+    terms_of_code,
+)
 from licraft.core.licenses.named_users import (
     NamedUserList,
     Place,
@@ -25,6 +31,7 @@ from licraft.core.product_version import version_coverage_sort_key
 from licraft.schema.problems import NAMED_USERS, Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.license.code_selection import CodeSelection
+from licraft.server.license.terms import CodeGroup
 
 
 def find_place(
@@ -50,8 +57,8 @@ def find_place(
         return PlaceRequest(feature, user_key(user, state.version))
     claim = state.quotas.claims.get(id)
     held = claim.terms if claim else terms
-    keys = [current for key, _ in held if (current := _find_current_terms(selection, key))]
-    keys = keys or _list_usable_terms(names, feature, user, selection)[:1]
+    keys = [current for key, _ in held if (current := _find_current_terms(names, selection, key))]
+    keys = keys or _list_usable_terms(state, feature, user, selection)[:1]
     request = _build_request(feature, user, selection, keys)
     if keys and named_places.has_room(names, request):
         return request
@@ -66,17 +73,32 @@ def find_place(
 
 
 def restrict_terms(
-    state: PoolState, feature: str, user: str, selection: CodeSelection
+    state: PoolState, feature: str, user: str, selection: CodeSelection, count: int
 ) -> TermsDemand | None:
     """Return the terms of a selection, without those for which the user can have no place."""
     names, demand = state.named_users.get(feature), selection.demand
     if demand is None or names is None or len(names.classes) < 2:
         return demand
-    usable = tuple(_list_usable_terms(names, feature, user, selection))
+    usable = tuple(_list_usable_terms(state, feature, user, selection))
+    sold = [(key, _count_sold_seats(state, feature, selection.by_key[key])) for key in usable]
+    if count > count_choosable_seats(sold, proved=selection.provable is not None):
+        usable = tuple(_list_usable_terms(state, feature, user, selection, any_edition=True))
     if usable == demand.eligible:
         return demand
     positions = ",".join(map(str, sorted(map(demand.eligible.index, usable))))
     return replace(demand, eligible=usable, name=f"{demand.name}:{positions}")
+
+
+def _count_sold_seats(state: PoolState, feature: str, group: CodeGroup) -> int:
+    """Return the seats that were sold with a group's terms, even if a site has leased fewer."""
+    if state.uplink is None:
+        return group.seats
+    pairs = zip(state.uplink.catalog.entries, state.license.codes, strict=False)
+    return sum(
+        entry.seats
+        for entry, code in pairs
+        if code.feature == feature and not code.price and terms_of_code(code) == group.terms
+    )
 
 
 def may_share_seat(
@@ -122,25 +144,32 @@ def build_place_commands(
     return [TakePlaces(tuple(merged.values()))] if merged else []
 
 
-def _find_current_terms(selection: CodeSelection, key: str) -> str:
+def _find_current_terms(names: NamedUserList, selection: CodeSelection, key: str) -> str:
     """Return the selected terms under which a seat with the terms `key` needs its place, or "".
 
-    A seat keeps its options even if its own code has been replaced.
+    A seat keeps its edition even if its own code has been replaced.
     """
     if key in selection.by_key:
         return key
-    alike = [each for each in selection.groups if each.terms.options == parse_terms(key).options]
+    current = names.list_current_options(parse_terms(key).options)
+    alike = [each for each in selection.groups if each.terms.options in current]
     alike.sort(key=lambda each: version_coverage_sort_key(each.terms.version))
     return alike[0].key if alike else ""
 
 
 def _list_usable_terms(
-    names: NamedUserList, feature: str, user: str, selection: CodeSelection
+    state: PoolState,
+    feature: str,
+    user: str,
+    selection: CodeSelection,
+    *,
+    any_edition: bool = False,
 ) -> list[str]:
     """Return the terms for which a user has or can take a place, the cheapest for the list first.
 
-    A user takes a second place only if the first does not fit the request.
+    A user who has a place that fits the request stays within its edition, unless `any_edition`.
     """
+    names = state.named_users[feature]
     usable = [
         group
         for group in selection.groups
@@ -148,7 +177,10 @@ def _list_usable_terms(
     ]
     listed = names.users.get(user_key(user))
     own = {names.classes[each].options for each in listed.classes} if listed else set()
-    usable = [group for group in usable if group.terms.options in own] or usable
+    usable.sort(key=lambda group: group.terms.options not in own)
+    editions = {state.editions.of(g.terms.options) for g in usable if g.terms.options in own}
+    if editions and not any_edition:
+        usable = [group for group in usable if state.editions.of(group.terms.options) in editions]
     order = list(dict.fromkeys(group.terms.options for group in usable))
     usable.sort(
         key=lambda g: (order.index(g.terms.options), version_coverage_sort_key(g.terms.version))

@@ -8,21 +8,23 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 
 from msgspec import UNSET, structs
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting import admission
+from licraft.core.counting.supply import derive_product_demand
 from licraft.core.leveling import make_member
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.licensed_prices import LicensedPrice, find_current_price
 from licraft.core.pool.state import PoolState
-from licraft.core.prices import Price, Product, ProductClaim, ProductDemand, rank_payment
+from licraft.core.prices import Price, Product, ProductClaim, rank_payment
 from licraft.core.product_version import covers_version
 from licraft.core.seats.pool_held_seats import PoolHeldSeats, booked_seats_id
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints
-from licraft.schema.problems import PRODUCT_CAP, Problem
+from licraft.schema.problems import Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.responses import explain_code_status
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
@@ -262,7 +264,7 @@ class Pricing:
         paid = self._license_manager.terms.price_of(feature, product)
         if paid is not None and paid.key == product.terms:  # Its options are still known.
             prices = tuple([each for each in prices if each.options == paid.options])
-        return find_current_price(prices, feature, product)
+        return find_current_price(prices, feature, product, self._state.editions)
 
     def find_proving_price(
         self,
@@ -296,17 +298,18 @@ class Pricing:
     ) -> bool:
         """Return whether the claimed seats, which include `product`, fit the vendors' own cap."""
         price = provable.price
-        caps = {
-            e.key: e.price.cap for e in self._license_manager.terms.licensed_prices(product.feature)
-        }
+        prices = self._license_manager.terms.licensed_prices(product.feature)
+        caps = {each.key: each.price.cap for each in prices}
         if price.cap is None or (caps.get(product.terms) == price.cap and not is_held):
             return True  # Its claim has been checked against this cap.
         claim = self._state.quotas.claims.get(id)
         own = claim.product if claim else None
         if own is not None and own.terms == provable.key and 0 < own.signer_cap <= price.cap:
             return True  # Later claims can only have filled the caps of other signers.
-        others = tuple(caps.keys() - {provable.key, product.terms})
-        demand = ProductDemand(ProductClaim(product.feature, product.seats), other_terms=others)
+        whole = ProductClaim(product.feature, product.seats)
+        demand = derive_product_demand(self._state, whole, provable, prices)
+        others = tuple(key for key in demand.other_terms if key != product.terms)
+        demand = replace(demand, other_terms=others)
         used = self._state.quotas.count_capped_seats(price.paid_with, demand)
         # A step is admitted in place of its booking's idle seats, so those do not count against it.
         entry = self._state.find_lending_entry(id) if id else ""
@@ -326,7 +329,7 @@ class Pricing:
         if steps:
             alike = [step for step in steps if step.price == request.price] or steps
             return structs.replace(alike[0], id=request.id)
-        if request.price is None or request.is_fixed:
+        if request.price is None or request.enlarges is not None:
             return request
         new = self.find_request(
             client_request, request.feature, request.price.key, may_level=may_level
@@ -413,11 +416,7 @@ class Pricing:
         product: Product,
     ) -> list[SeatRequest]:
         """Return the `steps` that a booked product can pay for, with the booked price first."""
-        paid = find_current_price(
-            self._license_manager.terms.licensed_prices(client_request.feature),
-            booked.feature,
-            product,
-        )
+        paid = self._license_manager.terms.price_of(booked.feature, product)
         steps = [step for step in steps if step.feature == booked.feature]
         if client_request.count <= product.seats:  # Otherwise, the booking denies it.
             steps = [step for step in steps if step.count <= booked.count]
@@ -447,15 +446,9 @@ class Pricing:
         whole = self._find_booked_price(holding, total)
         if whole is None or whole.price is None:
             return self.explain_denial(total)
-        cap = whole.price.price.cap
-        if cap is not None and total.count > cap and whole.price.key != holding.product.terms:
-            # The booked seats count at their own price, so this cap would see only the added ones.
-            summary = f"{total.count} requested, but the price for that many has a cap of {cap}"
-            return build_feature_denial(
-                409, DenialCode.NO_SEATS, added.feature, summary, cause=PRODUCT_CAP
-            )
         request = self._build_request(added, whole.price, False)
-        request.count, request.is_fixed = max(0, whole.count - holding.count), True
+        request.count = max(0, whole.count - holding.count)
+        request.enlarges = holding.product
         return request
 
     def _find_booked_price(

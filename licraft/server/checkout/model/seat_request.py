@@ -36,8 +36,8 @@ class SeatRequest(Struct, gc=False):
     """Its place in a group, if it is leveled."""
     owner: tuple[str, ...] = ()
     """The `LevelGroup.owner` of that group."""
-    is_fixed: bool = False
-    """Whether `count` was not taken from the price list, because it enlarges a booking."""
+    enlarges: Product | None = None
+    """The booked seats that it adds to. Its `count` is then the difference, and never updated."""
     includes: tuple[CheckoutRequest, ...] = ()
     """The other parts of a request for several features whose units `count` includes."""
     priority: int | None = None

@@ -8,10 +8,10 @@ import msgspec
 from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.licenses.editions import SHARE
 from licraft.licensing.lint import SHARE_ATTRIBUTES
 from licraft.schema.checkouts import ClientInfo
 from licraft.server.license.code_selection import CodeFilter
-from licraft.server.license.terms import SHARE
 from licraft.server.seats.checkout_ownership import has_own_client_id
 from licraft.server.seats.reusable_seat_offers import make_group_name
 from licraft.server.seats.sharer_rosters import LEGACY_SUFFIX, sent_identity

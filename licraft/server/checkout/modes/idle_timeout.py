@@ -7,13 +7,14 @@ sets the timeout (`idle`), and the vendor's license may set a minimum (`min_idle
 from __future__ import annotations
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.licenses.editions import MIN_IDLE
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.policies.rule import PolicyRule
 from licraft.schema.checkouts import ClientInfo, HeartbeatRequest, HeartbeatResult
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.modes.sharing import SharedSeatManager
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.terms import MIN_IDLE, parse_duration_option
+from licraft.server.license.terms import parse_duration_option
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.tokens import decode_trusted_token
 

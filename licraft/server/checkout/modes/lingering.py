@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.licenses.editions import LINGER
 from licraft.core.log.claim_commands import RenameClaim
 from licraft.core.prices import Product
 from licraft.core.seats.ledger import LedgerCheckout
@@ -25,7 +26,7 @@ from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.terms import LINGER, parse_duration_option
+from licraft.server.license.terms import parse_duration_option
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import OfferDirectory, make_group_name
 from licraft.server.seats.token_fields import TokenFields

@@ -20,6 +20,7 @@ from math import inf
 from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.licenses.editions import SHARE
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.licensing.lint import SHARE_ATTRIBUTES
@@ -42,7 +43,7 @@ from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector, filter_for_request
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.terms import SHARE, share_attributes, share_limit
+from licraft.server.license.terms import share_attributes, share_limit
 from licraft.server.seats.checkout_ownership import (
     find_client_checkout,
     is_same_request,
@@ -233,8 +234,6 @@ class SharedSeatManager:
             seat.id, seat.feature, join.code_filter, listed
         ):
             key, is_proved = group.key, True
-        elif not is_proved:
-            key = self._code_selector.terms_for_sharer(seat.feature, key, join.code_filter)
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
         details = TokenDetails(
             *join.details, join.term, key, is_proved, sharer=mark, address=join.address

@@ -179,7 +179,9 @@ class JobStepManager:
         demand = self.find_demand(request, entry, code_filter)
         if demand.terms is not None and state.table.features[request.feature].recounts_terms:
             return CommandEffect.NONE  # The limits would be computed from incomplete counts.
-        claim = self._quota_claimer.build_claim(request, demand, [entry])
+        claim = self._quota_claimer.build_claim(request, demand, [entry]).to_command(
+            self._context.name
+        )
         command = LendBooked(
             claim.server, claim.id, claim.feature, claim.count, client, request.product, claim
         )

@@ -8,6 +8,7 @@ from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.admission import SINCE, Quota, QuotaKind
+from licraft.core.counting.supply import derive_product_demand
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.seat_counts import SEAT
@@ -40,18 +41,18 @@ def find_product_demand(
     claim = request.member or ProductClaim(product.feature, product.seats, price.key)
     if policy is None and not is_counted:
         return ProductDemand(claim, owner=request.owner)
-    others = {each.key: each.price.cap for each in terms.licensed_prices(product.feature)}
-    cap = price.price.cap
-    if others.pop(price.key, cap) != cap and cap and state.version >= SINCE:
+    prices = terms.licensed_prices(product.feature)
+    demand = derive_product_demand(state, claim, price, prices)
+    cap = demand.cap
+    has_other_signers = any(each.key == price.key and each.price.cap != cap for each in prices)
+    if cap and has_other_signers and state.version >= SINCE:
         claim = replace(claim, signer_cap=cap)
-    return ProductDemand(
-        replace(claim, keys=policy.keys) if policy else claim,
-        policy.limits if policy else (),
-        policy.reserved if policy and cap else (),
-        cap,
-        tuple(others),
-        request.owner,
-    )
+    if request.enlarges is not None and request.enlarges.terms in demand.other_terms:
+        claim = replace(claim, repriced_seats=request.enlarges.seats)
+    if policy is not None:
+        claim = replace(claim, keys=policy.keys)
+        demand = replace(demand, limits=policy.limits, reserved=policy.reserved if cap else ())
+    return replace(demand, claim=claim, owner=request.owner)
 
 
 def find_missing_product_claim(

@@ -26,13 +26,13 @@ from licraft.core.counting.admission import (
     iter_quotas,
     list_free_terms,
 )
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.license_terms import (
     SeatsByTerms,
     TermsDemand,
     choose_terms,
     count_choosable_seats,
 )
-from licraft.core.log.commands import TakeRight
 from licraft.core.seats.quota import QuotaState
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
@@ -264,7 +264,7 @@ class QuotaChecker:
                 terms.update(dict(choose_terms(free, claim.count, proved=claim.proofs is not None)))
         return taken, terms
 
-    def _list_free_terms(self, claim: TakeRight, taken: Counter[str]) -> list[tuple[str, int]]:
+    def _list_free_terms(self, claim: ProposedClaim, taken: Counter[str]) -> list[tuple[str, int]]:
         state = self._replicated.state
         seats = state.table.features[claim.feature]
         free = list_free_terms(state, count_others(state, claim), seats, claim)

@@ -35,6 +35,9 @@ from licraft.core.counting.admission import (
     find_shortage,
     iter_quotas,
 )
+from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.counting.supply import limit_to_terms
+from licraft.core.licenses import editions
 from licraft.core.log.claim_commands import RenameClaim
 from licraft.core.log.commands import Command, EndRights, NoteRights, TakeRight
 from licraft.core.log.events import CheckoutMoved
@@ -48,7 +51,7 @@ from licraft.core.seats.pool_held_seats import (
     HoldPurpose,
     is_step_checkout,
 )
-from licraft.core.seats.quota import QuotaClaim, QuotaState
+from licraft.core.seats.quota import QuotaClaim
 from licraft.core.site_records.sites import SITE_ID_PREFIX
 from licraft.policies.policy import QUOTA_VERBS, QuotaDemand
 from licraft.schema.checkouts import ClientInfo
@@ -173,23 +176,18 @@ class QuotaClaimer:
             and seats is not None
             and (position := count_too_old_versions(seats.versions, version))
         ):
+            demand = replace(demand or QuotaDemand(), version=version)
             # Its seats could also serve a reservation of an older version.
-            has_positions = self._state.version >= admission.SINCE
-            found = self._policy_evaluator.find_version_reservations(
-                request.feature, 1 if has_positions else position
-            )
-            demand = replace(
-                demand or QuotaDemand(),
-                version=version,
-                newer=tuple(found),
-                newer_positions=tuple(found.values()) if has_positions else (),
-            )
+            oldest = 1 if self._state.version >= admission.SINCE else position
+            demand = self._add_version_reservations(request.feature, demand, oldest)
         selection = self._code_selector.select(request.feature, code_filter)
         if selection.needs_claim and request.count:
             proofs = selection.provable.seats if selection.provable else None
             user = request.client.user if request.client else ""
-            terms = restrict_terms(self._state, request.feature, user, selection)
+            terms = restrict_terms(self._state, request.feature, user, selection, request.count)
             demand = replace(demand or QuotaDemand(), proofs=proofs, terms=terms)
+            if terms and seats and demand.reserved and self._state.version >= editions.SINCE:
+                demand = self._add_version_reservations(request.feature, demand, 1)
         if request.product is not None:
             product = find_product_demand(
                 request, self._state, self._license_manager.terms, self._policy_evaluator
@@ -204,30 +202,38 @@ class QuotaClaimer:
             return None
         return demand
 
+    def _add_version_reservations(
+        self, feature: str, demand: QuotaDemand, oldest: int
+    ) -> QuotaDemand:
+        found = self._policy_evaluator.find_version_reservations(feature, oldest)
+        positions = tuple(found.values()) if self._state.version >= admission.SINCE else ()
+        return replace(demand, newer=tuple(found), newer_positions=positions)
+
     def build_claim(
         self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str] = ()
-    ) -> TakeRight:
+    ) -> ProposedClaim:
         """Return the claim that replaces those of `old_ids`, for a commit or for a dry run."""
-        state, feature = self._state, request.feature
-        claim = TakeRight(
-            self._context.name,
-            request.id,
-            feature,
+        state = self._state
+        claim = ProposedClaim(
+            request.feature,
             request.count,
-            state.quotas.policy,
-            demand.keys,
-            demand.limits,
-            demand.reserved,
-            demand.version,
-            demand.newer,
-            old_ids[0] if old_ids else "",
-            demand.proofs,
-            sequence=state.license.sequence if demand.terms or demand.product else 0,
-            product=demand.product,
+            request.id,
+            instead_of=old_ids[0] if old_ids else "",
             also_instead_of=tuple(old_ids[1:]) if state.version >= admission.SINCE else (),
+            policy=state.quotas.policy,
+            keys=demand.keys,
+            limits=demand.limits,
+            reserved=demand.reserved,
+            newer=demand.newer,
             newer_positions=demand.newer_positions,
+            sequence=state.license.sequence if demand.terms or demand.product else 0,
+            version=demand.version,
+            proofs=demand.proofs,
+            product=demand.product,
         )
-        return _with_terms(claim, demand, count_others(state, claim)) if demand.terms else claim
+        if demand.terms is None:
+            return claim
+        return limit_to_terms(state, claim, demand.terms, count_others(state, claim))
 
     def must_await_recount(self, request: SeatRequest, demand: QuotaDemand) -> bool:
         """Return whether the counters that would decide a claim are still incomplete."""
@@ -319,7 +325,7 @@ class QuotaClaimer:
                 queue = self._grants.queue(request.feature)
                 self._grants.end_set_aside(queue, request.count, self._grants.incarnation)
             return CommandEffect.NONE  # The limits would be computed from incomplete counts.
-        command = self.build_claim(request, demand, old_ids)
+        command = self.build_claim(request, demand, old_ids).to_command(self._context.name)
         return await (self._join_group(command) if is_leveled else self._commit(command))
 
     async def _join_group(self, command: TakeRight) -> CommandEffect | Problem:
@@ -495,7 +501,9 @@ class QuotaClaimer:
             count += freed.count
         for passed in takeover.passed_claims:
             other_claims.adjust_counters(passed, -1)
-        claim = _with_terms(replace(claim, count=count), demand, other_claims)
+        claim = replace(claim, count=count)
+        if demand.terms is not None:
+            claim = limit_to_terms(state, claim, demand.terms, other_claims)
         return list(iter_quotas(state, claim, other_claims))
 
     def max_claimable_seats(
@@ -777,15 +785,6 @@ def _needs_version_recount(seats: FeatureSeats | None, checkout: LedgerCheckout)
     if fields.is_proved or not fields.needs:
         return True
     return bool(fields.sharer or count_too_old_versions(seats.versions, fields.needs))
-
-
-def _with_terms(claim: TakeRight, demand: QuotaDemand, other_claims: QuotaState) -> TakeRight:
-    """Return a claim with the license terms that `other_claims` leave for it."""
-    if (terms := demand.terms) is None:
-        return claim
-    proved = other_claims.count_proved_terms(claim.feature, terms.foreign)
-    limits = terms.limits(other_claims.terms.get(claim.feature, {}), proved)
-    return replace(claim, terms=limits, signer=terms.signer, foreign=terms.foreign)
 
 
 def _is_command_in_flight(pending_outcome: asyncio.Future[CommandOutcome] | None) -> bool:

@@ -55,7 +55,11 @@ class QuotaDenials:
                 return self._explain_limit(request, quota)
             case QuotaKind.RESERVED:
                 return self._explain_reservations(request, demand)
-            case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
+            case QuotaKind.RESERVED_VERSION:
+                return self._explain_reserved_version(request)
+            case QuotaKind.TERMS if quota.used and quota.needed <= quota.headroom + quota.used:
+                return self._explain_reserved_version(request)
+            case QuotaKind.VERSION:
                 return self._explain_version(request, quota)
             case QuotaKind.PROOFS:
                 return self._explain_proofs(request, quota)
@@ -108,16 +112,17 @@ class QuotaDenials:
             403, DenialCode.LIMIT_REACHED, request.feature, detail, cause=RESERVED
         )
 
+    def _explain_reserved_version(self, request: SeatRequest) -> Problem:
+        detail = (
+            f"the free seats for {_describe_needs(request)} are reserved for others by policy "
+            f"{self._policy_evaluator.policy.number}"
+        )
+        return build_feature_denial(
+            403, DenialCode.LIMIT_REACHED, request.feature, detail, cause=RESERVED
+        )
+
     def _explain_version(self, request: SeatRequest, quota: Quota) -> Problem:
         state, feature = self._context.state, request.feature
-        if quota.kind is QuotaKind.RESERVED_VERSION:
-            detail = (
-                f"the free seats for version {request.version} are reserved for others by policy "
-                f"{self._policy_evaluator.policy.number}"
-            )
-            return build_feature_denial(
-                403, DenialCode.LIMIT_REACHED, feature, detail, cause=RESERVED
-            )
         seats, place = state.table.features[feature], int(quota.key)
         counts, newer = self.shortages.count(seats), seats.versions[place:]
         there, unit = sum(number for _, number in newer), counts.unit
@@ -172,8 +177,7 @@ class QuotaDenials:
         elif total >= in_service:
             return self._explain_full_feature(request, in_service - free)
         else:
-            needs = [f"version {request.version}"] if request.version else []
-            which = " and ".join([*needs, *(request.options or ())]) or "this request"
+            which = _describe_needs(request)
             detail = describe_use(request.count, total - free, total, unit, f"for {which}")
             detail += self._explain_lease(request)
         return _deny_seats(request.feature, detail, total - free, total, unit)
@@ -222,6 +226,11 @@ def _explain_booking(request: SeatRequest, quota: Quota, unit: str) -> Problem:
         unit = unit if request.product is None else SEAT
         detail += f"{quota.used} of the {describe_seats(quota.limit, unit, f'of job {job}')} in use"
     return _deny_seats(client_request.feature, detail, quota.used, quota.limit, unit)
+
+
+def _describe_needs(request: SeatRequest) -> str:
+    needs = [f"version {request.version}"] if request.version else []
+    return " and ".join([*needs, *(request.options or ())]) or "this request"
 
 
 def _describe_count(request: SeatRequest) -> str:

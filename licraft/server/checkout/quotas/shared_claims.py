@@ -158,6 +158,8 @@ class SharedClaims:
 
     def plan_extension(self, seat: LedgerCheckout, join: JoinRequest) -> ClaimExtension | None:
         """Return what a seat's claim is missing for a client, or None if there is no room."""
+        if not self._code_selector.has_licensed_edition(seat.id, decode_trusted_token(seat.token)):
+            return None
         state, fits = self._context.state, self._has_fitting_code(seat, join.code_filter)
         if fits and seat.feature in state.named_users:
             selection = self._code_selector.select(seat.feature, join.code_filter)

@@ -107,5 +107,5 @@ def _allow_rotated_proofs(
     for own, signed in feature.rotated.items():
         if own.id not in found and has_complete_counters(state, own.feature):
             headroom = count_rotated_proofs(state, own, signed, held_seats)
-            found[own.id] = min(headroom, count_covering_seats(own.terms, bound))
+            found[own.id] = min(headroom, count_covering_seats(own.terms, bound, state.editions))
     return found

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from licraft.core.counting.lease_admission import is_recounting
 from licraft.core.counting.leased_license import count_uncovered_proofs
-from licraft.core.licenses.license_terms import parse_terms
+from licraft.core.licenses.license_terms import count_excess_seats
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import count_too_old_versions, version_coverage_sort_key
 from licraft.core.seat_distribution import MAX_SEATS
@@ -159,22 +159,19 @@ class ClassMix:
         """Return how many seats the holders need beyond `leased`, in each way of counting them."""
         quotas, name, versions = self.state.quotas, self.seats.feature, self.seats.versions
         held = quotas.terms.get(name, {})
-        by_terms, by_options, by_place = Counter[str](), Counter[str](), Counter[int]()
+        by_terms = Counter[str]()
+        by_place = Counter[int]()
         signed: dict[str, dict[str, int]] = {}
         for each in self.feature.classes:
             count = each.licensed if each.code.is_uncounted else leased.get(each.id, 0)
             if each.code.pool_key:
                 signed.setdefault(each.terms, {})[each.id] = count
             by_terms[each.terms] += count
-            by_options[parse_terms(each.terms).options] += count
             by_place[count_too_old_versions(versions, each.code.version or "")] += count
-        for terms, count in held.items():
-            if (options := parse_terms(terms).options) in by_options:
-                by_options[options] -= count
         bound = sum(sum(classes.values()) for classes in signed.values())
         found = [
             sum(max(0, held.get(terms, 0) - count) for terms, count in by_terms.items()),
-            (-by_options).total(),
+            count_excess_seats(by_terms, held, self.state.editions),
             quotas.proofs.get(name, 0) - bound if self.feature.classes else 0,
             count_uncovered_proofs(quotas, name, signed),
         ]

@@ -1,0 +1,81 @@
+"""The one derivation of a claim's limits from what a license sells on some day.
+
+Checkouts, job steps, offline seats, bookings and leases differ only in the day, and in the other
+claims that they must fit beside.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.licenses import editions
+from licraft.core.licenses.license_terms import SeatsByTerms, TermsDemand
+from licraft.core.licenses.licensed_prices import LicensedPrice
+from licraft.core.pool.state import PoolState
+from licraft.core.prices import ProductClaim, ProductDemand
+from licraft.core.seats.quota import QuotaState
+
+_Seats = Iterable[tuple[str, int]]
+
+
+def derive_terms_demand(
+    eligible: Iterable[str], valid: _Seats, provable: _Seats = (), foreign: _Seats = ()
+) -> TermsDemand:
+    """Return the demand for seats under the `eligible` terms, given the seats of each code.
+
+    For a license proof, `provable` has the codes that the client trusts, and `foreign` the bound
+    codes of other signers.
+    """
+    licensed = dict(_add_up(valid))
+    proving = _add_up(provable)
+    # A code that somebody else has signed may have superseded the provable ones.
+    licensed |= {key: max(count, licensed.get(key, 0)) for key, count in proving}
+    return TermsDemand(tuple(eligible), tuple(licensed.items()), proving, foreign=_add_up(foreign))
+
+
+def _add_up(seats: _Seats) -> SeatsByTerms:
+    total = Counter[str]()
+    for key, count in seats:
+        total[key] += count
+    return tuple(total.items())
+
+
+def limit_to_terms(
+    state: PoolState, claim: ProposedClaim, demand: TermsDemand, other_claims: QuotaState
+) -> ProposedClaim:
+    """Return `claim` with the limits that `other_claims` leave for the terms in `demand`."""
+    held = other_claims.terms.get(claim.feature, {})
+    proved = other_claims.count_proved_terms(claim.feature, demand.foreign)
+    return replace(
+        claim,
+        terms=demand.limits(held, proved, state.editions),
+        signer=demand.signer,
+        foreign=demand.foreign,
+        sold=demand.licensed if claim.newer and state.version >= editions.SINCE else (),
+    )
+
+
+def derive_product_demand(
+    state: PoolState, claim: ProductClaim, price: LicensedPrice, prices: Sequence[LicensedPrice]
+) -> ProductDemand:
+    """Return the demand for a product at `price`, which is one of its licensed `prices`.
+
+    Seats at a price that is gone count against the cap of every price that may have replaced it.
+    """
+    others = [each.key for each in prices if each.key != price.key]
+    former_units = []
+    if price.price.cap is not None and state.version >= editions.SINCE:
+        sold = [price.key, *others]
+        paid_with = {each.price.paid_with for each in (price, *prices)}
+        for units, keys in state.quotas.list_held_prices(claim.feature).items():
+            if units not in paid_with:
+                former_units.append(units)
+            for key in sorted(keys.difference(sold)):
+                if price.key not in (state.editions.list_closest(key, sold) or sold):
+                    others.append(key)
+    return ProductDemand(
+        claim, cap=price.price.cap, other_terms=tuple(others), former_units=tuple(former_units)
+    )
