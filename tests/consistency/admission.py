@@ -8,62 +8,17 @@ take a route with a certain obstacle, and must not deny a request that has a rou
 from itertools import combinations
 from math import inf
 
-from consistency import sites, sold
+from consistency import sites, sold, terms
+from consistency.obstacles import Obstacle, Route, is_blocked, obstacle_if
 from consistency.sold import Claim
 from consistency.state import Holder, Holding, NamedUser
 from consistency.vocabulary import (
-    APPLICATION_OPTIONS,
     Book,
     Checkout,
     Enlarge,
     TakeOffline,
-    Terse,
     replace,
-    value,
 )
-
-DENIAL_CODES = {
-    "license": {"not_licensed"},
-    "named_users": {"not_licensed"},
-    "access": {"excluded"},
-    "hours": {"excluded"},
-    "limit": {"limit_reached"},
-    "offline": {"not_licensed", "excluded", "limit_reached"},
-    "reservation": {"limit_reached", "no_seats"},
-    **{cause: {"no_seats"} for cause in ("seats", "terms", "cap", "booking", "queue")},
-    "reserved_cap": {"limit_reached", "no_seats"},
-    "reuse": set(),
-    "parent": {"not_licensed", "excluded"},
-    "lease_time": {"limit_reached"},
-    **{cause: {"no_seats"} for cause in ("site_cap", "other_site")},
-}
-"""The causes of obstacles, each with the codes of the denials that it justifies."""
-
-
-@value
-class Obstacle(Terse):
-    cause: str
-    feature: str
-    is_certain: bool = True
-
-
-@value
-class Route(Terse):
-    """One way to serve one part of a request. Without a holding to draw on, it takes free seats."""
-
-    claim: Claim
-    joins: Holding | None = None
-    replaces: tuple[Holding, ...] = ()
-    booking: Holding | None = None
-
-
-def obstacle_if(cause, feature, certain=False, possible=False):
-    return [Obstacle(cause, feature, bool(certain))] if certain or possible else []
-
-
-def is_blocked(obstacles):
-    return any(each.is_certain for each in obstacles)
-
 
 # Routes.
 
@@ -225,7 +180,7 @@ def follow(state, request, route, seats=None):
     holder = _make_holder(state, request, route)
     codes = sold.usable_codes(state.codes, claim)
     shows_its_code = seats and claim.count == 1 and not (claim.price or isinstance(request, Book))
-    if shows_its_code and _is_counted_per_code(state, request, claim):
+    if shows_its_code and terms.is_counted_per_code(state, request, claim):
         shown = seats.edition, seats.version
         codes = frozenset(code for code in codes if (code.edition, code.version) == shown) or codes
     if seat := route.joins:
@@ -247,7 +202,7 @@ def follow(state, request, route, seats=None):
         new = replace(new, first_used_hour=min(new.first_used_hour, state.hour))
         if not holding.is_booking:
             kinds = new.kinds | {code.options for code in holding.codes}
-            new = replace(new, uses=new.uses | {_use_of_place(claim)}, kinds=kinds)
+            new = replace(new, uses=new.uses | {terms.use_of_place(claim)}, kinds=kinds)
         state = state.swap_user(old, new)
     return state
 
@@ -278,16 +233,6 @@ def _merge(seat, joining):
     )
 
 
-def _use_of_place(claim):
-    return replace(claim, count=1, proof=None, offline_hours=0)
-
-
-def _is_counted_per_code(state, request, claim):
-    """See the table in licenses.rst, "Codes with different terms"."""
-    options = {code.options for code in state.seat_codes(claim.counted)}
-    return bool(len(options) > 1 or claim.prover or isinstance(request, TakeOffline))
-
-
 # Obstacles.
 
 
@@ -301,7 +246,7 @@ def find_obstacles(state, request, route):
     for cause in ("terms", "named_users"):
         found += obstacle_if(cause, route.claim.feature, possible=is_unproved)
     found += _check_access(state, request, route)
-    found += _check_named_users(state, route.claim)
+    found += terms.check_named_users(state, route.claim)
     after = follow(state, request, route)
     if isinstance(request, TakeOffline):
         found += check_offline_rules(after, route.claim, request.hours)
@@ -314,8 +259,8 @@ def find_obstacles(state, request, route):
     found += _check_limits(after, route)
     found += _check_reuse(state, request, route)
     found += _check_seats(state, after, route)
-    found += _check_terms(state, after, route)
-    found += _check_options(state, after, route)
+    found += terms.check_terms(state, after, route)
+    found += terms.check_options(state, after, route)
     found += _check_cap(after, request, route)
     found += _check_reservations(state, after, route)
     return found
@@ -361,7 +306,7 @@ def _check_lease(state, after, route):
     claim, counted = route.claim, route.claim.counted
     codes = sold.seat_codes(sites.list_leased_codes(state.find_site(state.island)), counted)
     was, now = (
-        sold.count_unplaced(codes, _claims_on_codes(each, claim), counted)
+        sold.count_unplaced(codes, terms.claims_on_codes(each, claim), counted)
         for each in (state, after)
     )
     usable = sold.usable_codes(codes, claim)
@@ -391,63 +336,6 @@ def _check_access(state, request, route):
                 yield Obstacle("access", claim.feature, is_certain=False)
 
 
-def _check_named_users(state, claim):
-    feature = claim.counted
-    if not (places := state.count_places(feature)):
-        return []
-    users, own = state.users_of(feature), state.find_user(feature, claim.client.user)
-    is_uniform = _has_one_kind_of_place(state, feature)
-    earlier = [each for each in users[: users.index(own)] if not each.removal] if own else users
-    uses = [use for each in users if not each.removal for use in each.uses]
-    certain = (
-        (own and own.removal)
-        or (len(earlier) >= places and (is_uniform or not own))
-        or not sold.have_places(state.codes, [*uses, _use_of_place(claim)], feature)
-    )
-    if is_uniform:
-        removed = sum(bool(each.removal) for each in users) if own else 0
-        possible = len(earlier) + removed >= places
-    else:
-        possible = not (codes_with_a_place(state, claim) or _has_spare_places(state, claim))
-    return obstacle_if("named_users", claim.feature, certain, possible)
-
-
-def codes_with_a_place(state, claim):
-    """Return the usable codes under which the user has or gets a place, whichever others have."""
-    feature, usable = claim.counted, sold.usable_codes(state.codes, claim)
-    if not state.count_places(feature) or _has_one_kind_of_place(state, feature):
-        return usable
-    own = state.find_user(feature, claim.client.user)
-    others = [each for each in state.users_of(feature) if each is not own]
-    had = own.kinds if own else frozenset()
-    if len(had & {code.options for code in usable}) > 1:
-        return frozenset()
-    usable = [code for code in usable if code.options in had] or usable
-
-    def has_room(code):
-        alike = [c for c in usable if c.options == code.options and c.version >= code.version]
-        rivals = sum(code.options in each.kinds for each in others)
-        taken = sum(len(each.kinds) or 1 for each in others) + len(had | {code.options})
-        return rivals < sum(c.named_users for c in alike) and taken <= state.count_places(feature)
-
-    return frozenset(filter(has_room, usable))
-
-
-def _has_spare_places(state, claim):
-    """Return whether each code has a place for the user, whichever places the others have."""
-    users = state.users_of(claim.counted)
-    codes = state.seat_codes(claim.counted)
-    others = sum(each.user != claim.client.user for each in users)
-    kinds = {code.options for code in codes}
-    return all(others < c.named_users for c in codes) and all(u.kinds <= kinds for u in users)
-
-
-def _has_one_kind_of_place(state, feature):
-    codes = state.seat_codes(feature)
-    kinds = {code.options for code in codes}.union(*(u.kinds for u in state.users_of(feature)))
-    return len(kinds) == len({(code.version, code.prover) for code in codes}) == 1
-
-
 def _check_reuse(state, request, route):
     """Say whether the manual only permits the reuse of a seat, and does not promise it."""
     claim, codes = route.claim, state.seat_codes(route.claim.counted)
@@ -468,20 +356,15 @@ def _check_reuse(state, request, route):
             and not any(holder.doom for holder in seat.holders)
             and all(code.share and claim.is_covered_by(code) for code in seat.codes)
             and all(_may_share(code, request, seat) for code in codes if code.share)
-            and seat.codes <= codes_with_a_place(state, claim)
+            and seat.codes <= terms.codes_with_a_place(state, claim)
             and not _may_need_other_place(state, claim, seat)
             and not (claim.prover and len({code.prover for code in codes}) > 1)
             and not _may_span_two_proofs(claim, seat)
         )
-        differs = len({claim.edition, seat.claim.edition} - {""}) > 1 or not may_run_alike(
+        differs = len({claim.edition, seat.claim.edition} - {""}) > 1 or not terms.may_run_alike(
             seat.codes, sold.usable_codes(state.codes, claim)
         )
         yield from obstacle_if("reuse", claim.feature, differs, not is_sure)
-
-
-def may_run_alike(codes, others):
-    """A program shares only a seat with its own application options."""
-    return any(a.application_options == b.application_options for a in codes for b in others)
 
 
 def _may_span_two_proofs(claim, seat):
@@ -527,153 +410,6 @@ def _check_seats(state, after, route):
         before, taken = state.count_taken(counted), after.count_taken(counted)
         if taken > capacity:
             yield Obstacle("seats", claim.feature, is_certain=taken > before)
-
-
-def _check_terms(state, after, route):
-    """There must be enough seats under the codes that have the right terms."""
-    claim, counted = route.claim, route.claim.counted
-    codes = state.seat_codes(counted)
-    if len(codes) == 1:
-        return []
-    was, now = (
-        sold.count_unplaced(state.codes, _claims_on_codes(s, claim), counted)
-        for s in (state, after)
-    )
-    if now > was and len(sold.usable_codes(state.codes, claim)) < len(codes):
-        return [Obstacle("terms", claim.feature)]
-    if route.joins:
-        return []
-    has_room = _has_room_anywhere(state, route)
-    may_combine = not has_room and claim.units > 1 and state.count_places(counted)
-    return [
-        *obstacle_if("terms", claim.feature, possible=not has_room),
-        *obstacle_if("named_users", claim.feature, possible=may_combine),
-    ]
-
-
-def _has_room_anywhere(state, route, reserved=()):
-    return any(
-        _has_room(state, route, some, reserved) for some in _list_choices(state, route.claim)
-    )
-
-
-def _list_choices(state, claim):
-    """Return the sets of codes whose free seats the pool must be willing to combine for a claim."""
-    usable = codes_with_a_place(state, claim)
-    if (claim.prover or claim.offline_hours) and claim.units > 1:
-        return [
-            {c for c in usable if c.options == shown.options and sold.is_as_good(c, shown)}
-            for shown in usable
-        ]
-    if not state.count_places(claim.counted):
-        return [usable]
-    covering = sold.usable_codes(state.codes, claim)
-    kinds = [{c for c in covering if c.options == one.options} for one in covering]
-    must_combine = all(sold.count_seats(kind) < claim.units for kind in kinds)
-    is_one_edition = len({code.application_options for code in covering}) == 1
-    if (must_combine or is_one_edition) and _has_spare_places(state, claim):
-        return [covering]
-    return [kind & usable for kind in kinds if kind & usable]
-
-
-def _check_options(state, after, route):
-    """No seat with an application option is granted while as many are held as the codes sell.
-
-    This holds whichever codes the seats were granted under, and whatever else has changed since.
-    """
-    claim = route.claim
-    held = state.holdings_of(claim.counted)
-    if route.joins or not any(each.is_outdated for each in held):
-        return
-    codes = state.seat_codes(claim.counted)
-    current = {code.application_options for code in codes}
-    withdrawn = [c for each in held for c in each.codes if c.application_options not in current]
-    for name in APPLICATION_OPTIONS:
-        for given in {getattr(c, name) for c in sold.usable_codes(state.codes, claim)} - {""}:
-            selling = [code for code in codes if getattr(code, name) == given]
-            was, _ = _count_with_option(state, claim.counted, name, given)
-            least, most = _count_with_option(after, claim.counted, name, given)
-            certain = least > max(was, sold.count_seats(selling)) and len(selling) < len(codes)
-            # The seats of one kind of code are already counted by `_check_terms`.
-            kinds = {
-                c.application_options for c in selling + withdrawn if getattr(c, name) == given
-            }
-            possible = len(kinds) > 1 and most > sum(code.count for code in selling)
-            yield from obstacle_if("terms", claim.feature, certain, possible)
-
-
-def _count_with_option(state, counted, name, given):
-    """Return the fewest and the most held seats that can have an application option."""
-    sure = []
-    possible = []
-    for each in state.holdings_of(counted):
-        values = {getattr(code, name) for code in each.codes}
-        if values == {given} and not (each.is_booking or each.claim.price):
-            sure.append(each.claim)
-        if given in values or each.is_booking or each.claim.price:
-            possible.append(each.claim)
-    return sold.charge(sure), sold.charge(possible + sites.list_lease_claims(state, counted))
-
-
-def _claims_on_codes(state, new):
-    """Return the claims in use, as they count against a `new` one.
-
-    Seats whose code is gone are charged to codes with the same application options, even of an
-    older version. If there are none, `_check_options` counts them. Either way, their version
-    still counts against a request for that version, and their proof against one for a proof.
-    """
-    counted, codes = new.counted, state.seat_codes(new.counted)
-
-    def loosen(holding):
-        claim = replace(holding.claim, is_shared=False, offline_hours=0)
-        heirs = [[c.version for c in codes if may_run_alike([c], [old])] for old in holding.codes]
-        if not all(heirs):
-            claim, heirs = replace(claim, edition="", support=""), [[0]]
-        if not (new.prover or holding.codes <= set(codes)):
-            claim = replace(claim, prover="")
-        newest = max(new.version, min(map(max, heirs), default=inf))
-        return claim if claim.price else replace(claim, version=min(claim.version, newest))
-
-    held = [each for each in state.holdings_of(counted) if not each.is_booking]
-    claims = [loosen(each) if each.is_outdated else each.claim for each in held]
-    return claims + sites.list_lease_claims(state, counted)
-
-
-def _has_room(state, route, codes, reserved=()):
-    """Return whether some codes have room, even if the pool has put all it could under them.
-
-    `reserved` are claims for which room must be left.
-    """
-    claim = route.claim
-    all_codes = frozenset(state.seat_codes(claim.counted))
-    has_overdraft = state.capacity(claim.counted) == sold.count_seats(all_codes)
-
-    has_one_version = len({code.version for code in all_codes}) == 1
-
-    def is_within(holding, some):
-        if claim.prover and (holding.claim.prover or holding.request.proof):
-            return True
-        if holding.is_outdated:
-            is_known = has_one_version and not (
-                holding.is_booking or holding.claim.price or holding.site
-            )
-            return not is_known or may_run_alike(holding.codes, some)
-        if holding.is_booking or _is_counted_per_code(state, holding.request, holding.claim):
-            return bool(holding.codes & some)
-        return sold.usable_codes(state.codes, holding.claim) <= some
-
-    others = [
-        h for h in state.holdings_of(claim.counted) if h not in (*route.replaces, route.booking)
-    ]
-    needed = claim.units + sites.count_out_of_reach(state, claim)
-    return all(
-        needed
-        + sum(each.claim.units for each in others if is_within(each, some))
-        + sum(each.count for each in reserved if any(map(each.is_covered_by, some)))
-        <= (sold.count_seats(some) if has_overdraft else sum(code.count for code in some))
-        for some in sold.subsets(all_codes)
-        if codes <= some < all_codes
-    )
 
 
 def _check_cap(after, request, route):
@@ -807,7 +543,7 @@ def _check_reservations(state, after, route):
         return []
     rules = [rule for rule, _ in reservations]
     versions = _list_unused_versions(state.without(route.replaces), claim, rules)
-    needs_version = versions and not _has_room_anywhere(state, route, versions)
+    needs_version = versions and not terms.has_room_anywhere(state, route, versions)
     if route.booking:
         return obstacle_if("reservation", claim.feature, possible=needs_version)
     free = state.capacity(counted) - after.count_taken(counted)
@@ -882,7 +618,7 @@ def _takes_reserved_seats(state, after, claim, reservations):
         left -= most
 
     def count_missing(state):
-        used = [each for each in _claims_on_codes(state, claim) if not each.price]
+        used = [each for each in terms.claims_on_codes(state, claim) if not each.price]
         return sold.count_unplaced(state.codes, used + unused, counted)
 
     is_short = taken + sold.charge(unused) > state.capacity(counted)
@@ -947,7 +683,9 @@ def check_standing(state, holding):
     rest = state.without([holding, *state.steps_of(holding)])
     if not claim.price:
         found = find_obstacles(rest, holding.request, Route(claim))
-        return found + obstacle_if("terms", claim.feature, possible=_are_heirs_full(rest, holding))
+        return found + obstacle_if(
+            "terms", claim.feature, possible=terms.are_heirs_full(rest, holding)
+        )
     for price in state.prices(claim.feature):
         if holding.is_booking:  # It keeps its units, and its steps pay the current price.
             price = claim.price if claim.price in state.codes else price
@@ -961,13 +699,3 @@ def check_standing(state, holding):
     if best is None:
         return [Obstacle("license", claim.feature)]
     return best + obstacle_if("license", claim.feature, possible=holding.is_outdated)
-
-
-def _are_heirs_full(state, holding):
-    """Offline seats whose code is gone keep its version, and its options if sold (offline.rst)."""
-    pairs = [(new, old) for new in state.seat_codes(holding.claim.feature) for old in holding.codes]
-    alike = [(new, old) for new, old in pairs if may_run_alike([new], [old])]
-    oldest = holding.assumed_version
-    heirs = {new for new, old in alike or pairs if new.version >= max(old.version, oldest)}
-    is_moving = holding.is_outdated and not holding.is_booking
-    return is_moving and not _has_room(state, Route(holding.claim), heirs)

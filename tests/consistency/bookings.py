@@ -3,6 +3,7 @@
 from math import inf
 
 from consistency import admission, responses, sold
+from consistency.obstacles import is_blocked
 from consistency.responses import require
 from consistency.state import Plan
 from consistency.vocabulary import replace
@@ -23,7 +24,7 @@ def add_plan(state, request, denial):
         return state
     for part in request.parts:
         is_possible = any(
-            not admission.is_blocked(
+            not is_blocked(
                 each
                 for each in admission.find_obstacles(empty, request, route)
                 if each.cause in ("license", "access")

@@ -8,7 +8,7 @@ end in, and raises `Disagreement` when there is none.
 from itertools import product, takewhile
 from math import inf
 
-from consistency import admission, bookings, responses, sites, sold
+from consistency import admission, bookings, responses, sites, sold, terms
 from consistency import vocabulary as v
 from consistency.responses import keep_possible, require
 from consistency.state import NamedUser, State, Timer
@@ -439,7 +439,7 @@ def _merge_seats(state, old, holder, into, end_s):
     if seat is old:
         return state
     require(admission.may_join(state, holder.request, old.claim, seat), "merged wrongly", old)
-    require(admission.may_run_alike(old.codes, seat.codes), "merged across editions", old)
+    require(terms.may_run_alike(old.codes, seat.codes), "merged across editions", old)
     rest = tuple(each for each in old.holders if each is not holder)
     timeout = None if rest else Timer(state.now_s, end_s + TTL_S + SLACK_S)
     state = state.swap(old, replace(old, holders=rest, timeout=timeout, may_have_moved=True))

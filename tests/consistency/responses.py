@@ -2,16 +2,9 @@
 
 from math import inf
 
-from consistency import admission, sites, sold
-from consistency.admission import (
-    DENIAL_CODES,
-    Obstacle,
-    find_obstacles,
-    follow,
-    is_blocked,
-    list_routes,
-    obstacle_if,
-)
+from consistency import admission, sites, sold, terms
+from consistency.admission import find_obstacles, follow, list_routes
+from consistency.obstacles import DENIAL_CODES, Obstacle, Route, is_blocked, obstacle_if
 from consistency.vocabulary import Book, Checkout, Disagreement, TakeOffline, replace
 
 FINAL_CAUSES = {"license", "named_users", "access", "offline", "parent", "lease_time"}
@@ -256,7 +249,7 @@ def _is_harmed(state, after, request, waiter, wanted):
     """Return whether the grant of `request` takes seats that a waiter could have had or kept."""
     if not (excuses := find_excuses(state, waiter)):
         return is_blocked(find_excuses(after, waiter, in_queue=False))
-    usable = admission.codes_with_a_place(state, wanted)
+    usable = terms.codes_with_a_place(state, wanted)
     return (
         len(_list_all_routes(state, waiter)) == 1
         and any(holding.codes <= usable for holding, _ in after.held_by(request.id))
@@ -443,7 +436,7 @@ def _check_edition(state, request, route, seats):
     claim = route.claim
     if claim.client.site:
         return
-    is_plain = route == admission.Route(claim) and not (claim.price or request.hours)
+    is_plain = route == Route(claim) and not (claim.price or request.hours)
     if not is_plain or claim.edition or not seats.edition or state.count_places(claim.feature):
         return
 
@@ -456,7 +449,7 @@ def _check_edition(state, request, route, seats):
     for edition, support in {code.application_options for code in codes if code.edition}:
         is_leased = sites.is_edition_leased(state, claim.feature, edition)
         if size(edition, support) > granted > 0 and edition != seats.edition and not is_leased:
-            better = admission.Route(replace(claim, edition=edition, support=support))
+            better = Route(replace(claim, edition=edition, support=support))
             require(not _is_open(state, request, better), "took a scarce edition", request.id)
 
 
