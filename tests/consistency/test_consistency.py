@@ -7,9 +7,6 @@ from math import inf
 from pathlib import Path
 
 import pytest
-from hypothesis import Phase, given, settings
-from hypothesis import strategies as st
-from support.runner.profiles import examples
 
 from consistency import vocabulary as v
 from consistency import wire
@@ -30,12 +27,16 @@ PAIR_SEEDS = (
 """Seeds that exercise every pair of traits. `--cover` chooses new ones."""
 
 
-# A smaller seed is not a smaller configuration. The replay line shrinks the operations instead.
-@pytest.mark.parametrize("shard", range(4))
-@settings(examples(0.6), phases=[Phase.reuse, Phase.generate])
-@given(number=st.integers(0, 2**32))
-def test_the_pool_agrees_with_the_model(shard, number):
-    Run(generate(4 * number + shard), all_views=shard == 0).play()
+@pytest.mark.parametrize(
+    "seed",
+    [
+        *range(400_000, 400_032),
+        *(pytest.param(seed, marks=pytest.mark.gate) for seed in range(400_032, 400_080)),
+    ],
+)
+def test_the_pool_agrees_with_the_model(seed):
+    """`make soak` tries new seeds."""
+    Run(generate(seed), all_views=seed % 5 == 0).play()
 
 
 REGRESSION_SEEDS = (
