@@ -33,6 +33,7 @@ COMMIT_TIMEOUT_S = 4.0
 _ATTEMPT_S = 1.0
 _PAUSE_S = 0.05
 _BATCH_DELAY_S = 0.025
+_COMMIT_TIME_SAMPLES = 5
 _MAX_COMMANDS = 256
 _MAX_QUEUE = 10_000
 _MAX_BYTES = MAX_COMMAND_BYTES - 4096
@@ -81,6 +82,11 @@ class Proposer:
         self._idempotent_proposed_s: list[float] = []
         self.applied_age_s = 0.0
         """At most how long ago this server proposed the entry that is being applied, if it did."""
+        self._commit_times_s: deque[float] = deque([0.0], maxlen=_COMMIT_TIME_SAMPLES)
+
+    def recent_commit_time_s(self) -> float:
+        """Return the median time from proposal to application of this server's latest entries."""
+        return sorted(self._commit_times_s)[len(self._commit_times_s) // 2]
 
     def submit(self, command: Command) -> asyncio.Future[CommandOutcome]:
         """Commit a command to the Raft log exactly once, and return a future for its outcome.
@@ -202,6 +208,8 @@ class Proposer:
         ):
             self.applied_age_s = asyncio.get_running_loop().time() - self._entry_proposed_s
             self._resolve_command_futures(applied.outcomes)
+        if self.applied_age_s:
+            self._commit_times_s.append(self.applied_age_s)
 
     def on_snapshot_restored(self, state: PoolState) -> None:
         """Complete the pending commands' futures if a Raft snapshot shows them as applied."""
