@@ -54,6 +54,16 @@ CODES: dict[str, AlertType] = {
         "lets the other servers use them. The alert gives the likely cause, if it is "
         "known. Run `systemctl status licraft` on the failed server.",
     ),
+    "server_not_started": AlertType(
+        "servers",
+        "critical",
+        "systemctl start licraft",
+        local=True,
+        messages=("has never started in this pool",),
+        description="The other servers can use this member's seats, but the pool tolerates one "
+        "failure less without its vote. Start it, or run `licraft server remove`. If it is "
+        "running, its log says why it cannot connect.",
+    ),
     "server_no_quorum": AlertType(
         "servers",
         "critical",

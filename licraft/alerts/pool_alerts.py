@@ -15,6 +15,7 @@ _STATE_CODES = {
     "down": "server_down",
     "draining": "server_draining",
     "joining": "server_joining",
+    "new": "server_not_started",
     "removing": "server_removing",
     "unreachable": "server_unreachable",
 }

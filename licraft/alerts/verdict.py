@@ -29,6 +29,7 @@ SUMMARIES = {
     "more_sites": "The lease of a site has ended",
     "server_down": "{names} {are} down",
     "server_refused": "{names} {are} rejected by the other servers",
+    "server_not_started": "{names} {are} not started yet",
     "server_unhealthy": "{names} {are} not healthy",
     "ca_expiry": "The pool's CA certificate has expired",
     "certificate_expiry": "A certificate of {names} has expired",

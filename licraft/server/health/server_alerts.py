@@ -172,6 +172,9 @@ class ServerAlerts:
             detail = "; ".join(self._likely_outage_causes(name)) or "there is no connection to it"
             text = f"server {name} is unreachable from {self._context.name}: {detail}"
             return make_alert("server_unreachable", text, name, detail=detail)
+        if server.status is ServerStatus.NEW and name not in self._context.raft_status().connected:
+            text = f"server {name} has never started in this pool: start it, or remove it"
+            return make_alert("server_not_started", text, name)
         if server.status is ServerStatus.DRAINING and not server.witness:
             return make_alert("server_draining", f"server {name} {_DRAINING}", name)
         return self._gossip.peer_state_alert(name)

@@ -64,7 +64,10 @@ async def test_a_new_pool_counts_editions(options):
         assert await take_all(pool, options=["edition=pro"]) == 1
         assert await take_all(pool) == 8
         assert pool.server("alpha").state.has_own_holder_keys
-        assert upgrade_steps(pool) == []
+        alerts = admin_of(pool).views.pool_status().concerns
+        assert [(a.code, a.about) for a in alerts if a.topic == "servers"] == [
+            ("server_not_started", "gamma")
+        ]
         pool.start("gamma")
         await pool.until(pool.serving)
         assert await take_all(pool) == 0
