@@ -30,7 +30,6 @@ class SiteException(Enum):
     FLOOR = "seats within a floor serve the site's own queue first"
     FLOOR_AT_CAP = "a floor that fills the cap changes its license codes for one request at a time"
     QUEUE_AT_CAP = "if the queue exceeds the cap, requests in other pools may overtake some of it"
-    CODE_CHANGE = "a held seat moves to another license code only if the site can lease one more"
     QUEUE_DELAY = "requests in different pools that arrive within 2 seconds may change places"
     RENEWAL = "during an outage, the site follows one renewal and keeps its share of a smaller one"
     LOCAL_CHOICE = "of several editions or alternatives, a request gets one that its own pool has"

@@ -197,6 +197,15 @@ def site_lease_id(site: str, instance: str, class_id: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
+class OwnSeats:
+    """A job step or takeover has `count` of its `needed` seats already, under these claims."""
+
+    needed: int
+    count: int
+    claim_ids: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class WaitingRequest:
     """A request in a `SeatDemand`, which had waited for `waited_ms` when it was listed."""
 
@@ -206,6 +215,7 @@ class WaitingRequest:
     overtakes: bool
     waited_ms: int
     needs_proof: bool
+    own_seats: OwnSeats | None = field(default=None, metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)

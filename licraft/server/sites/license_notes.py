@@ -80,7 +80,6 @@ def announce_site(
         SiteException.FLOOR: any(each.floor for each in limits.values()),
         SiteException.FLOOR_AT_CAP: any(0 < each.cap <= each.floor for each in mixed),
         SiteException.QUEUE_AT_CAP: any(0 < each.cap < MAX_SEATS for each in mixed),
-        SiteException.CODE_CHANGE: bool(mixed),
         SiteException.QUEUE_DELAY: True,
         SiteException.RENEWAL: any(code.expires for code in codes),
         SiteException.LOCAL_CHOICE: len(codes) > 1,

@@ -82,6 +82,13 @@ class Wish(Struct, frozen=True):
     count: _Seats
 
 
+class Trade(Struct, frozen=True):
+    """Held seats that a site `gives` up if it gets those in `wish` (see `uplink.trades`)."""
+
+    gives: _SeatsByClass
+    wish: Wish
+
+
 class QueuedRequest(Struct, frozen=True, omit_defaults=True):
     """A request that waits at a site for `count` more seats, of any of these `classes`."""
 
@@ -107,7 +114,8 @@ class FeatureReport(Struct, omit_defaults=True):
     If the lease `may_have_ended`, a parent that has since been lost may have freed these seats.
 
     A contested feature has a `queue` instead of `first`. No holder needs the terms of the `spare`
-    seats, so the parent takes those back first.
+    seats, so the parent takes those back first. The seats that `trades` wish for are also in `more`
+    or `queue`.
     """
 
     holds: _SeatsByClass = {}
@@ -120,6 +128,11 @@ class FeatureReport(Struct, omit_defaults=True):
     may_have_ended: bool = False
     queue: Annotated[list[QueuedRequest], Meta(max_length=MAX_QUEUED)] = []
     spare: _SeatsByClass = {}
+    trades: Annotated[list[Trade], Meta(max_length=MAX_WISHES)] = []
+
+    def count_seats_during_trades(self, cap: int) -> int:
+        """Return the most seats that the parent may keep, though it offers no more than `cap`."""
+        return cap + min(cap, sum(sum(each.gives.values()) for each in self.trades))
 
 
 class LeaseRequest(SiteRequest):

@@ -111,6 +111,13 @@ class SeatGatherer:
         )
         return offered_class.seats - (holding.count if holding else 0)
 
+    def count_unreserved_versions(
+        self, feature: str, classes: OfferedClasses
+    ) -> dict[frozenset[str], int]:
+        """Return the room that reservations leave in each version, by the IDs of its classes."""
+        versions = self._reservations.iter_versions(self._context.state.quotas, feature, classes)
+        return {each.classes: each.headroom for each in versions}
+
     def estimate_unused_seats(self, feature: str) -> int:
         """Return how many seats are unused here, as far as the servers have reported."""
         state = self._context.state

@@ -10,7 +10,11 @@ import msgspec
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting import admission
-from licraft.core.counting.lease_admission import is_recounting, list_held_seats
+from licraft.core.counting.lease_admission import (
+    has_complete_counters,
+    is_recounting,
+    list_held_seats,
+)
 from licraft.core.counting.site_write_offs import is_report_believed
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.log.site_commands import RenewedSeats, RenewSite
@@ -34,7 +38,7 @@ from licraft.server.sites.parent.catalog import CatalogCache, ParentCatalog
 from licraft.server.sites.parent.delegation import sign_delegation
 from licraft.server.sites.parent.gateway import SiteGateway, replay_error
 from licraft.server.sites.parent.gathering import SeatGatherer
-from licraft.server.sites.parent.offers import Offer, plan_offer
+from licraft.server.sites.parent.offers import Offer, plan_offer, upgrade_traded_seats
 from licraft.server.sites.parent.promises import add_promises
 from licraft.server.sites.parent.queueing import SiteQueue
 
@@ -96,6 +100,7 @@ class SiteLeasing:
             site = state.sites[name]
             adjusted, served = self._queue.collect_served(name, request, catalog)
             offers = self._plan_offers(site, adjusted, catalog)
+            self._upgrade_traded_seats(site, adjusted, catalog, offers)
             response, seats = self._build_answer(site, request, offers, catalog, key)
             response.taken = self._taken_counter.count_for(name, catalog)
             response.contested, response.served = (
@@ -163,6 +168,25 @@ class SiteLeasing:
             for feature, report in reports.items()
             if feature in held or feature in catalog.features
         }
+
+    def _upgrade_traded_seats(
+        self, site: Site, request: LeaseRequest, catalog: ParentCatalog, offers: dict[str, Offer]
+    ) -> None:
+        state = self._context.state
+        if state.version < admission.SINCE:  # Older rules do not check a change of class.
+            return
+        for feature, report in request.features.items():
+            if (
+                report.trades
+                and feature in catalog.features
+                and has_complete_counters(state, feature)
+            ):
+                held = list_held_seats(state, site, request.instance).get(feature, {})
+                classes = catalog.features[feature].classes
+                unreserved = self._seat_gatherer.count_unreserved_versions(feature, classes)
+                offers[feature] = upgrade_traded_seats(
+                    state, held, classes, report, offers[feature], unreserved
+                )
 
     async def _gather_missing_seats(self, name: str, request: LeaseRequest) -> None:
         catalog, tasks = await self._catalogs.get(), self._context.tasks

@@ -6,8 +6,8 @@ These functions only calculate. `leasing` acquires the seats that are missing, a
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from msgspec import structs
 
@@ -17,9 +17,10 @@ from licraft.core.counting.lease_admission import (
     admit_offer,
     move_to_sold_classes,
 )
+from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.pool.state import PoolState
 from licraft.core.site_records.sites import SeatClass
-from licraft.server.sites.messages import FeatureReport, Wish, limit_wishes
+from licraft.server.sites.messages import FeatureReport, Trade, Wish, limit_wishes
 from licraft.server.sites.parent.catalog import OfferedClass, list_sold_seats
 
 OfferedClasses = Mapping[str, OfferedClass]
@@ -92,10 +93,70 @@ def plan_offer(
     if is_unserved := offer.total() < kept_before.total() + first:
         offer = kept_before  # Two sites could otherwise each sit on half of what they need.
     unrecorded = there.total() - sum(held_seats.values())
-    offer = trim_offer(state, offer, held_seats, offered_classes, cap, unrecorded, report.spare)
+    traded = _find_traded_seats(report.trades, offer - kept_before)
+    offer = trim_offer(
+        state, offer, held_seats, offered_classes, cap, unrecorded, traded or report.spare
+    )
     retained = (holds & there) | offer
-    missing = list(limit_wishes(missing, cap - there.total()))
-    return Offer(classes, retained, offer, missing, is_unserved and retained.total() + first <= cap)
+    most = report.count_seats_during_trades(cap)
+    missing = list(limit_wishes(missing, most - there.total()))
+    return Offer(
+        classes, retained, offer, missing, is_unserved and retained.total() + first <= most
+    )
+
+
+def _find_traded_seats(trades: Sequence[Trade], added: Counter[str]) -> Counter[str]:
+    """Return the seats that a site gives up for the `added` ones."""
+    traded = Counter[str]()
+    for trade in trades:
+        if not added.keys().isdisjoint(trade.wish.classes):
+            traded.update(trade.gives)
+    return traded
+
+
+def upgrade_traded_seats(
+    state: PoolState,
+    held_seats: HeldSeats,
+    offered_classes: OfferedClasses,
+    report: FeatureReport,
+    offer: Offer,
+    unreserved: Mapping[frozenset[str], int],
+) -> Offer:
+    """Serve the trades that got no free seats, by moving their own seats to another class.
+
+    The site may miss the answer and go on using the old class, so the new one must be able to
+    succeed it. `unreserved` has the room that reservations leave in some sets of classes.
+    """
+    sold = list_sold_seats(offered_classes)
+    added = offer.offered - Counter(report.keeps)
+    before = offer.retained
+
+    def fits(seats: Counter[str]) -> bool:
+        return admit_offer(state, sold, held_seats, seats) == seats and all(
+            sum(seats[id] - before[id] for id in ids) <= max(0, headroom)
+            for ids, headroom in unreserved.items()
+        )
+
+    for trade in report.trades:
+        given = +Counter(trade.gives)
+        if not (given and given <= offer.offered and added.keys().isdisjoint(trade.wish.classes)):
+            continue
+        for id in (id for id in offered_classes if id in trade.wish.classes):
+            new = Counter({id: given.total()})
+            retained = offer.retained - given + new
+            if all(_can_succeed(offer.classes[id], offer.classes[old]) for old in given) and fits(
+                retained
+            ):
+                offered = offer.offered - given + new
+                must_wait = offer.must_wait and report.first != trade.wish
+                offer = replace(offer, retained=retained, offered=offered, must_wait=must_wait)
+                break
+    return offer
+
+
+def _can_succeed(new: SeatClass, old: SeatClass) -> bool:
+    keeps_proof = not old.is_bound or (new.is_bound and new.signer == old.signer)
+    return keeps_proof and parse_terms(new.terms).can_succeed(parse_terms(old.terms))
 
 
 def _may_be_overdrawn(state: PoolState, offered_classes: OfferedClasses) -> bool:

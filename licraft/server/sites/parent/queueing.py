@@ -228,7 +228,7 @@ def _iter_listed(
     """Yield the listed requests that fit under the site's caps, each after its feature."""
     for feature, report in request.features.items():
         if report.queue and feature in catalog.features:
-            cap = resolve_limits(site.limits, feature).cap
+            cap = report.count_seats_during_trades(resolve_limits(site.limits, feature).cap)
             # The parent keeps all that a site holds, and a report may understate even that.
             is_over = sum(held.get(feature, {}).values()) > cap
             headroom = 0 if is_over else cap - sum(report.holds.values())

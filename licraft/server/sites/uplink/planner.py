@@ -38,6 +38,7 @@ from licraft.server.sites.messages import (
 )
 from licraft.server.sites.uplink.class_mix import ClassMix
 from licraft.server.sites.uplink.stalled_requests import StallDetector, trim_stalled
+from licraft.server.sites.uplink.trades import plan_reverse_trade, plan_trades, request_trades
 from licraft.server.sites.uplink.turns import list_unserved_requests
 
 SPARE_FOR_S = 60.0
@@ -73,6 +74,8 @@ class _Trend:
     """When the site last began to ask for the classes that its floor is missing."""
     regrouped_s: float = -math.inf
     """When the site last began to exchange seats that one license proof cannot combine."""
+    before_trade: Counter[str] | None = None
+    """The lease at the time of the last plan, if that asked for a trade."""
     stalls: StallDetector = field(default_factory=StallDetector)
 
 
@@ -127,6 +130,8 @@ class LeasePlanner:
                         plan.stalled_features.append(name)
                         rows = trim_stalled(rows, stalled, feature.limits.cap - class_mix.total)
                     self._plan_feature(plan, class_mix, rows, name in short_features, contested)
+                    if class_mix.is_mixed:
+                        self._plan_trades(report, class_mix, rows)
                     stalls.record_report(rows, report, now)
                 report.in_use = min(report.in_use, sum(report.holds.values()))
                 self._queue_for_excess(report, name)
@@ -210,7 +215,9 @@ class LeasePlanner:
             report.in_use = min(
                 report.in_use, class_mix.total - class_mix.find_spare(class_mix.leased).total()
             )
-        if class_mix.total > trend.leased:
+        has_traded = trend.before_trade and Counter(class_mix.leased) - trend.before_trade
+        trend.before_trade = None
+        if class_mix.total > trend.leased or has_traded:
             trend.grown_s = self._context.now()
         trend.leased, trend.least_in_use = class_mix.total, min(trend.least_in_use, report.in_use)
         trend.floor = Counter()
@@ -228,7 +235,7 @@ class LeasePlanner:
         self._plan_uncontested(plan, class_mix, demand, is_short, takes_turns=contested is not None)
         if contested is not None and class_mix.is_mixed and self._is_returning_parts(name, report):
             report.more, report.first = [], None
-        if contested is not None and class_mix.is_mixed and name not in plan.shrink_to:
+        if contested is not None and class_mix.is_mixed:
             self._regroup_for_proof(plan, class_mix, _list_waiting_rows(demand), is_short)
         if class_mix.is_mixed and not (report.more or demand or name in plan.shrink_to):
             if not is_short:
@@ -238,6 +245,28 @@ class LeasePlanner:
             ):
                 headroom = class_mix.feature.max_seats - class_mix.total
                 report.more = list(limit_wishes(_swap_rare_seats(class_mix), headroom))
+
+    def _plan_trades(
+        self, report: FeatureReport, class_mix: ClassMix, demand: Mapping[str, list[SeatDemand]]
+    ) -> None:
+        """Ask for other classes in place of held seats that requests are waiting to use."""
+        name = class_mix.seats.feature
+        trend = self._trends[name]
+        uplink = self._leased_seats.uplink
+        if self._context.now() < trend.grown_s + _ARRIVAL_S:
+            return
+        waiting = (each for row in _list_waiting_rows(demand) for each in row.requests)
+        own_seats = {each.ticket: each.own_seats for each in waiting if each.own_seats}
+        if own_seats:
+            idle = max(0, class_mix.total - report.in_use)
+            if trades := plan_trades(class_mix, self._list_requests(demand), own_seats, idle):
+                request_trades(report, trades, takes_turns=name in uplink.turns)
+                trend.before_trade = Counter(class_mix.leased)
+        elif class_mix.total == class_mix.feature.limits.cap and (
+            trade := plan_reverse_trade(class_mix, uplink.leases.get(name, _NO_LEASE).kept)
+        ):
+            report.trades = [trade]
+            report.more = [trade.wish]
 
     def _is_returning_parts(self, name: str, report: FeatureReport) -> bool:
         """Return whether a report gives up seats that its first request could not combine.

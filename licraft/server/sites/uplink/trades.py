@@ -1,0 +1,93 @@
+"""Plans trades: a site exchanges held seats for some of another class, without growing its lease.
+
+A job step or a takeover already has its seats, but may need another license code for them. The site
+cannot return those seats first, and may be unable to lease more. These functions only calculate.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from msgspec import structs
+
+from licraft.core.counting.admission import find_replaced_claim
+from licraft.core.site_records.sites import OwnSeats
+from licraft.server.sites.messages import (
+    MAX_QUEUED,
+    MAX_WISHES,
+    FeatureReport,
+    QueuedRequest,
+    Trade,
+    Wish,
+)
+from licraft.server.sites.uplink.class_mix import ClassMix
+
+
+def plan_trades(
+    class_mix: ClassMix,
+    requests: Sequence[QueuedRequest],
+    own_seats: Mapping[str, OwnSeats],
+    idle: int,
+) -> dict[QueuedRequest, Trade]:
+    """Return the trades that would serve `requests`, whose `own_seats` are listed by ticket."""
+    state = class_mix.state
+    other_claims = state.quotas.copy_counters(class_mix.seats.feature, (), "")
+    rest = replace(class_mix, state=replace(state, quotas=other_claims))
+    headroom = class_mix.feature.max_seats - class_mix.total
+    replaced: set[str] = set()
+    trades = {}
+    for request in [each for each in requests if each.ticket in own_seats][:MAX_WISHES]:
+        own = own_seats[request.ticket]
+        for id in set(own.claim_ids) - replaced:  # Several steps may share one booking.
+            if (claim := find_replaced_claim(state, id)) is not None:
+                other_claims.adjust_counters(claim, -1)
+        replaced.update(own.claim_ids)
+        usable = _choose_spare(rest, min(own.needed, own.count + idle), request.classes)
+        missing = own.needed - usable.total()
+        rest = replace(rest, leased=Counter(rest.leased) - usable)
+        unfit = [id for id in rest.rank_by_rarity() if id not in request.classes]
+        given = _choose_spare(rest, min(missing, own.count + idle - usable.total()), unfit)
+        if given and missing - given.total() <= headroom:
+            trades[request] = Trade(dict(given), Wish(request.classes, missing))
+            rest = replace(rest, leased=Counter(rest.leased) - given)
+            headroom -= missing - given.total()
+    return trades
+
+
+def plan_reverse_trade(class_mix: ClassMix, kept: Mapping[str, int]) -> Trade | None:
+    """Undo a trade that its request did not use. Until then, the parent has `kept` both seats."""
+    leased = Counter(class_mix.leased)
+    for id, count in (Counter(kept) - leased).items():
+        larger = replace(class_mix, leased=leased + Counter({id: count}))
+        if needed := count - _choose_spare(larger, count, [id]).total():
+            given = _choose_spare(larger, needed, [other for other in leased if other != id])
+            if given:
+                return Trade(dict(given), Wish((id,), given.total()))
+    return None
+
+
+def request_trades(
+    report: FeatureReport, trades: Mapping[QueuedRequest, Trade], *, takes_turns: bool
+) -> None:
+    """Add trades to a report, and ask for their seats even if the cap has no room for them."""
+    report.trades = list(trades.values())
+    if takes_turns:
+        queue = {(each.ticket, each.classes): each for each in report.queue}
+        for request, trade in trades.items():
+            queue[request.ticket, request.classes] = structs.replace(
+                request, count=trade.wish.count
+            )
+        report.queue = list(queue.values())[:MAX_QUEUED]
+        return
+    request, trade = next(iter(trades.items()))
+    first = report.first
+    if first is None or (first.classes == request.classes and first.count > trade.wish.count):
+        report.more = [each.wish for each in report.trades]
+        report.first = trade.wish
+        report.waited_s = request.waited_s
+
+
+def _choose_spare(class_mix: ClassMix, count: int, order: Sequence[str]) -> Counter[str]:
+    return Counter(class_mix.leased) - Counter(class_mix.shrink(count, order, {}))
