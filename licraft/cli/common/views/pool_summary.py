@@ -122,7 +122,7 @@ def _describe_outage(pool: PoolView, features: Sequence[FeatureView]) -> str:
 
 def _format_servers(pool: PoolView) -> str:
     servers = list_voting_servers(pool)
-    up = sum(server.state != "down" for server in servers)
+    up = sum(server.state not in ("down", "new") for server in servers)
     witnesses = sum(server.witness for server in servers)
     roles = f" ({format_count(witnesses, 'witness', 'witnesses')})" if witnesses else ""
     return f"{up} of {format_count(len(servers), 'server')}{roles}"
