@@ -144,9 +144,10 @@ def upgrade_traded_seats(
         for id in (id for id in offered_classes if id in trade.wish.classes):
             new = Counter({id: given.total()})
             retained = offer.retained - given + new
-            if all(_can_succeed(offer.classes[id], offer.classes[old]) for old in given) and fits(
-                retained
-            ):
+            is_successor = all(
+                _can_succeed(state, offer.classes[id], offer.classes[old]) for old in given
+            )
+            if is_successor and fits(retained):
                 offered = offer.offered - given + new
                 must_wait = offer.must_wait and report.first != trade.wish
                 offer = replace(offer, retained=retained, offered=offered, must_wait=must_wait)
@@ -154,9 +155,11 @@ def upgrade_traded_seats(
     return offer
 
 
-def _can_succeed(new: SeatClass, old: SeatClass) -> bool:
+def _can_succeed(state: PoolState, new: SeatClass, old: SeatClass) -> bool:
     keeps_proof = not old.is_bound or (new.is_bound and new.signer == old.signer)
-    return keeps_proof and parse_terms(new.terms).can_succeed(parse_terms(old.terms))
+    return keeps_proof and state.editions.can_succeed(
+        parse_terms(new.terms), parse_terms(old.terms)
+    )
 
 
 def _may_be_overdrawn(state: PoolState, offered_classes: OfferedClasses) -> bool:
