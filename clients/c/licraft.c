@@ -53,6 +53,7 @@
 #define MAX_ALTERNATIVES 15
 #define REASONS_SIZE 400
 #define ERROR_SIZE 256
+#define SHORTENED_SIZE 256
 #define API_PATH_SIZE 1600 /* has room for a percent-encoded client ID of 128 UTF-8 characters */
 #define PATH_SIZE 4096
 #define MAX_RESPONSE (4 << 20)
@@ -1299,6 +1300,7 @@ struct seat {
     char ask_id[ID_SIZE];
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
+    char shortened[SHORTENED_SIZE]; /* why an offline seat ends earlier than requested */
     struct payment paid;
     /* The remaining members are used only with a vendor key. */
     double max_ttl;       /* the license code's limit for `ttl`; 0 for none */
@@ -7591,6 +7593,67 @@ static int lock_slots(const struct saved_seat *saved, struct seat *seat) {
 #define PROBE_S 1.0           /* timeout for checking whether a server is reachable */
 #define RENEWAL_TIMEOUT_S 4.0 /* timeout for a renewal */
 
+/* Return the last day of a license code, given as a JSON string, without verifying it. Returns -1
+   if it has none, or if `pool_key` is given and the code is not bound to it. */
+static long read_last_day(const char *code, const char *pool_key) {
+    char date[16], *text = decode_signed(code, NULL, 0);
+    const char *license = json_validate(text);
+    json_string(json_member(license, "expires"), date, sizeof date);
+    if (pool_key && !json_equals(json_member(license, "pool_key"), pool_key)) *date = 0;
+    free(text);
+    return parse_date(date);
+}
+
+/* Return the first license code of a ticket that has not expired before `day`, or else its last. */
+static const char *find_current_code(const char *ticket, long day) {
+    const char *code = json_member(ticket, "code");
+    const char *renewal = json_first(json_member(json_member(ticket, "period"), "renewals"));
+    for (; renewal; renewal = json_next(renewal)) {
+        long last_day = read_last_day(code, NULL);
+        if (last_day < 0 || last_day >= day) break;
+        code = json_member(renewal, "code");
+    }
+    return code;
+}
+
+/* What a signed ticket says about its period. See licraft/offline/proof_dates.py. */
+struct ticket_period {
+    double requested_s; /* the duration that a renewal requests */
+    double until_s;     /* the expiry time by the wall clock */
+    /* When verification ends, and when it does for clients that ignore renewals; 0 if it lasts. */
+    double proof_end_s, older_clients_end_s;
+    char shortened[SHORTENED_SIZE];
+};
+
+/* Return when one of a ticket's codes expires, if clients begin to reject it during the period that
+   ends at `until_s`, or else 0. */
+static double find_code_end_s(const struct saved_seat *saved, const char *code, double until_s) {
+    char pool_key[KEY_SIZE];
+    json_string(json_member(saved->ticket, "pool_key"), pool_key, sizeof pool_key);
+    double end_s = (double)(read_last_day(code, pool_key) + 1) * DAY_S;
+    double rejected_s = until_s - (end_s + TOLERANCE_DAYS * DAY_S);
+    return rejected_s > 0 && rejected_s < offline_duration(saved) ? end_s : 0;
+}
+
+/* This reads the signed text, because a file's copy of the ticket may not have `period`. */
+static struct ticket_period read_period(const struct saved_seat *saved) {
+    struct ticket_period period = {0};
+    char *text = decode_signed(saved->signed_text, NULL, 0);
+    const char *ticket = json_validate(text), *member = json_member(ticket, "period");
+    const char *first = json_member(ticket, "code"), *last = find_current_code(ticket, INT32_MAX);
+    double requested_s = json_number(json_member(member, "requested_s"), offline_duration(saved));
+    period.requested_s = clamp(0, requested_s, MAX_TTL_S);
+    period.until_s = saved->asked_s + offline_duration(saved) - saved->moment.ahead_s;
+    period.proof_end_s = find_code_end_s(saved, last, period.until_s);
+    if (first != last) period.older_clients_end_s = find_code_end_s(saved, first, period.until_s);
+    json_string(json_member(member, "shortened"), period.shortened, sizeof period.shortened);
+    if (period.proof_end_s > 0)
+        strcpy(period.shortened,
+               "its license code expires then, and the server sent no renewal of that code");
+    free(text);
+    return period;
+}
+
 /* Verify that a licensed pool signed the ticket, and that the license code allows its duration. The
    signed ticket replaces the unsigned copy from the file. Returns a result code and sets `why`. */
 static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_error *why) {
@@ -7607,7 +7670,7 @@ static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_er
     free(saved->ticket);
     saved->ticket = copy_value(json_validate(ticket));
     free(ticket);
-    if (verify_license(seat, json_member(saved->ticket, "code"), NULL, NULL, &fault))
+    if (verify_license(seat, find_current_code(saved->ticket, current_day()), NULL, NULL, &fault))
         return set_error(why, LICRAFT_NOT_PROVED, "%s: %s", unproved, fault.text);
     double until = json_number(json_member(saved->ticket, "until"), 0),
            taken = json_number(json_member(saved->ticket, "taken"), 0);
@@ -7686,6 +7749,19 @@ static void add_machine(struct text *body, const struct traits *traits) {
     add(body, "]");
 }
 
+/* The end of every request for a ticket. */
+#define ACCEPTS_RENEWALS ",\"accepts_renewals\":true}"
+
+/* If an older server has rejected ACCEPTS_RENEWALS with the message `error`, remove that field from
+   `body`, and return 1. */
+static int drop_rejected_field(struct text *body, const char *error) {
+    char *field = body->data ? strstr(body->data, ACCEPTS_RENEWALS) : NULL;
+    if (!field || !error || !strstr(error, "`accepts_renewals`")) return 0;
+    strcpy(field, "}");
+    body->size = strlen(body->data);
+    return 1;
+}
+
 /* Build the request that extends offline seats to `seconds` from now. */
 static void build_renewal(const struct saved_seat *saved, const struct traits *traits,
                           double seconds, char path[ID_SIZE + 30], struct text *body) {
@@ -7695,11 +7771,11 @@ static void build_renewal(const struct saved_seat *saved, const struct traits *t
     json_string(json_member(saved->ticket, "key"), key, sizeof key);
     add_json(body, "{'key':?,'seconds':#,", key, seconds);
     add_machine(body, &here);
-    add(body, "}");
+    add(body, ACCEPTS_RENEWALS);
     snprintf(path, ID_SIZE + 30, "/v1/offline/%s/renewal", saved->id);
 }
 
-/* Ask the pool to extend offline seats by their full duration, starting now. Returns the response's
+/* Ask the pool to extend offline seats by the requested duration from now. Returns the response's
    `ticket`, which the caller frees, or NULL, and sets `paid`. If the pool has revoked the seats,
    they are marked as returned on this machine. */
 static char *request_renewal(struct session *session, const struct saved_seat *saved,
@@ -7710,12 +7786,16 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
     char path[ID_SIZE + 30], *ticket = NULL;
     double until = clock_s() + RENEWAL_TIMEOUT_S;
     struct server_walk walk = {.suspect_s = SUSPECT_S, .deadline = until};
-    build_renewal(saved, traits, offline_duration(saved), path, &body);
+    build_renewal(saved, traits, read_period(saved).requested_s, path, &body);
     while (body.data && clock_s() < until && !is_canceled(session) &&
            (server = next_attempt(session, &walk, 1, PROBE_S, NULL))) {
         struct response response;
         call_server(session, server, path, body.data, min_of(PROBE_S, until - clock_s()), 0,
                     &response);
+        if (response.status == 400 && drop_rejected_field(&body, response.body)) {
+            free(response.text);
+            call_server(session, server, path, body.data, PROBE_S, 0, &response);
+        }
         enum outcome outcome = classify_response(client, server, &response, "ticket", NULL);
         const char *code = json_member(response.body, "code");
         if (outcome == DONE) ticket = copy_value(json_member(response.body, "ticket"));
@@ -7762,6 +7842,8 @@ static void set_offline_expiry(const struct saved_seat *saved, struct seat *seat
     seat->sent_at = saved->read_at, seat->ttl = offline_time_left(saved);
     seat->last_s = min_of(OFFLINE_WARNING_S, offline_duration(saved) / 3);
     format_offline_expiry(saved, seat->until);
+    struct ticket_period period = read_period(saved);
+    strcpy(seat->shortened, period.shortened);
 }
 
 /* Validate and lock saved offline seats for `seat`. Returns a result code and sets `why`. */
@@ -10114,6 +10196,7 @@ static const char *seat_property(const struct seat *seat, const char *name, char
                        : !strcmp(name, "version")    ? seat->version
                        : !strcmp(name, "expires")    ? seat->last_day
                        : !strcmp(name, "until")      ? seat->until
+                       : !strcmp(name, "shortened")  ? seat->shortened
                        : !strcmp(name, "ca_warning") ? seat->client->ca_warning.text
                                                      : "";
     return *text ? text : NULL;
@@ -10345,6 +10428,8 @@ static int post_to_pool(struct offline_call *call, const char *path, struct text
     call->unknown = *call->denial = 0;
     int code = body->data ? ask_pool(call, path, body->data, member)
                           : set_error(&call->why, LICRAFT_FAILED, "no memory for a request");
+    if (code && !call->unknown && drop_rejected_field(body, call->why.text))
+        code = ask_pool(call, path, body->data, member);
     free(body->data);
     return code;
 }
@@ -10403,7 +10488,7 @@ static int request_offline_seats(struct offline_call *call, const struct saved_s
     if (seconds > 0) add_json(&body, ",'seconds':#", seconds);
     if (*version) add_json(&body, ",'version':?", version);
     if (required) add_json(&body, ",'options':"), add(&body, required);
-    add_json(&body, ",'client':"), add(&body, about), add(&body, "}}");
+    add_json(&body, ",'client':"), add(&body, about), add(&body, "}" ACCEPTS_RENEWALS);
     int code = post_to_pool(call, "/v1/offline", &body, "ticket");
     if (code && required && !call->unknown && is_options_rejection(&call->why))
         return request_offline_seats(call, asked, about, NULL, seconds);
@@ -10594,6 +10679,26 @@ struct offline_order {
     struct seat seat; /* the client, feature and count; on success, also the terms and expiry */
 };
 
+/* Set the expiry of new or renewed seats, limited to their license proof, and describe it. */
+static void report_period(struct offline_call *call, const struct saved_seat *saved,
+                          struct seat *seat) {
+    struct ticket_period period = read_period(saved);
+    char older[200] = "", time[32];
+    set_offline_expiry(saved, seat);
+    if (period.proof_end_s > 0) {
+        seat->ttl = max_of(0, seat->ttl - (period.until_s - period.proof_end_s));
+        format_iso_time(period.proof_end_s, seat->until);
+    }
+    if (period.older_clients_end_s > 0)
+        snprintf(older, sizeof older,
+                 "; after %s, verifying clients up to 0.5.1 need `licraft offline refresh`",
+                 format_iso_time(period.older_clients_end_s, time));
+    set_error(&call->why, LICRAFT_OK, "%.128s: %ld checked out for offline use until %s%s%s%s",
+              seat->feature, seat->count, seat->until,
+              *period.shortened ? "; the period is shorter than requested: " : "", period.shortened,
+              older);
+}
+
 /* Verify the ticket in `call->reply`, and save it. `fresh` has the checkout's ID and the time of
    the request. Returns a result code. */
 static int save_granted(struct offline_call *call, struct offline_order *order,
@@ -10611,7 +10716,7 @@ static int save_granted(struct offline_call *call, struct offline_order *order,
     else if ((code = save_grant(call->client, fresh, previous)) == LICRAFT_LOST)
         set_error(&call->why, code, "%.128s: it was given back", seat->feature);
     else if (code) directory_error(call, "save");
-    else set_offline_expiry(fresh, seat);
+    else report_period(call, fresh, seat);
     free_saved(fresh);
     return code;
 }
@@ -10635,7 +10740,8 @@ static int extend_saved(struct offline_call *call, struct offline_order *order,
                                                             : "");
     begin_saved(&fresh, saved->id);
     build_renewal(saved, &call->traits,
-                  order->seconds > 0 ? order->seconds : offline_duration(saved), path, &body);
+                  order->seconds > 0 ? order->seconds : read_period(saved).requested_s, path,
+                  &body);
     int code = post_to_pool(call, path, &body, "ticket");
     if (!strcmp(call->denial, "removed")) mark_returned(call->client, saved->id);
     if (call->unknown) remove_saved(call->client, saved->id, ".held"); /* verify before next use */
@@ -10739,10 +10845,7 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
         code = extend_saved(call, order, &saved);
         has_seats = !code || (strcmp(call->denial, "removed") && strcmp(call->denial, "not_found"));
     }
-    if (!has_seats) code = take_from_best_pool(call, order);
-    if (code) return code;
-    return set_error(&call->why, LICRAFT_OK, "%.128s: %ld checked out for offline use until %s",
-                     order->seat.feature, order->seat.count, order->seat.until);
+    return has_seats ? code : take_from_best_pool(call, order);
 }
 
 /* Start the client and open a session. Returns a result code. Always call `end_offline_call`. */

@@ -207,6 +207,7 @@ LICRAFT_API void licraft_wake(licraft_client *client);
        option.NAME  The value of one option.
        until        When an offline seat, a trial or a node-locked seat ends, such as
                     2027-12-31T12:00:00Z.
+       shortened    Why an offline seat ends earlier than requested.
        ask          The message of the latest LICRAFT_ASKED event.
        ca_warning   The message of LICRAFT_CA_EXPIRING, for as long as it applies.
 
@@ -245,8 +246,8 @@ LICRAFT_API void licraft_release(licraft_seat *seat);
 /* Check out `count` seats of one feature for offline use on this machine, for `seconds`, or for the
    pool's default duration if that is 0. If this machine already has them, they are renewed, and 0
    keeps their duration. `version` and `options` are as in licraft_request_with. On success,
-   `left_ms` is the time until the seats expire. To use them, call licraft_request, which then needs
-   no server. */
+   `left_ms` is the time until the seats expire. If that is less than requested, `text` says why. To
+   use them, call licraft_request, which then needs no server. */
 LICRAFT_API int32_t licraft_offline_take(licraft_client *client, const char *feature, int32_t count,
                                          const char *version, const char *options, int64_t seconds,
                                          licraft_report *report);

@@ -150,6 +150,27 @@ def renew(pool_options: PoolOptions, name: str, days: float | None) -> None:
         _print_offline_seat(pool_options, client.renew_offline(name, days))
 
 
+@offline.command()
+@as_json_option
+def refresh(as_json: bool) -> None:
+    """Switch offline seats to a license renewal that has started.
+
+    Only applications that verify their license with a client of licraft 0.5.1 or earlier need
+    this. The seats keep their end.
+
+    No server is contacted.
+
+    \b
+    licraft offline refresh
+    """
+    files = _open_offline_store()
+    changed = [seat.id for seat in files.all() if not seat.fault and files.advance_ticket(seat.id)]
+    if as_json:
+        print_json({"refreshed": changed})
+    else:
+        click.echo(f"{len(changed)} switched to a license renewal")
+
+
 @offline.command("return")
 @click.argument("words", metavar="FEATURE|ID|TEXT", nargs=-1)
 @click.option(
@@ -245,6 +266,9 @@ def show(pool_options: PoolOptions, whole_pool: bool) -> None:
             print_json(away)
         elif away:
             print_table(add_product_column(_POOL_SEAT_COLUMNS, away), away, ("HOST",))
+            for each in away:
+                if each.shortened:
+                    print_message(f"{each.id}: {_describe_shortening(each.shortened)}")
         else:
             print_message("no machine has offline seats of this pool")
         return
@@ -255,6 +279,9 @@ def show(pool_options: PoolOptions, whole_pool: bool) -> None:
         print_json([_seat_to_json(seat) for seat in here])
     elif here:
         print_table(_LOCAL_SEAT_COLUMNS, here)
+        for saved in (seat.saved for seat in here if seat.saved and not seat.fault):
+            for note in _list_period_notes(saved.signed, saved.until_s):
+                print_message(f"{saved.ticket.id}: {note}")
     else:
         print_message(
             "this machine has no offline seats; --all-machines lists those of the whole pool"
@@ -335,11 +362,18 @@ def answer(pool_options: PoolOptions, text: tuple[str, ...], proof: bool) -> Non
     \b
     licraft offline answer A6CCC 81AW6 3G310 MV645 1YGVK 5GX19 PB1TY 3CP33 M6SC9 78DJ2
     """
+    from licraft.client.offline import encode_short_response
+    from licraft.offline.ticket import parse_ticket
+
     with pool_options.create_client() as client:
-        found = client.answer_offline(_read_transfer_code(text), proof=proof)
+        signed = client.answer_offline(_read_transfer_code(text), proof=True)
+    found = signed if proof else encode_short_response(signed)
     _print_transfer_code(
         found, pool_options.as_json, "accept", "on the machine that made the request"
     )
+    notes = _list_period_notes(signed, parse_ticket(signed)[0].until, with_proof=proof)
+    for note in notes:
+        print_message(note)
     if proof:
         _warn_if_unproved(found)
 
@@ -370,6 +404,8 @@ def accept(text: tuple[str, ...], as_json: bool) -> None:
         click.echo(
             _describe_offline_seat(saved.ticket.count, saved.ticket.feature, saved.until, here.id)
         )
+    for note in _list_period_notes(saved.signed, saved.until_s):
+        print_message(note)
 
 
 def _print_transfer_code(text: str, as_json: bool, command: str, where: str) -> None:
@@ -433,16 +469,65 @@ def _warn_if_unproved(text: str) -> None:
 
 
 def _describe_status(seat: SeatFileStatus) -> str:
-    is_unproved = seat.saved is not None and _is_unproved(seat.saved.ticket)
-    return seat.fault or seat.hint or ("from a site: no license proof" if is_unproved else "good")
+    from licraft.offline.proof_dates import find_older_clients_end, find_proof_end
+
+    saved = seat.saved
+    if seat.fault or seat.hint or saved is None:
+        return seat.fault or seat.hint
+    if _is_unproved(saved.ticket):
+        return "from a site: no license proof"
+    if end := find_proof_end(saved.signed, saved.until_s):
+        return f"license proof only until {_format_utc_time(end)}"
+    if end := find_older_clients_end(saved.signed, saved.until_s):
+        return f"good; older clients until {_format_utc_time(end)}"
+    return "good"
+
+
+def _list_period_notes(signed: str, until_s: float, *, with_proof: bool = True) -> list[str]:
+    """Return the reasons why a ticket may not work for as long as its user has requested."""
+    from licraft.offline.proof_dates import find_older_clients_end, find_proof_end
+    from licraft.offline.ticket import read_period
+
+    reason = read_period(signed).shortened
+    notes = [_describe_shortening(reason)] if reason else []
+    if with_proof and (end := find_proof_end(signed, until_s)):
+        notes.append(
+            "applications that verify their license can use this seat only until "
+            f"{_format_utc_time(end)}, when its license code expires: renew the seat after that, "
+            "or as soon as the servers are newer than 0.5.1"
+        )
+    if with_proof and (end := find_older_clients_end(signed, until_s)):
+        notes.append(_describe_older_clients(end))
+    return notes
+
+
+def _describe_shortening(reason: str) -> str:
+    return f"the period is shorter than requested: {reason}"
+
+
+def _describe_older_clients(end: str) -> str:
+    return (
+        "an application that verifies its license with a client of licraft 0.5.1 or earlier can "
+        f"use this seat only until {_format_utc_time(end)}, when the license's renewal starts. To "
+        "continue after that, run `licraft offline refresh`, which needs no network"
+    )
+
+
+def _period_to_json(seat: OfflineSeat) -> dict[str, str]:
+    facts = {"shortened": seat.shortened, "older_clients_until": seat.older_clients_until}
+    return {"until": seat.until} | {name: text for name, text in facts.items() if text}
 
 
 def _print_offline_seat(pool_options: PoolOptions, seat: OfflineSeat) -> None:
-    facts = {"id": seat.id, "feature": seat.feature, "count": seat.count, "until": seat.until}
+    facts = {"id": seat.id, "feature": seat.feature, "count": seat.count}
     if seat.paid:
         facts["paid"] = seat.paid
     text = _describe_offline_seat(seat.count, seat.feature, seat.until, seat.id, seat.paid or None)
-    pool_options.print_result(facts, text)
+    pool_options.print_result(facts | _period_to_json(seat), text)
+    if seat.shortened:
+        print_message(_describe_shortening(seat.shortened))
+    if seat.older_clients_until:
+        print_message(_describe_older_clients(seat.older_clients_until))
 
 
 def _describe_offline_seat(
@@ -460,10 +545,13 @@ def _format_utc_time(text: str) -> str:
 
 def _seat_to_json(seat: SeatFileStatus) -> dict[str, object]:
     """Return the JSON fields that describe an offline seat on this machine."""
+    from licraft.client.offline import to_offline_seat
+
     facts: dict[str, object] = {"id": seat.id, "fault": seat.fault or None}
     if seat.saved is not None:
         ticket = seat.saved.ticket
-        facts |= {"feature": ticket.feature, "count": ticket.count, "until": seat.saved.until}
+        facts |= {"feature": ticket.feature, "count": ticket.count}
+        facts |= _period_to_json(to_offline_seat(seat.saved))
         facts["pool"] = ticket.pool or None
         if seat.saved.paid:
             facts["paid"] = seat.saved.paid

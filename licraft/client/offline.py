@@ -43,6 +43,7 @@ from licraft.errors import (
     PoolUnavailable,
     TextError,
 )
+from licraft.offline.proof_dates import find_older_clients_end, find_proof_end
 from licraft.offline.saved_seats import (
     ASKED_SUFFIX,
     GIVEN_BACK,
@@ -62,7 +63,7 @@ from licraft.offline.text_exchange import (
     encode_return_text,
     generate_offline_id,
 )
-from licraft.offline.ticket import Ticket, parse_ticket
+from licraft.offline.ticket import Ticket, parse_ticket, read_period
 from licraft.offline.trusted_time import TrustedTime
 from licraft.schema.checkouts import Authorization
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn, OfflineSeat
@@ -92,6 +93,8 @@ LAST_S = 3600.0
 """The holder is warned this long before expiry, or a third of the duration if that is shorter."""
 _MAX_ATTEMPTS = 3
 _RETRY_DELAY_S = 0.5
+_PROOF_ENDS = "its license code expires then, and the server sent no renewal of that code"
+_NEWER_FIELDS = ("options", "accepts_renewals")
 
 
 class _MonotonicAndWallClock:
@@ -176,7 +179,7 @@ class OfflineSeatManager:
 
     async def _verify_by_renewing(self, saved_seat: SavedSeat) -> SeatFileStatus:
         try:
-            await self._renew_with_pool(saved_seat, saved_seat.length_s)
+            await self._renew_with_pool(saved_seat, saved_seat.requested_s)
         except LicraftError as error:
             if is_checkout_ended(error):
                 return SeatFileStatus(saved_seat.ticket.id, saved_seat, GIVEN_BACK, ours=False)
@@ -236,10 +239,10 @@ class OfflineSeatManager:
         if missing := required.missing_options(options):
             return f"it does not have {missing}"
         try:
-            # With a license proof, the vendor's options decide how many processes share a seat.
-            seat_locks = self.files.places(
-                replace(saved_seat, ticket=replace(ticket, options=options)), count
-            )
+            # With a license proof, the vendor's options limit how many processes share a seat.
+            signed = replace(saved_seat, ticket=replace(ticket, options=options))
+            stricter = min(signed, saved_seat, key=lambda each: each.places)
+            seat_locks = self.files.places(stricter, count)
         except InvalidRequest as error:
             return str(error)
         if seat_locks is None:
@@ -292,7 +295,7 @@ class OfflineSeatManager:
         if saved.left_s < RENEWED_AT * saved.length_s or not self.files.is_held(saved):
             now = self._clock()
             try:
-                locked_seats.saved = saved = await self._renew_with_pool(saved, saved.length_s)
+                locked_seats.saved = saved = await self._renew_with_pool(saved, saved.requested_s)
             except LicraftError as error:
                 log.info("offline seat %s is not renewed: %s", checkout.id, error)
                 if is_checkout_ended(error):
@@ -401,7 +404,7 @@ class OfflineSeatManager:
                 response = await self._request_seats(asked, seconds, client)
             # If the application never receives the seats, `finish_interrupted_operations` checks
             # them in.
-            return _to_offline_seat(self._verify_and_save_grant(asked, response, required))
+            return to_offline_seat(self._verify_and_save_grant(asked, response, required))
         except PoolUnavailable as error:
             if error.code == "unreachable" and asked.ticket.id not in before:
                 self.files.forget(asked.ticket.id)  # No server received the request.
@@ -415,9 +418,8 @@ class OfflineSeatManager:
         """Request offline seats from the pool. Idempotent. Raises LicraftError on failure."""
         ticket = pending_seat.ticket
         options = [f"{name}={value}" for name, value in ticket.options.items()]
-
-        async def post(**newer_fields: object) -> OfflineSeat:
-            body = _encode_request(
+        try:
+            request = _build_request(
                 feature=ticket.feature,
                 id=ticket.id,
                 machine=self.files.machine,
@@ -425,23 +427,29 @@ class OfflineSeatManager:
                 seconds=seconds,
                 version=ticket.version or None,
                 client=client,
-                **newer_fields,
+                **({"options": options} if options else {}),
             )
-            return await self.post_with_retry("/v1/offline", OfflineSeat, body)
-
-        try:
-            if options:
-                try:
-                    return await post(options=options)
-                except InvalidRequest as error:
-                    if not rejects_field(error, "options"):
-                        raise
-            return await post()
+            return await self._request_ticket("/v1/offline", request)
         except LicraftError as error:
             # After PoolUnavailable, keep the request file: the pool may have granted the seats.
             if not isinstance(error, PoolUnavailable):
                 self.files.forget(ticket.id)
             raise
+
+    async def _request_ticket(
+        self, path: str, request: OfflineRequest | OfflineRenewal
+    ) -> OfflineSeat:
+        """Send a request, and repeat it without the fields that an older server rejects."""
+        fields = msgspec.to_builtins(replace(request, accepts_renewals=True))
+        while True:
+            try:
+                return await self.post_with_retry(path, OfflineSeat, msgspec.json.encode(fields))
+            except InvalidRequest as error:
+                newer = (name for name in _NEWER_FIELDS if name in fields)
+                rejected = next((name for name in newer if rejects_field(error, name)), None)
+                if rejected is None:
+                    raise
+                del fields[rejected]
 
     def _verify_and_save_grant(
         self, pending_seat: SavedSeat, response: OfflineSeat, required: RequiredTerms = ANY_TERMS
@@ -503,8 +511,8 @@ class OfflineSeatManager:
     async def extend(self, name: str, days: float | None) -> OfflineSeat:
         """Extend the offline checkout whose ID or feature is `name`."""
         saved = await self.find_seat(name)
-        seconds = saved.length_s if days is None else days * DAY_S
-        return _to_offline_seat(await self._renew_with_pool(saved, seconds))
+        seconds = saved.requested_s if days is None else days * DAY_S
+        return to_offline_seat(await self._renew_with_pool(saved, seconds))
 
     async def _renew_with_pool(self, saved_seat: SavedSeat, seconds: float) -> SavedSeat:
         """Ask the pool to extend an offline checkout to `seconds` from now. Raises LicraftError."""
@@ -513,7 +521,7 @@ class OfflineSeatManager:
         body = OfflineRenewal(ticket.key, self.files.fingerprint_for(ticket), seconds)
         path = f"/v1/offline/{ticket.id}/renewal"
         try:
-            response = await self.post_with_retry(path, OfflineSeat, msgspec.json.encode(body))
+            response = await self._request_ticket(path, body)
         except LicraftError as error:
             if is_checkout_ended(error):
                 # The checkout has ended even if that cannot be saved.
@@ -634,7 +642,7 @@ class OfflineSeatManager:
         for the full signed ticket.
         """
         request = decode_request_text(text)
-        body = _encode_request(
+        body = _build_request(
             feature=request.feature,
             id=encode_id(request.id),
             machine=request.fingerprint,
@@ -644,15 +652,10 @@ class OfflineSeatManager:
             client={"user": request.user, "host": request.host},
         )
         with only_at((await list_pools(self._pool))[0].at_site):
-            reply = await self.post_with_retry("/v1/offline", OfflineSeat, body)
-        if proof:
-            return reply.ticket
-        ticket = parse_ticket(reply.ticket)[0]
-        duration_s = ticket.until - ticket.taken
-        response = ResponsePayload(
-            duration_s, decode_id(ticket.key), ticket.version, ticket.options
-        )
-        return encode_response_text(ticket.id, response)
+            reply = await self._request_ticket("/v1/offline", body)
+        if reply.shortened:
+            log.info("offline seat %s is shorter than requested: %s", reply.id, reply.shortened)
+        return reply.ticket if proof else encode_short_response(reply.ticket)
 
     async def send_return_request(self, id: str, key: str) -> None:
         """Return offline seats to the pool. `key` is the secret that authorizes the return."""
@@ -714,6 +717,14 @@ class OfflineSeatManager:
         raise unknown
 
 
+def encode_short_response(signed: str) -> str:
+    """Convert a signed ticket to a response that is short enough to type, and has no proof."""
+    ticket = parse_ticket(signed)[0]
+    duration_s = ticket.until - ticket.taken
+    response = ResponsePayload(duration_s, decode_id(ticket.key), ticket.version, ticket.options)
+    return encode_response_text(ticket.id, response)
+
+
 def _belongs_to_pool(saved_seat: SavedSeat, pool_key: str) -> bool:
     """Return whether offline seats were issued by the pool whose public key is `pool_key`.
 
@@ -750,27 +761,31 @@ def _id_and_feature(saved_seat: SavedSeat) -> tuple[str, str]:
     return saved_seat.ticket.id, saved_seat.ticket.feature
 
 
-def _encode_request(**fields: object) -> bytes:
-    """Encode an offline checkout request. Raises InvalidRequest, which names the invalid field."""
+def _build_request(**fields: object) -> OfflineRequest:
+    """Build an offline checkout request. Raises InvalidRequest, which names the invalid field."""
     try:
-        return msgspec.json.encode(msgspec.convert(fields, OfflineRequest))
+        return msgspec.convert(fields, OfflineRequest)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"offline: {error}", "invalid_request") from None
 
 
-def _to_offline_seat(saved_seat: SavedSeat) -> OfflineSeat:
+def to_offline_seat(saved_seat: SavedSeat) -> OfflineSeat:
     """Convert the content of a seat file to the `OfflineSeat` that applications see.
 
-    The expiry time is given by this machine's wall clock.
+    The expiry time is given by this machine's wall clock, and is limited to the license proof.
     """
     ticket = saved_seat.ticket
+    proof_end = find_proof_end(saved_seat.signed, saved_seat.until_s)
+    shortened = _PROOF_ENDS if proof_end else read_period(saved_seat.signed).shortened
     return OfflineSeat(
         ticket.id,
         ticket.feature,
         ticket.count,
-        saved_seat.until,
+        proof_end or saved_seat.until,
         saved_seat.signed,
         saved_seat.paid or UNSET,
+        shortened or UNSET,
+        find_older_clients_end(saved_seat.signed, saved_seat.until_s) or UNSET,
     )
 
 

@@ -72,6 +72,9 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         The default duration is normally 7 days. For a product, the result also has `paid`. If the
         call is interrupted before the application receives the seats, they are returned like those
         of an interrupted `return_offline`.
+
+        If the seats expire earlier than requested, `shortened` says why. `older_clients_until` is
+        set if their period needs a license renewal, which clients up to 0.5.1 do not verify.
         """
         required = RequiredTerms(version, encode_options(options))
         async with self._pause_offline_recovery() as seats:

@@ -179,6 +179,7 @@ class LicenseProofVerifier:
 
         Return the reason for failure, or None if the ticket is valid.
         """
+        from licraft.offline.proof_dates import find_current_code
         from licraft.offline.ticket import parse_ticket
 
         if not saved.signed or not saved.ticket.code:
@@ -190,9 +191,8 @@ class LicenseProofVerifier:
         now = utc_now()
         try:
             ticket, signed, signature = parse_ticket(saved.signed)
-            code = self._verify_license(
-                ticket.code, ticket.feature, ticket.pool_key, now.date(), required
-            )
+            text = find_current_code(saved.signed, now.date())
+            code = self._verify_license(text, ticket.feature, ticket.pool_key, now.date(), required)
             _require_valid_signature(
                 _decode_public_key(ticket.pool_key),
                 signature,

@@ -30,6 +30,7 @@ import sys
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from datetime import datetime, timezone
 from hashlib import sha256
 from pathlib import Path
 from threading import get_ident
@@ -45,6 +46,7 @@ from licraft.offline.fingerprint import (
     machine_fingerprint,
     spare_traits,
 )
+from licraft.offline.proof_dates import advance_to_day
 from licraft.offline.storage_directory import ASKED_SUFFIX as ASKED_SUFFIX
 from licraft.offline.storage_directory import (
     HELD_SUFFIX,
@@ -52,7 +54,7 @@ from licraft.offline.storage_directory import (
     SEAT_SUFFIX,
     offline_directory,
 )
-from licraft.offline.ticket import Ticket
+from licraft.offline.ticket import Ticket, parse_ticket, read_period
 from licraft.offline.trusted_time import TrustedTime
 from licraft.schema.checkouts import FeatureCount
 from licraft.schema.offline import MAX_SEATS
@@ -98,6 +100,16 @@ class SavedSeat(Struct, omit_defaults=True):
         return float(self.ticket.until - self.ticket.taken)
 
     @property
+    def requested_s(self) -> float:
+        """The duration that was requested, which a renewal requests again."""
+        return read_period(self.signed).requested_s or self.length_s
+
+    @property
+    def until_s(self) -> float:
+        """The expiry time by this machine's wall clock, as a Unix timestamp."""
+        return self.asked_s + self.length_s - self.moment.ahead_s
+
+    @property
     def left_s(self) -> float:
         """The seconds that remain until the checkout expires."""
         return self.asked_s + self.length_s - self.moment.seen_s
@@ -120,7 +132,7 @@ class SavedSeat(Struct, omit_defaults=True):
     @property
     def until(self) -> str:
         """The expiry time by this machine's wall clock, such as `2026-12-30T12:00:00Z`."""
-        return format_timestamp(self.asked_s + self.length_s - self.moment.ahead_s)
+        return format_timestamp(self.until_s)
 
 
 class SeatFileStatus(Struct):
@@ -359,6 +371,19 @@ class OfflineSeatStore:
                 self._confirm(saved)
             self.save(saved, state)
             self.remove(id, ASKED_SUFFIX)
+        return True
+
+    def advance_ticket(self, id: str) -> bool:
+        """Make a seat's ticket show today's license code, and return whether that changed it."""
+        today = datetime.fromtimestamp(self.clock.wall(), timezone.utc).date()
+        with self.lock():
+            saved = self.read(id)
+            signed = saved.signed and advance_to_day(saved.signed, today)
+            if signed == saved.signed:
+                return False
+            saved.signed = signed
+            saved.ticket = parse_ticket(signed)[0]
+            self.save(saved)
         return True
 
     def _confirm(self, saved_seat: SavedSeat) -> None:

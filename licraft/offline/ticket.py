@@ -3,20 +3,24 @@
     OFF1.<base64url content>.<base64url signature>
 
 The content is unencrypted JSON, signed with the pool's private key. It includes a license code in
-which the vendor has licensed that key (see `licraft.client.proof`).
+which the vendor has licensed that key (see `licraft.client.proof`). If that code expires during
+the period, the member `period` has its renewals.
 """
 
 from __future__ import annotations
 
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from licraft.errors import TextError
 from licraft.schema.offline import MAX_TICKET_CHARS
+
+T = TypeVar("T")
 
 PREFIX = "OFF1"
 _SIGNATURE_CHARS = 86
@@ -45,11 +49,85 @@ class Ticket(Struct, omit_defaults=True, frozen=True):
     code: str = ""
 
 
-def sign_ticket(ticket: Ticket, sign: Callable[[bytes], str]) -> str:
+class TicketRenewal(Struct, frozen=True):
+    """A license code that continues the code before it in a ticket."""
+
+    code: str
+    signature: str
+    """The pool's signature on the ticket that `advance_ticket` makes for this code."""
+
+
+class TicketPeriod(Struct, omit_defaults=True, frozen=True):
+    """The member `period` of a signed ticket.
+
+    It is not part of `Ticket`, because earlier releases drop unknown members from the copy in a
+    seat file, which must stay equal to the signed one.
+    """
+
+    shortened: str = ""
+    """Why the period is shorter than `requested_s`. Both are set only if it is."""
+    requested_s: int = 0
+    renewals: list[TicketRenewal] = []
+
+
+class _PeriodMember(Struct):
+    period: TicketPeriod = TicketPeriod()
+
+
+def sign_ticket(
+    ticket: Ticket,
+    sign: Callable[[bytes], str],
+    period: TicketPeriod | None = None,
+    renewals: Sequence[str] = (),
+) -> str:
     """Encode and sign a ticket. `sign` returns the pool's signature in base64url."""
-    content = urlsafe_b64encode(msgspec.json.encode(ticket)).rstrip(b"=").decode()
-    signed = f"{PREFIX}.{content}"
+    content = msgspec.to_builtins(ticket)
+    details = msgspec.to_builtins(period or TicketPeriod())
+
+    def encode(code: str, later: list[TicketRenewal]) -> str:
+        if renewals:
+            return _encode({**content, "code": code, "period": {**details, "renewals": later}})
+        return _encode({**content, "period": details} if details else content)
+
+    later: list[TicketRenewal] = []
+    for code in reversed(renewals):
+        later.insert(0, TicketRenewal(code, sign(encode(code, later).encode())))
+    signed = encode(ticket.code, later)
     return f"{signed}.{sign(signed.encode())}"
+
+
+def advance_ticket(text: str) -> str:
+    """Return the same signed ticket with its first renewal as its `code`.
+
+    Clients up to 0.5.1 verify only that code.
+    """
+    content = decode_content(text, dict[str, Any])
+    renewal = content["period"]["renewals"].pop(0)
+    content["code"] = renewal["code"]
+    return f"{_encode(content)}.{renewal['signature']}"
+
+
+def read_period(text: str) -> TicketPeriod:
+    """Return the `period` of a signed ticket, without verifying it. It is empty if unreadable."""
+    try:
+        return decode_content(text, _PeriodMember).period
+    except TextError:
+        return TicketPeriod()
+
+
+def decode_content(text: str, kind: type[T]) -> T:
+    """Decode a ticket or one of its license codes, without verifying it. Raises TextError."""
+    try:
+        content = "".join(text.split()).split(".")[1]
+        return msgspec.json.decode(
+            urlsafe_b64decode(content + "=" * (-len(content) % 4)), type=kind
+        )
+    except (IndexError, ValueError, RecursionError):
+        raise TextError("the offline seat is damaged") from None
+
+
+def _encode(content: dict[str, Any]) -> str:
+    return f"{PREFIX}.{urlsafe_b64encode(msgspec.json.encode(content)).rstrip(b'=').decode()}"
 
 
 def extract_ticket_text(text: str) -> str:
@@ -82,9 +160,4 @@ def parse_ticket(text: str) -> tuple[Ticket, bytes, str]:
         )
     if len(parts[2]) != _SIGNATURE_CHARS:
         raise TextError("the offline seat is truncated")
-    try:
-        content = urlsafe_b64decode(parts[1] + "=" * (-len(parts[1]) % 4))
-        ticket = msgspec.json.decode(content, type=Ticket)
-    except (ValueError, RecursionError):
-        raise TextError("the offline seat is damaged") from None
-    return ticket, f"{PREFIX}.{parts[1]}".encode(), parts[2]
+    return decode_content(whole, Ticket), f"{PREFIX}.{parts[1]}".encode(), parts[2]

@@ -37,6 +37,10 @@ class OfflineRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The client that makes the request."""
     options: RequiredOptions | UnsetType = UNSET
     """The options that the license code must have, each as NAME=VALUE."""
+    accepts_renewals: bool = False
+    """Whether the client verifies a ticket with the license renewals in it. If not, a seat with a
+    license proof gets at most 12 hours beyond the last day of its license code.
+    """
 
 
 Key = Annotated[str, Meta(min_length=4, max_length=64)]
@@ -56,6 +60,10 @@ class OfflineRenewal(Struct, forbid_unknown_fields=True, omit_defaults=True):
     seconds: Annotated[float, Meta(gt=0, le=MAX_TIME_S)] | None = None
     """The requested duration from now; if omitted, the default. The seats never end sooner than
     before, but may get less time than requested.
+    """
+    accepts_renewals: bool = False
+    """Whether the client verifies a ticket with the license renewals in it. If not, a seat with a
+    license proof gets at most 12 hours beyond the last day of its license code.
     """
 
 
@@ -81,6 +89,12 @@ class OfflineSeat(Struct):
     """The signed ticket that authorizes use of the seats without a server."""
     paid: FeatureCount | UnsetType = UNSET
     """The units that the seats of a product cost."""
+    shortened: str | UnsetType = UNSET
+    """Why the seats expire earlier than requested, if they do."""
+    older_clients_until: str | UnsetType = UNSET
+    """Set if the period needs a license renewal. After this time, an application that verifies its
+    license with a client of 0.5.1 or earlier needs `licraft offline refresh` or a new ticket.
+    """
 
 
 class OfflineView(Struct, omit_defaults=True):
@@ -102,6 +116,8 @@ class OfflineView(Struct, omit_defaults=True):
     """When the seats were checked out, by the pool clock."""
     product: FeatureCount | None = None
     """The product and the number of its seats that these units pay for."""
+    shortened: str = ""
+    """Why the seats expire earlier than their holder last requested, if they do."""
 
 
 class OfflineList(Struct, omit_defaults=True):

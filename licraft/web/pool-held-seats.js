@@ -21,6 +21,7 @@ export function OfflineSeats({ resource, test, withFeature = false }) {
   const card = (seats) => html`<div>
       <${ClientName} client=${seats.client} /> has ${describeSeats(seats, withFeature)} until${" "}
       ${formatTime(seats.until)}
+      ${seats.shortened && html`<p class="soft small">Shorter than requested: ${seats.shortened}</p>`}
       ${seats.written_off > 0 && html`<p class="wait">Written off: counted as free, but may still be in use.</p>`}
     </div>
     ${

@@ -53,6 +53,7 @@
 #define MAX_ALTERNATIVES 15
 #define REASONS_SIZE 400
 #define ERROR_SIZE 256
+#define SHORTENED_SIZE 256
 #define API_PATH_SIZE 1600 /* has room for a percent-encoded client ID of 128 UTF-8 characters */
 #define PATH_SIZE 4096
 #define MAX_RESPONSE (4 << 20)

@@ -219,6 +219,7 @@ static const char *seat_property(const struct seat *seat, const char *name, char
                        : !strcmp(name, "version")    ? seat->version
                        : !strcmp(name, "expires")    ? seat->last_day
                        : !strcmp(name, "until")      ? seat->until
+                       : !strcmp(name, "shortened")  ? seat->shortened
                        : !strcmp(name, "ca_warning") ? seat->client->ca_warning.text
                                                      : "";
     return *text ? text : NULL;

@@ -74,6 +74,7 @@ struct seat {
     char ask_id[ID_SIZE];
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
+    char shortened[SHORTENED_SIZE]; /* why an offline seat ends earlier than requested */
     struct payment paid;
     /* The remaining members are used only with a vendor key. */
     double max_ttl;       /* the license code's limit for `ttl`; 0 for none */

@@ -8,6 +8,67 @@
 #define PROBE_S 1.0           /* timeout for checking whether a server is reachable */
 #define RENEWAL_TIMEOUT_S 4.0 /* timeout for a renewal */
 
+/* Return the last day of a license code, given as a JSON string, without verifying it. Returns -1
+   if it has none, or if `pool_key` is given and the code is not bound to it. */
+static long read_last_day(const char *code, const char *pool_key) {
+    char date[16], *text = decode_signed(code, NULL, 0);
+    const char *license = json_validate(text);
+    json_string(json_member(license, "expires"), date, sizeof date);
+    if (pool_key && !json_equals(json_member(license, "pool_key"), pool_key)) *date = 0;
+    free(text);
+    return parse_date(date);
+}
+
+/* Return the first license code of a ticket that has not expired before `day`, or else its last. */
+static const char *find_current_code(const char *ticket, long day) {
+    const char *code = json_member(ticket, "code");
+    const char *renewal = json_first(json_member(json_member(ticket, "period"), "renewals"));
+    for (; renewal; renewal = json_next(renewal)) {
+        long last_day = read_last_day(code, NULL);
+        if (last_day < 0 || last_day >= day) break;
+        code = json_member(renewal, "code");
+    }
+    return code;
+}
+
+/* What a signed ticket says about its period. See licraft/offline/proof_dates.py. */
+struct ticket_period {
+    double requested_s; /* the duration that a renewal requests */
+    double until_s;     /* the expiry time by the wall clock */
+    /* When verification ends, and when it does for clients that ignore renewals; 0 if it lasts. */
+    double proof_end_s, older_clients_end_s;
+    char shortened[SHORTENED_SIZE];
+};
+
+/* Return when one of a ticket's codes expires, if clients begin to reject it during the period that
+   ends at `until_s`, or else 0. */
+static double find_code_end_s(const struct saved_seat *saved, const char *code, double until_s) {
+    char pool_key[KEY_SIZE];
+    json_string(json_member(saved->ticket, "pool_key"), pool_key, sizeof pool_key);
+    double end_s = (double)(read_last_day(code, pool_key) + 1) * DAY_S;
+    double rejected_s = until_s - (end_s + TOLERANCE_DAYS * DAY_S);
+    return rejected_s > 0 && rejected_s < offline_duration(saved) ? end_s : 0;
+}
+
+/* This reads the signed text, because a file's copy of the ticket may not have `period`. */
+static struct ticket_period read_period(const struct saved_seat *saved) {
+    struct ticket_period period = {0};
+    char *text = decode_signed(saved->signed_text, NULL, 0);
+    const char *ticket = json_validate(text), *member = json_member(ticket, "period");
+    const char *first = json_member(ticket, "code"), *last = find_current_code(ticket, INT32_MAX);
+    double requested_s = json_number(json_member(member, "requested_s"), offline_duration(saved));
+    period.requested_s = clamp(0, requested_s, MAX_TTL_S);
+    period.until_s = saved->asked_s + offline_duration(saved) - saved->moment.ahead_s;
+    period.proof_end_s = find_code_end_s(saved, last, period.until_s);
+    if (first != last) period.older_clients_end_s = find_code_end_s(saved, first, period.until_s);
+    json_string(json_member(member, "shortened"), period.shortened, sizeof period.shortened);
+    if (period.proof_end_s > 0)
+        strcpy(period.shortened,
+               "its license code expires then, and the server sent no renewal of that code");
+    free(text);
+    return period;
+}
+
 /* Verify that a licensed pool signed the ticket, and that the license code allows its duration. The
    signed ticket replaces the unsigned copy from the file. Returns a result code and sets `why`. */
 static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_error *why) {
@@ -24,7 +85,7 @@ static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_er
     free(saved->ticket);
     saved->ticket = copy_value(json_validate(ticket));
     free(ticket);
-    if (verify_license(seat, json_member(saved->ticket, "code"), NULL, NULL, &fault))
+    if (verify_license(seat, find_current_code(saved->ticket, current_day()), NULL, NULL, &fault))
         return set_error(why, LICRAFT_NOT_PROVED, "%s: %s", unproved, fault.text);
     double until = json_number(json_member(saved->ticket, "until"), 0),
            taken = json_number(json_member(saved->ticket, "taken"), 0);
@@ -103,6 +164,19 @@ static void add_machine(struct text *body, const struct traits *traits) {
     add(body, "]");
 }
 
+/* The end of every request for a ticket. */
+#define ACCEPTS_RENEWALS ",\"accepts_renewals\":true}"
+
+/* If an older server has rejected ACCEPTS_RENEWALS with the message `error`, remove that field from
+   `body`, and return 1. */
+static int drop_rejected_field(struct text *body, const char *error) {
+    char *field = body->data ? strstr(body->data, ACCEPTS_RENEWALS) : NULL;
+    if (!field || !error || !strstr(error, "`accepts_renewals`")) return 0;
+    strcpy(field, "}");
+    body->size = strlen(body->data);
+    return 1;
+}
+
 /* Build the request that extends offline seats to `seconds` from now. */
 static void build_renewal(const struct saved_seat *saved, const struct traits *traits,
                           double seconds, char path[ID_SIZE + 30], struct text *body) {
@@ -112,11 +186,11 @@ static void build_renewal(const struct saved_seat *saved, const struct traits *t
     json_string(json_member(saved->ticket, "key"), key, sizeof key);
     add_json(body, "{'key':?,'seconds':#,", key, seconds);
     add_machine(body, &here);
-    add(body, "}");
+    add(body, ACCEPTS_RENEWALS);
     snprintf(path, ID_SIZE + 30, "/v1/offline/%s/renewal", saved->id);
 }
 
-/* Ask the pool to extend offline seats by their full duration, starting now. Returns the response's
+/* Ask the pool to extend offline seats by the requested duration from now. Returns the response's
    `ticket`, which the caller frees, or NULL, and sets `paid`. If the pool has revoked the seats,
    they are marked as returned on this machine. */
 static char *request_renewal(struct session *session, const struct saved_seat *saved,
@@ -127,12 +201,16 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
     char path[ID_SIZE + 30], *ticket = NULL;
     double until = clock_s() + RENEWAL_TIMEOUT_S;
     struct server_walk walk = {.suspect_s = SUSPECT_S, .deadline = until};
-    build_renewal(saved, traits, offline_duration(saved), path, &body);
+    build_renewal(saved, traits, read_period(saved).requested_s, path, &body);
     while (body.data && clock_s() < until && !is_canceled(session) &&
            (server = next_attempt(session, &walk, 1, PROBE_S, NULL))) {
         struct response response;
         call_server(session, server, path, body.data, min_of(PROBE_S, until - clock_s()), 0,
                     &response);
+        if (response.status == 400 && drop_rejected_field(&body, response.body)) {
+            free(response.text);
+            call_server(session, server, path, body.data, PROBE_S, 0, &response);
+        }
         enum outcome outcome = classify_response(client, server, &response, "ticket", NULL);
         const char *code = json_member(response.body, "code");
         if (outcome == DONE) ticket = copy_value(json_member(response.body, "ticket"));
@@ -179,6 +257,8 @@ static void set_offline_expiry(const struct saved_seat *saved, struct seat *seat
     seat->sent_at = saved->read_at, seat->ttl = offline_time_left(saved);
     seat->last_s = min_of(OFFLINE_WARNING_S, offline_duration(saved) / 3);
     format_offline_expiry(saved, seat->until);
+    struct ticket_period period = read_period(saved);
+    strcpy(seat->shortened, period.shortened);
 }
 
 /* Validate and lock saved offline seats for `seat`. Returns a result code and sets `why`. */

@@ -10,6 +10,26 @@ struct offline_order {
     struct seat seat; /* the client, feature and count; on success, also the terms and expiry */
 };
 
+/* Set the expiry of new or renewed seats, limited to their license proof, and describe it. */
+static void report_period(struct offline_call *call, const struct saved_seat *saved,
+                          struct seat *seat) {
+    struct ticket_period period = read_period(saved);
+    char older[200] = "", time[32];
+    set_offline_expiry(saved, seat);
+    if (period.proof_end_s > 0) {
+        seat->ttl = max_of(0, seat->ttl - (period.until_s - period.proof_end_s));
+        format_iso_time(period.proof_end_s, seat->until);
+    }
+    if (period.older_clients_end_s > 0)
+        snprintf(older, sizeof older,
+                 "; after %s, verifying clients up to 0.5.1 need `licraft offline refresh`",
+                 format_iso_time(period.older_clients_end_s, time));
+    set_error(&call->why, LICRAFT_OK, "%.128s: %ld checked out for offline use until %s%s%s%s",
+              seat->feature, seat->count, seat->until,
+              *period.shortened ? "; the period is shorter than requested: " : "", period.shortened,
+              older);
+}
+
 /* Verify the ticket in `call->reply`, and save it. `fresh` has the checkout's ID and the time of
    the request. Returns a result code. */
 static int save_granted(struct offline_call *call, struct offline_order *order,
@@ -27,7 +47,7 @@ static int save_granted(struct offline_call *call, struct offline_order *order,
     else if ((code = save_grant(call->client, fresh, previous)) == LICRAFT_LOST)
         set_error(&call->why, code, "%.128s: it was given back", seat->feature);
     else if (code) directory_error(call, "save");
-    else set_offline_expiry(fresh, seat);
+    else report_period(call, fresh, seat);
     free_saved(fresh);
     return code;
 }
@@ -51,7 +71,8 @@ static int extend_saved(struct offline_call *call, struct offline_order *order,
                                                             : "");
     begin_saved(&fresh, saved->id);
     build_renewal(saved, &call->traits,
-                  order->seconds > 0 ? order->seconds : offline_duration(saved), path, &body);
+                  order->seconds > 0 ? order->seconds : read_period(saved).requested_s, path,
+                  &body);
     int code = post_to_pool(call, path, &body, "ticket");
     if (!strcmp(call->denial, "removed")) mark_returned(call->client, saved->id);
     if (call->unknown) remove_saved(call->client, saved->id, ".held"); /* verify before next use */
@@ -155,10 +176,7 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
         code = extend_saved(call, order, &saved);
         has_seats = !code || (strcmp(call->denial, "removed") && strcmp(call->denial, "not_found"));
     }
-    if (!has_seats) code = take_from_best_pool(call, order);
-    if (code) return code;
-    return set_error(&call->why, LICRAFT_OK, "%.128s: %ld checked out for offline use until %s",
-                     order->seat.feature, order->seat.count, order->seat.until);
+    return has_seats ? code : take_from_best_pool(call, order);
 }
 
 /* Start the client and open a session. Returns a result code. Always call `end_offline_call`. */

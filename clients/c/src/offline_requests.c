@@ -111,6 +111,8 @@ static int post_to_pool(struct offline_call *call, const char *path, struct text
     call->unknown = *call->denial = 0;
     int code = body->data ? ask_pool(call, path, body->data, member)
                           : set_error(&call->why, LICRAFT_FAILED, "no memory for a request");
+    if (code && !call->unknown && drop_rejected_field(body, call->why.text))
+        code = ask_pool(call, path, body->data, member);
     free(body->data);
     return code;
 }
@@ -169,7 +171,7 @@ static int request_offline_seats(struct offline_call *call, const struct saved_s
     if (seconds > 0) add_json(&body, ",'seconds':#", seconds);
     if (*version) add_json(&body, ",'version':?", version);
     if (required) add_json(&body, ",'options':"), add(&body, required);
-    add_json(&body, ",'client':"), add(&body, about), add(&body, "}}");
+    add_json(&body, ",'client':"), add(&body, about), add(&body, "}" ACCEPTS_RENEWALS);
     int code = post_to_pool(call, "/v1/offline", &body, "ticket");
     if (code && required && !call->unknown && is_options_rejection(&call->why))
         return request_offline_seats(call, asked, about, NULL, seconds);

@@ -136,6 +136,7 @@ def _copy_without_job_step_seats(holding: PoolHeldSeats, state_version: int) -> 
         holding.product,
         holding.no_write_off,
         holding.origin,
+        holding.shortened,
     )
 
 

@@ -34,6 +34,7 @@ from licraft.core.rules.registry import rule_for
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.pool_held_seats import (
     MAX_POOL_HELD,
+    REASON_SINCE,
     HoldEndReason,
     HoldLimits,
     HoldPurpose,
@@ -88,9 +89,17 @@ def start_offline_checkout(
     if isinstance(until_s, CommandOutcome):
         return until_s
     holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
+    _record_reason(state, command, holding)
     hold_checkout_seats(state, seats, server, command.id, holding, command.id, events)
     _record_signer(state, command.id, holding)
     return DONE
+
+
+def _record_reason(
+    state: PoolState, command: KeepSeats | ExtendKept, holding: PoolHeldSeats
+) -> None:
+    if state.version >= REASON_SINCE and command.limits:
+        holding.shortened = command.limits.explain_end(command.until_s, holding.until_s)
 
 
 def _record_signer(state: PoolState, id: str, holding: PoolHeldSeats) -> None:
@@ -119,6 +128,7 @@ def extend_offline_checkout(
         _record_signer(state, command.id, holding)
         if until_s > holding.until_s:
             holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
+    _record_reason(state, command, holding)
     holding.held_for = holding.held_for or command.about
     return DONE
 

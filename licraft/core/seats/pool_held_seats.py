@@ -25,6 +25,8 @@ from licraft.core.state_version import added_in_version
 
 ACTIVITY_SINCE = 5
 """The state version from which a booking records when it was last used or confirmed."""
+REASON_SINCE = 6
+"""The state version from which offline seats record why their period was shortened."""
 MAX_POOL_HELD = 100_000
 
 CheckoutsToBook = tuple[tuple[str, str, int], ...]
@@ -80,6 +82,14 @@ class HoldLimits:
     """Whether the license code in the ticket forbids writing the seats off."""
     vendor: str = ""
     """The fingerprint of the key that signed the codes in `signed`."""
+    shortened: str = field(default="", metadata=added_in_version(REASON_SINCE))
+    """Why the server proposes an earlier end than the client has requested, if it does."""
+
+    def explain_end(self, proposed_s: int, until_s: int) -> str:
+        """Return why seats that end at `until_s` got less time than requested, or ""."""
+        return (
+            self.shortened if until_s >= proposed_s else "the license has no free seat after that"
+        )
 
 
 @dataclass(slots=True)
@@ -113,6 +123,8 @@ class PoolHeldSeats:
     no_write_off: bool = field(default=False, metadata=added_in_version(5))
     """Whether the license code in any of its tickets forbids writing it off."""
     origin: ClientOrigin | None = field(default=None, metadata=added_in_version(5))
+    shortened: str = field(default="", metadata=added_in_version(REASON_SINCE))
+    """Why offline seats end earlier than their holder last requested, if they do."""
 
     @property
     def requested_feature(self) -> str:

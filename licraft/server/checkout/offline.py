@@ -10,22 +10,23 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
-from licraft.core.counting import admission, lease_admission
+from licraft.core.counting import lease_admission
 from licraft.core.counting.admission import Quota
 from licraft.core.counting.hold_periods import (
     check_offline_limit,
     judge_period,
     short_signature,
-    start_of_day_s,
 )
 from licraft.core.licenses.editions import OFFLINE
+from licraft.core.licenses.license import LicenseCode
+from licraft.core.licenses.license_expiry import MAX_SCHEDULE_DATES, future_change_dates
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import EndKept, EndRights, ExtendKept, KeepSeats
@@ -36,7 +37,8 @@ from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
 from licraft.licensing.codes import vendor_of
 from licraft.offline.fingerprint import is_same_machine
-from licraft.offline.ticket import Ticket, sign_ticket
+from licraft.offline.proof_dates import find_older_clients_end
+from licraft.offline.ticket import Ticket, TicketPeriod, sign_ticket
 from licraft.policies.rule import MAX_SEATS, PolicyRule
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.offline import (
@@ -79,6 +81,7 @@ from licraft.server.events.denials import DenialTracker
 from licraft.server.events.stream import product_view
 from licraft.server.license.code_selection import CodeFilter, CodeSelection, CodeSelector
 from licraft.server.license.manager import LicenseManager
+from licraft.server.license.offline_coverage import Coverage, CoverageFinder, Period, describe_limit
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import (
     DEFAULT_MAX_OFFLINE_S,
@@ -93,7 +96,6 @@ from licraft.server.seats.transfer import transfer_checkouts
 from licraft.util.clock import format_timestamp
 from licraft.util.plurals import format_count
 from licraft.util.text_input import sanitize_name
-from licraft.util.value_parsing import format_duration
 
 _RESPONSE_TIMEOUT_S = 10.0
 _OFFLINE_RULE_CODES = (DenialCode.EXCLUDED, DenialCode.LIMIT_REACHED, DenialCode.NOT_LICENSED)
@@ -101,8 +103,23 @@ _OFFLINE_RULE_CODES = (DenialCode.EXCLUDED, DenialCode.LIMIT_REACHED, DenialCode
 _OFFLINE_S = attrgetter("max_offline_s")
 _FINGERPRINT_MIN_VERSION = 3
 """The first state version in which `PoolHeldSeats.held_for` stores the machine fingerprint."""
+_MAX_REASON_BYTES = 255
+"""The C client's room for the reason for a shorter period, which may quote a policy rule."""
+_HANDOVER_S = 12 * 3600
+"""How long a client that cannot verify renewals keeps a seat after its renewed code has expired.
+
+It can fetch a ticket with the new code meanwhile. Every release tolerates twice as long.
+"""
 
 CheckoutFunction = Callable[[SeatRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]]
+
+
+@dataclass(frozen=True, slots=True)
+class TicketPlan:
+    """The end that a ticket can have, and the limits with which the state machine checks it."""
+
+    until_s: int
+    limits: HoldLimits
 
 
 class OfflineCheckoutHandler:
@@ -225,12 +242,10 @@ class OfflineCheckoutHandler:
         )
         code_filter = CodeFilter(seat_request.version or None, tuple(seat_request.options or ()))
         longest_s, whose = self._max_duration("", feature, product, code_filter, rule)
+        detail = f"{request.feature}: {describe_limit(longest_s, whose)}"
         if not longest_s:
-            detail = f"{request.feature}: offline use is forbidden by {whose}"
             return 403, Problem(403, DenialCode.EXCLUDED, detail)
         if request.seconds is not None and request.seconds > longest_s:
-            maximum = format_duration(longest_s)
-            detail = f"{request.feature}: offline use is limited to {maximum} by {whose}"
             return 403, Problem(403, DenialCode.LIMIT_REACHED, detail, field="seconds")
         client, group = client_fields(request.client), rule.people if rule else ""
         new = PoolHeldSeats(
@@ -274,33 +289,25 @@ class OfflineCheckoutHandler:
         limits: HoldLimits,
     ) -> tuple[int, OfflineSeat | Problem]:
         """Move the checkout that a request has got to the pool, for as long as it fits."""
-        id, feature, count, product = request.id, new.feature, new.count, new.product
-        longest_s, _ = self._max_duration(id, feature, product, code_filter, rule)
-        group: CodeGroup | LicensedPrice | None = self._code_selector.find_proving_group(
-            id, feature, code_filter
+        plan = self.plan_ticket(
+            request.id, new, request, code_filter, rule, replace(limits, most=None)
         )
-        if product is not None and (group or not count):
-            group = self._pricing.find_proving_price(feature, count, product, (), is_held=True)
-        checked = self._add_license_limits(limits, id, new, code_filter, group)
-        if isinstance(checked, Problem) and not count:  # A named place without a proof will do.
-            group, checked = None, self._add_license_limits(limits, id, new, code_filter, None)
-        vendor = vendor_of(group.code, self._license_manager.vendor_keys) if group else ""
-        if isinstance(checked, Problem):
-            self._grants.checkin(id)
-            return checked.status, checked
-        until_s = self._latest_end_s(id, new, request.seconds, longest_s)
-        if self._state.version < admission.SINCE:  # Older rules take the end as given.
-            verdict = judge_period(self._state, id, new, until_s, replace(checked, most=None))
-            until_s = verdict if isinstance(verdict, int) else until_s
-        machine = self._encode_fingerprint(request.machine)
+        if isinstance(plan, Problem):
+            self._grants.checkin(request.id)
+            if known := self._state.pool_held.get(request.id):  # Another server has granted it.
+                return self._respond_to_retry(known, request)
+            return plan.status, plan
         outcome = await self._transfer_to_pool(
             KeepSeats(
-                *(self._context.name, id, feature, count, new.client, until_s, machine, new.group),
+                *(self._context.name, request.id, new.feature, new.count, new.client),
+                until_s=plan.until_s,
+                about=self._encode_fingerprint(request.machine),
+                group=new.group,
                 most=limits.most,
-                vendor=vendor,
-                product=product,
+                vendor=plan.limits.vendor,
+                product=new.product,
                 limits_product=limits.counts_product,
-                limits=replace(checked, most=None),
+                limits=plan.limits,
                 origin=capture_origin(request.client),
             )
         )
@@ -319,7 +326,7 @@ class OfflineCheckoutHandler:
         # The same request was committed first by another server.
         if outcome.effect is not CommandEffect.DONE:
             return self._respond_to_retry(holding, request)
-        return 201, self._issue_offline_ticket(request.id, holding, request.machine)
+        return 201, self._issue_offline_ticket(request.id, holding, request, plan)
 
     def _offline_limit_error(
         self, new: PoolHeldSeats, used: int, rule: PolicyRule | None, limits: HoldLimits
@@ -409,7 +416,7 @@ class OfflineCheckoutHandler:
         asked = HoldPurpose.OFFLINE, request.feature, request.count, user
         if same != asked or not self._is_same_machine(existing, request.machine):
             return 400, Problem(400, DenialCode.INVALID_REQUEST, "another request used this id")
-        return 200, self._issue_offline_ticket(request.id, existing, request.machine)
+        return 200, self._issue_offline_ticket(request.id, existing, request)
 
     def _in_progress_error(self) -> Problem:
         """Build the retryable error for an offline checkout whose outcome is not yet known."""
@@ -432,9 +439,11 @@ class OfflineCheckoutHandler:
             return _ENDED_ERROR
         if holding.held_for and not self._is_same_machine(holding, request.machine):
             return _wrong_machine_error(holding)
-        extension = await self._plan_extension(id, holding, request)
-        if isinstance(extension, Problem):
-            return extension
+        plan = await self._plan_extension(id, holding, request)
+        if isinstance(plan, Problem):
+            return plan
+        machine = self._encode_fingerprint(request.machine)
+        extension = ExtendKept(id, plan.until_s, machine, plan.limits)
         outcome = await self._committer.commit(id, extension)
         if isinstance(outcome, Problem):
             return outcome
@@ -446,7 +455,7 @@ class OfflineCheckoutHandler:
             return _ENDED_ERROR
         if not self._is_same_machine(holding, request.machine):  # Another machine renewed first.
             return _wrong_machine_error(holding)
-        return self._issue_offline_ticket(id, holding, request.machine, request.key)
+        return self._issue_offline_ticket(id, holding, request, plan)
 
     def _is_counted(self, id: str) -> bool:
         """Return False while the counters that judge an extension of `id` are being rebuilt."""
@@ -461,8 +470,8 @@ class OfflineCheckoutHandler:
 
     async def _plan_extension(
         self, id: str, holding: PoolHeldSeats, request: OfflineRenewal
-    ) -> ExtendKept | Problem:
-        """Return the command that adds as much of the requested time as fits, or a denial."""
+    ) -> TicketPlan | Problem:
+        """Check that the holder may still have its seats, and plan a ticket under today's codes."""
         client = describe_holder(holding)  # The policy sees the address that it has now.
         product, name = holding.product, holding.requested_feature
         denied = (
@@ -485,28 +494,55 @@ class OfflineCheckoutHandler:
         place = find_place(self._state, holding.feature, client.user, selection, id)
         if (selection.provable or holding.vendor) and not isinstance(place, Problem):
             await self._proof_issuer.commit_claim(id, holding.feature, holding.count, code_filter)
-        longest_s, whose = self._max_duration(id, holding.feature, product, code_filter, rule)
+            code_filter = self._filter_for_ticket(id, holding)  # The claim may have moved.
+        return self.plan_ticket(id, holding, request, code_filter, rule, limits)
+
+    def plan_ticket(
+        self,
+        id: str,
+        holding: PoolHeldSeats,
+        request: OfflineRequest | OfflineRenewal,
+        code_filter: CodeFilter,
+        rule: PolicyRule | None,
+        limits: HoldLimits,
+    ) -> TicketPlan | Problem:
+        """Plan as much of the requested time as fits. For new seats, `holding.until_s` is 0."""
+        state = self._state
+        name = holding.requested_feature
+        longest_s, whose = self._max_duration(
+            id, holding.feature, holding.product, code_filter, rule
+        )
         if not longest_s:
             detail = f"{name}: offline use is now forbidden by {whose}"
             return Problem(403, DenialCode.EXCLUDED, detail)
-        group = self._code_selector.find_proving_group(id, holding.feature, code_filter)
-        if holding.vendor and holding.count and group is None:
+        code = self._find_proving_code(id, holding, code_filter)
+        if holding.vendor and code is None:
             detail = f"{name}: its vendor's license codes have no seat for this checkout now"
             return Problem(403, DenialCode.NOT_LICENSED, detail)
-        proving = self._find_proving_code(id, holding)
-        checked = self._add_license_limits(limits, id, holding, code_filter, proving)
+        checked = self._add_license_limits(limits, id, holding, code_filter, code)
         if isinstance(checked, Problem) and not (holding.count or holding.vendor):
-            proving, checked = (
-                None,
-                self._add_license_limits(limits, id, holding, code_filter, None),
-            )
+            code = None  # A named place without a proof will do.
+            checked = self._add_license_limits(limits, id, holding, code_filter, code)
         if isinstance(checked, Problem):
             return checked
-        until_s = self._latest_end_s(id, holding, request.seconds, longest_s)
-        verdict = judge_period(self._state, id, holding, until_s, checked)
+        wanted = Period(state.time_s + _requested_s(request))
+        period = wanted.limit_to(state.time_s + round(longest_s), describe_limit(longest_s, whose))
+        period = self._limit_to_codes(id, holding, code_filter, code, period, request)
+        verdict = judge_period(state, id, holding, period.until_s, checked)
         if isinstance(verdict, Quota):
             return explain_refused_period(name, verdict)
-        return ExtendKept(id, verdict, self._encode_fingerprint(request.machine), checked)
+        if verdict < period.until_s:
+            period = Period(verdict, self._explain_shortage(holding, verdict))
+        proved = self._cover_proof(id, holding, code, Period(max(verdict, holding.until_s)))
+        if proved.period.until_s < holding.until_s:  # The machine has a better ticket.
+            summary = "the seats keep their current end, and cannot be extended"
+            return build_feature_denial(
+                403, DenialCode.NOT_LICENSED, name, f"{summary}: {proved.period.shortened}"
+            )
+        shortened = period.shortened if holding.until_s < wanted.until_s else ""
+        shortened = shortened.encode()[:_MAX_REASON_BYTES].decode(errors="ignore")
+        no_write_off = checked.no_write_off or any(each.no_write_off for each in proved.renewals)
+        return TicketPlan(verdict, replace(checked, no_write_off=no_write_off, shortened=shortened))
 
     async def check_in(self, id: str, request: OfflineReturn) -> Problem | None:
         """Check in offline seats before they expire. Return None on success."""
@@ -556,6 +592,7 @@ class OfflineCheckoutHandler:
                 holding.written_off,
                 format_timestamp(holding.since_s),
                 product_view(holding.product),
+                holding.shortened,
             )
             for id, holding in found
         )
@@ -637,19 +674,63 @@ class OfflineCheckoutHandler:
         )
         return [licensed[key] for key, _ in (claim.terms if claim else ()) if key in licensed]
 
-    def _latest_end_s(
-        self, id: str, holding: PoolHeldSeats, asked_s: float | None, longest_s: float
-    ) -> int:
-        """Return the requested end, or that of the code that the ticket shows if it is earlier."""
-        state, terms, feature = self._state, self._license_manager.terms, holding.feature
-        price = holding.product and terms.price_of(feature, holding.product)
-        last_days = [price.code.expires] if price else []
-        if len(terms.groups(feature)) > 1:
-            last_days += (
-                each.code.expires for each in self._find_own_codes(id, feature, CodeFilter())
+    def _limit_to_codes(
+        self,
+        id: str,
+        holding: PoolHeldSeats,
+        code_filter: CodeFilter,
+        shown: LicenseCode | None,
+        period: Period,
+        request: OfflineRequest | OfflineRenewal,
+    ) -> Period:
+        """Limit a period to what the seats' codes and their renewals cover."""
+        terms = self._license_manager.terms
+        finder = self._make_coverage_finder(id, holding, shown)
+        codes = [group.code for group in self._find_own_codes(id, holding.feature, code_filter)]
+        if holding.count and not codes:  # Seats without a claim can be those of any code.
+            groups = terms.groups(holding.feature).values()
+            periods = (finder.cover(group.code, period).period for group in groups)
+            period = max(periods, key=attrgetter("until_s"), default=period)
+        if holding.product and (price := terms.price_of(holding.feature, holding.product)):
+            codes.append(shown or price.code)
+        for code in codes:
+            period = finder.cover(code, period).period
+        if shown and finder.signer and not request.accepts_renewals:
+            reason = (
+                f"its license code expires on {shown.expires}, and this client is too old to "
+                "verify the renewal offline"
             )
-        ends = (start_of_day_s(state, day) + 86_400 for day in last_days if day)
-        return min([state.time_s + round(min(longest_s, asked_s or DEFAULT_OFFLINE_S)), *ends])
+            return period.limit_to(finder.find_end_s(shown) + _HANDOVER_S, reason)
+        return period
+
+    def _cover_proof(
+        self, id: str, holding: PoolHeldSeats, shown: LicenseCode | None, period: Period
+    ) -> Coverage:
+        """Return the part of a period that a ticket can prove, or all of it if it has no proof."""
+        finder = self._make_coverage_finder(id, holding, shown)
+        return finder.cover(shown, period) if shown and finder.signer else Coverage(period)
+
+    def _make_coverage_finder(
+        self, id: str, holding: PoolHeldSeats, shown: LicenseCode | None
+    ) -> CoverageFinder:
+        keys = self._license_manager.vendor_keys
+        # A site's ticket proves nothing, because its code is bound to the parent's key.
+        signer = vendor_of(shown, keys) if shown and self._state.uplink is None else ""
+        return CoverageFinder(self._state, keys, id, holding, signer)
+
+    def _explain_shortage(self, holding: PoolHeldSeats, from_s: int) -> str:
+        """Say why `judge_period` has ended a period at `from_s`."""
+        day = format_timestamp(from_s)[:10]
+        features = holding.feature, holding.requested_feature
+        codes = tuple(code for code in self._state.license.codes if code.feature in features)
+        changes = future_change_dates(codes, self._state.pool_day)
+        if sum(str(each) <= day for each in changes) > MAX_SCHEDULE_DATES:
+            return f"the license changes more than {MAX_SCHEDULE_DATES} times by {day}"
+        places = " or named users" if any(code.named_users for code in codes) else ""
+        return (
+            f"from {day}, the license has too few matching seats{places} for this checkout and "
+            "the other offline, booked and leased seats"
+        )
 
     def _find_policy_limits(
         self, holding: PoolHeldSeats, client: ClientInfo | None, rule: PolicyRule | None
@@ -706,11 +787,11 @@ class OfflineCheckoutHandler:
         id: str,
         holding: PoolHeldSeats,
         code_filter: CodeFilter,
-        proving: CodeGroup | LicensedPrice | None,
+        proving: LicenseCode | None,
     ) -> HoldLimits | Problem:
         """Add the holder's named place, and what follows from the code `proving` in its ticket."""
         state, keys = self._state, self._license_manager.vendor_keys
-        vendor = vendor_of(proving.code, keys) if proving else ""
+        vendor = vendor_of(proving, keys) if proving else ""
         code_filter = structs.replace(code_filter, vendors=(vendor,) if vendor else None)
         selection = self._select_for_place(holding, code_filter)
         place = find_place(state, holding.feature, holding.client.user, selection, id)
@@ -728,7 +809,7 @@ class OfflineCheckoutHandler:
             limits,
             signed=tuple(signed),
             place=place,
-            no_write_off=proving.code.no_write_off,
+            no_write_off=proving.no_write_off,
             vendor=vendor,
         )
 
@@ -762,23 +843,36 @@ class OfflineCheckoutHandler:
     # -- signed tickets -----------------------------------------------------------------------
 
     def _issue_offline_ticket(
-        self, id: str, holding: PoolHeldSeats, fingerprint: list[str], holder_key: str = ""
+        self,
+        id: str,
+        holding: PoolHeldSeats,
+        request: OfflineRequest | OfflineRenewal,
+        plan: TicketPlan | None = None,
     ) -> OfflineSeat:
+        """Sign a ticket for seats that the pool holds. A retry has no `plan`."""
         version, options = self._license_manager.terms_for_checkout(id, holding.feature)
-        group, product = self._find_proving_code(id, holding), holding.product
-        selection = self._select_for_place(holding, self._filter_for_ticket(id, holding))
+        product = holding.product
+        code_filter = self._filter_for_ticket(id, holding)
+        code = self._find_proving_code(id, holding, code_filter)
+        selection = self._select_for_place(holding, code_filter)
         if not has_proved_place(self._state, holding.feature, holding.client.user, selection, id):
-            group = None
+            code = None
         if product is not None:
             price = self._license_manager.terms.price_of(holding.feature, product)
             version, options = (price.code.version, price.options) if price else (None, {})
-        if group is not None:
-            version, options = group.code.version, group.code.program_options
+        if code is not None:
+            version, options = code.version, code.program_options
         key = self._proof_signer.key
+        # Before state version 6, the pool does not store the reason.
+        reason = plan.limits.explain_end(plan.until_s, holding.until_s) if plan else ""
+        period = Period(holding.until_s, reason or holding.shortened)
         # After an outage, the pool clock lags, and a site's lease does not.
-        until_s = int(
-            min(holding.until_s, self._state.time_s + self._lease_left_s(holding.feature))
-        )
+        lease_end_s = min(period.until_s, self._state.time_s + self._lease_left_s(holding.feature))
+        period = period.limit_to(int(lease_end_s), "this site's lease ends then")
+        coverage = self._cover_proof(id, holding, code, period)
+        until_s = coverage.period.until_s
+        shortened = coverage.period.shortened
+        holder_key = request.key if isinstance(request, OfflineRenewal) else ""
         ticket = Ticket(
             id,
             holding.requested_feature,
@@ -786,30 +880,33 @@ class OfflineCheckoutHandler:
             self._state.pool,
             key.public,
             holder_key or derive_holder_key(self._state, id),
-            holding.held_for.split() or fingerprint,
+            holding.held_for.split() or request.machine,
             self._state.time_s,
             until_s,
             holding.client.user,
             holding.client.host,
             version or "",
             options,
-            group.code.code if group is not None else "",
+            code.code if code is not None else "",
         )
-        text = sign_ticket(ticket, key.sign)
+        details = TicketPeriod(shortened, _requested_s(request) if shortened else 0)
+        text = sign_ticket(ticket, key.sign, details, [each.code for each in coverage.renewals])
         seat = OfflineSeat(id, ticket.feature, ticket.count, format_timestamp(until_s), text)
+        seat.shortened = shortened or UNSET
+        seat.older_clients_until = find_older_clients_end(text, until_s) or UNSET
         if product is not None:
             seat.paid = FeatureCount(holding.feature, holding.count)
         return seat
 
     def _find_proving_code(
-        self, id: str, holding: PoolHeldSeats
-    ) -> CodeGroup | LicensedPrice | None:
+        self, id: str, holding: PoolHeldSeats, code_filter: CodeFilter
+    ) -> LicenseCode | None:
         """Return the license code that a ticket shows: for a product, its price code."""
-        code_filter = self._filter_for_ticket(id, holding)
         group = self._code_selector.find_proving_group(id, holding.feature, code_filter)
         if holding.product is not None and (group or not holding.count):
-            return self._find_proving_price(holding, holding.product, code_filter)
-        return group
+            price = self._find_proving_price(holding, holding.product, code_filter)
+            return price.code if price else None
+        return group.code if group else None
 
     def _find_proving_price(
         self, holding: PoolHeldSeats, product: Product, code_filter: CodeFilter
@@ -829,6 +926,10 @@ class OfflineCheckoutHandler:
 
 _WRONG_KEY_ERROR = Problem(404, DenialCode.NOT_FOUND, "this pool has no such offline checkout")
 _ENDED_ERROR = Problem(409, DenialCode.REMOVED, "this offline checkout has ended")
+
+
+def _requested_s(request: OfflineRequest | OfflineRenewal) -> int:
+    return round(request.seconds or DEFAULT_OFFLINE_S)
 
 
 def _no_place_error(holding: PoolHeldSeats) -> Problem:
