@@ -9,6 +9,7 @@ import pytest
 from support.real.processes import wait_for
 
 from licraft.licensing.codes import make_code
+from licraft.offline.ticket import parse_ticket
 from page.browser import missing
 from page.helpers import (
     SEARCH_LABEL,
@@ -172,9 +173,12 @@ def test_clearing_the_search_opens_the_feature_again(open_ui):
 def test_search_finds_offline_hosts_and_servers(open_ui, pool):
     client = {"user": "greta", "host": "lap9"}
     taken = {"feature": "sim", "id": "lap9", "machine": ["id.1"], "client": client}
-    assert pool.ask("beta", "POST", "/v1/offline", taken).status == 201
+    ticket = parse_ticket(pool.ask("beta", "POST", "/v1/offline", taken)["ticket"])[0]
+    renewal = {"key": ticket.key, "machine": ticket.machine, "seconds": 40 * 86_400}
+    assert pool.ask("beta", "POST", "/v1/offline/lap9/renewal", renewal).status == 200
     page = open_ui()
     found = search_for(page, "lap9")
+    expect(found).to_contain_text("Shorter than requested: ")
     expect(found).to_contain_text("lap9 has 1 seat offline: 1 of sim.")
     expect(found.get_by_role("button", name="Write off the offline seats of greta")).to_be_visible()
     expect(search_for(page, "gam").get_by_role("button", name="Drain gamma")).to_be_visible()

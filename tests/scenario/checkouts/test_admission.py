@@ -70,12 +70,20 @@ class Office(Site):
     async def go_offline(self, user, feature="cad", days=30, **more):
         id, client = f"away{next(self.numbers)}", ClientInfo(user=user)
         request = OfflineRequest(
-            feature, id, ["laptop"], seconds=days * DAY_S, client=client, **more
+            feature,
+            id,
+            ["laptop"],
+            seconds=days * DAY_S,
+            client=client,
+            accepts_renewals=True,
+            **more,
         )
         return (await self.next_server().take_offline(request))[1]
 
     async def renew(self, seat):
-        renewal = OfflineRenewal(parse_ticket(seat.ticket)[0].key, ["laptop"], 30 * DAY_S)
+        renewal = OfflineRenewal(
+            parse_ticket(seat.ticket)[0].key, ["laptop"], 30 * DAY_S, accepts_renewals=True
+        )
         return await self.next_server().clients.offline.renew(seat.id, renewal)
 
     def count_lasting(self, answers):
