@@ -23,7 +23,9 @@ from licraft.schema.problems import Problem
 from licraft.server.admin.queue import pool_queue
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator
-from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
+from licraft.server.checkout.quotas.missing_claims import (
+    MissingClaimFinder,
+)
 from licraft.server.seats.quota_waiters import QuotaWaiterRegistry
 from licraft.server.seats.reusable_seat_offers import OfferDirectory
 from licraft.server.seats.wait_queue import WaitQueue
@@ -366,7 +368,7 @@ MUTANTS = [
     ),
     Mutant(
         "a new policy does not count booked seats",
-        {(QuotaClaimer, "_missing_claim_for_pool_held"): lambda self, id: None},
+        {(MissingClaimFinder, "_find_for_pool_held"): lambda self, id: None},
         first_seed=45,
     ),
 ]

@@ -44,7 +44,7 @@ async def test_the_scan_for_missing_claims_does_not_pay_for_ended_checkouts():
         for seat in check_out(server, 500):
             server.checkin(CheckinRequest([seat.token]))
 
-        assert list(server.clients.quota_claimer._iter_missing_claims()) == []
+        assert list(server.clients.quota_claimer.missing_claims.iter_batches()) == []
 
 
 async def test_a_page_of_a_listing_formats_only_its_own_checkouts(monkeypatch):

@@ -14,7 +14,7 @@ from licraft.schema.checkouts import CheckinRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
-from licraft.server.checkout.quotas import quota_claimer
+from licraft.server.checkout.quotas import missing_claims
 from licraft.server.seats.tokens import decode_trusted_token
 
 BOB = ClientInfo("bob's", "bob", "ws2")
@@ -229,6 +229,6 @@ async def test_the_scan_for_missing_claims_skips_plain_features(monkeypatch):
             decoded.add((fields := decode_trusted_token(token)).feature)
             return fields
 
-        monkeypatch.setattr(quota_claimer, "decode_trusted_token", decode)
+        monkeypatch.setattr(missing_claims, "decode_trusted_token", decode)
         await pool.advance(2)
         assert decoded == {"limit"}

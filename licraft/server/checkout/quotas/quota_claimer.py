@@ -20,9 +20,8 @@ import asyncio
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from itertools import islice
-from typing import NamedTuple
 
 from msgspec import structs
 
@@ -30,7 +29,6 @@ from licraft.core.command_outcomes import CommandEffect, CommandOutcome
 from licraft.core.counting import admission
 from licraft.core.counting.admission import (
     Quota,
-    count_booked_terms,
     count_others,
     find_shortage,
     iter_quotas,
@@ -39,32 +37,32 @@ from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import limit_to_terms
 from licraft.core.licenses import editions
 from licraft.core.log.claim_commands import RenameClaim
-from licraft.core.log.commands import Command, EndRights, NoteRights, TakeRight
+from licraft.core.log.commands import Command, EndRights, TakeRight
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState, ServerStatus
-from licraft.core.prices import Product, ProductClaim, ProductDemand
+from licraft.core.prices import ProductDemand
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.rules.quota import find_unknown_quota
-from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import (
-    HoldPurpose,
     is_step_checkout,
 )
 from licraft.core.seats.quota import QuotaClaim
 from licraft.core.site_records.sites import SITE_ID_PREFIX
-from licraft.policies.policy import QUOTA_VERBS, QuotaDemand
-from licraft.schema.checkouts import ClientInfo
+from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
-from licraft.server.checkout.eligibility.client_origin import act_as_holder
 from licraft.server.checkout.eligibility.named_users import restrict_terms
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.grant_plan import Takeover
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.claim_cache import ClaimCache, is_cached_claim_id
+from licraft.server.checkout.quotas.missing_claims import (
+    SCAN_BATCH_SIZE,
+    MissingClaim,
+    MissingClaimFinder,
+)
 from licraft.server.checkout.quotas.product_quotas import (
-    find_missing_product_claim,
     find_product_demand,
     satisfies_product_demand,
 )
@@ -78,32 +76,15 @@ from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields
-from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.seats.transfer import propose_seat_transfer
 
 RECOUNT_TIMEOUT_S = 4.0
 """How long to wait for all servers to count their existing checkouts toward the quotas."""
-_SCAN_BATCH_SIZE = 500
-"""The number of checkouts that one tick scans."""
 _MAX_COUNTERS_PER_COMMAND = 5_000
 """A soft limit on the number of quota counters that one command refers to."""
 _RESCAN_INTERVAL_S = 0.5
 """The least time between the starts of two scans for missing claims, after the first."""
 _NO_CLAIM = QuotaClaim((), "", 0)
-
-
-class _MissingClaim(NamedTuple):
-    """A quota claim to backfill for an existing checkout."""
-
-    id: str
-    feature: str
-    seats: int
-    keys: tuple[str, ...]
-    terms: tuple[str, bool] | None
-    """The key of its license terms, and whether it has a license proof."""
-    is_rekeyed: bool = False
-    """Whether `keys` replaces the keys of an existing claim."""
-    product: ProductClaim | None = None
 
 
 class QuotaClaimer:
@@ -126,8 +107,6 @@ class QuotaClaimer:
         self._responses = responses
         self.denials = QuotaDenials(context, grants, policy_evaluator, responses, proof_signer)
         self._code_selector = code_selector
-        self.shared_seat_ids: set[str] = set()
-        """The checkouts whose counters `SharedClaims` updates, because no one token shows them."""
         self._pinned: dict[str, int] = {}
         self._releasing: set[str] = set()
         """The ids whose claims are being released. A new checkout with such an id needs a new
@@ -135,6 +114,9 @@ class QuotaClaimer:
         """
         self._unsent_releases: list[str] = []
         self.claim_cache = ClaimCache(context, grants, policy_evaluator, self._has_checkout)
+        self.missing_claims = MissingClaimFinder(
+            context, grants, policy_evaluator, code_selector, license_manager, self.claim_cache
+        )
         self._is_ledger_counted = False
         """Whether every checkout from before the cached claims were last reset has its own claim.
         Until then, one of the forgotten cached claims may be all that counts it.
@@ -144,7 +126,7 @@ class QuotaClaimer:
         self._is_scan_partial = False
         """Whether the backfill scan has run during a recovery, so that it may miss checkouts."""
         self._pending_own_claims: asyncio.Future[CommandOutcome] | None = None
-        self._backfill_scan: Iterator[list[_MissingClaim | None]] = iter(())
+        self._backfill_scan: Iterator[list[MissingClaim | None]] = iter(())
         self._stale_claim_scan: Iterator[str] = iter(())
         self._pending_backfill: asyncio.Future[CommandOutcome] | None = None
         self._pending_release: asyncio.Future[CommandOutcome] | None = None
@@ -417,9 +399,13 @@ class QuotaClaimer:
         found = [
             noted
             for each in checkouts
-            if each and (noted := self._missing_claim_for_checkout(each))
+            if each and (noted := self.missing_claims.find_for_checkout(each))
         ]
-        return self._submit(self._build_backfill_command(found, complete=False)) if found else None
+        return (
+            self._submit(self.missing_claims.build_command(found, complete=False))
+            if found
+            else None
+        )
 
     # -- cached claims ------------------------------------------------------------------------
 
@@ -449,8 +435,8 @@ class QuotaClaimer:
         if demand is None or not self.claim_cache.cached_counters(demand):
             return None
         self.pin_claims([id])
-        missing = _MissingClaim(id, fields.feature, fields.count, demand.keys, None)
-        self._submit(self._build_backfill_command([missing], complete=False))
+        missing = MissingClaim(id, fields.feature, fields.count, demand.keys, None)
+        self._submit(self.missing_claims.build_command([missing], complete=False))
         return partial(self.unpin_claims, [id])
 
     def _return_closed_claims(self) -> None:
@@ -460,7 +446,7 @@ class QuotaClaimer:
         ledger, returned, covered = self._grants.ledger, [], []
         for cached in self.claim_cache.close_due_claims():
             checkout = ledger.get(cached.checkout) or ledger.departing.get(cached.checkout)
-            if checkout is not None and self._missing_claim_for_checkout(checkout):
+            if checkout is not None and self.missing_claims.find_for_checkout(checkout):
                 covered.append(checkout)
             elif cached.checkout not in self._pinned:
                 self.claim_cache.discard(cached.id)
@@ -547,18 +533,6 @@ class QuotaClaimer:
             for server in self._state.servers.values()
         )
 
-    def _build_backfill_command(
-        self, missing_claims: Sequence[_MissingClaim], *, complete: bool
-    ) -> NoteRights:
-        checkouts = tuple((each.id, each.feature, each.seats, each.keys) for each in missing_claims)
-        terms = tuple((each.id, *each.terms) for each in missing_claims if each.terms is not None)
-        rekeyed = tuple(each.id for each in missing_claims if each.is_rekeyed)
-        recount_index = self._state.quotas.recount_index
-        products = {each.id: each.product for each in missing_claims if each.product is not None}
-        return NoteRights(
-            self._context.name, recount_index, checkouts, complete, terms, rekeyed, products
-        )
-
     def _backfill_claims(self) -> None:
         """Propose a batch of quota claims for checkouts that predate the policy or moved here."""
         if _is_command_in_flight(self._pending_backfill):
@@ -577,13 +551,13 @@ class QuotaClaimer:
             if is_noted and not self._rescan_timer.start_if_due(self._context.now()):
                 return
             self._restart_backfill_scan()
-        found: list[_MissingClaim] = []
+        found: list[MissingClaim] = []
         looked_at, complete = 0, True
         for part in self._backfill_scan:
             looked_at += len(part)
             found += filter(None, part)
             if (
-                looked_at >= _SCAN_BATCH_SIZE
+                looked_at >= SCAN_BATCH_SIZE
                 or sum(len(each.keys) for each in found) >= _MAX_COUNTERS_PER_COMMAND
             ):
                 complete = False
@@ -591,165 +565,21 @@ class QuotaClaimer:
         self._is_backfill_scan_finished = complete
         is_first = complete and not (is_noted or self._is_scan_partial)
         if found or is_first:
-            command = self._build_backfill_command(found, complete=is_first)
+            command = self.missing_claims.build_command(found, complete=is_first)
             self._pending_backfill = self._submit(command)
 
     def _restart_backfill_scan(self) -> None:
-        self._backfill_scan, self._is_backfill_scan_finished = self._iter_missing_claims(), False
+        self._backfill_scan, self._is_backfill_scan_finished = (
+            self.missing_claims.iter_batches(),
+            False,
+        )
         self._is_scan_partial = self._grants.is_recovering
-
-    def _iter_missing_claims(self) -> Iterator[list[_MissingClaim | None]]:
-        """Yield batches of the quota claims that local, offline or booked checkouts lack."""
-        may_need_claims = cache(self._may_need_claims)  # A recount starts a new scan.
-        for part in self._grants.ledger.iter_batches(_SCAN_BATCH_SIZE // 10):
-            claims = self._state.quotas.claims
-            yield [
-                self._missing_claim_for_checkout(each)
-                if each.id in claims or each.product is not None or may_need_claims(each.feature)
-                else None
-                for each in part
-            ]
-        ids = iter(list(self._state.pool_held) if self._state.version >= 4 else ())
-        while some := list(islice(ids, _SCAN_BATCH_SIZE)):
-            yield list(map(self._missing_claim_for_pool_held, some))
-
-    def _may_need_claims(self, feature: str) -> bool:
-        """Return False if no checkout of the feature's own seats counts toward any quota."""
-        seats = self._state.table.features.get(feature)
-        products = self._license_manager.terms.products.get(feature, ())
-        return (
-            seats is None
-            or seats.recount_version is not None
-            or not self._policy_evaluator.current.rule_types_for((feature, *products)).isdisjoint(
-                QUOTA_VERBS
-            )
-            or self._code_selector.may_count_terms(seats)
-        )
-
-    def _missing_claim_for_pool_held(self, id: str) -> _MissingClaim | None:
-        """Return the quota claim for booked or offline seats that a new policy has not counted."""
-        holding = self._state.pool_held.get(id)
-        if holding is None or holding.written_off or not holding.requested_count:
-            return None
-        if holding.purpose is HoldPurpose.SITE:
-            return None  # The state machine counts leased seats itself.
-        claim = self._state.quotas.claims.get(id, _NO_CLAIM)
-        terms = self._code_selector.terms_to_backfill(holding.feature, claim, None)
-        terms = terms if count_booked_terms(self._state, holding) else None
-        missing = _MissingClaim(id, holding.feature, holding.count, (), terms)
-        with act_as_holder(holding) as client:
-            return self._add_missing_keys(missing, claim, client, holding.product)
-
-    def _missing_claim_for_checkout(self, checkout: LedgerCheckout) -> _MissingClaim | None:
-        """Return the quota claim that a checkout is missing, or None if it is missing none."""
-        id, feature, product = checkout.id, checkout.feature, checkout.product
-        cached = self.claim_cache.by_checkout.get(id)
-        if cached is not None and not cached.is_closed:
-            return None
-        if entry := self._state.find_lending_entry(id):
-            return self._missing_claim_for_step(checkout, entry)
-        claim, seats = (
-            self._state.quotas.claims.get(id, _NO_CLAIM),
-            self._state.table.features.get(feature),
-        )
-        if (
-            product is not None
-            or not (claim.keys and claim.terms)
-            or self._may_need_new_keys(claim)
-        ):
-            fields = decode_trusted_token(checkout.token)
-            terms = (
-                self._code_selector.terms_to_backfill(feature, claim, fields)
-                if checkout.units
-                else None
-            )
-            missing = _MissingClaim(id, feature, checkout.count, (), terms)
-            if found := self._add_missing_keys(missing, claim, fields.client_info, product):
-                return found
-        uncounted = claim.version is None and _needs_version_recount(seats, checkout)
-        elsewhere = bool(claim.servers) and self._context.name not in claim.servers
-        return (
-            _MissingClaim(id, feature, checkout.count, (), None) if uncounted or elsewhere else None
-        )
-
-    def _missing_claim_for_step(self, step: LedgerCheckout, entry: str) -> _MissingClaim | None:
-        """A job step's booking is counted for it, unless the step's product spends booked units."""
-        state, client = self._state, ClientInfo(*step.client)
-        if step.product is None or state.pool_held[entry].product is not None:
-            return None
-        own = find_missing_product_claim(
-            step.id, step.feature, step.product, client, state, self._policy_evaluator
-        )
-        if own is None:
-            return None
-        return _MissingClaim(step.id, step.feature, step.count, (), None, product=own)
-
-    def _add_missing_keys(
-        self, missing: _MissingClaim, claim: QuotaClaim, client: ClientInfo, product: Product | None
-    ) -> _MissingClaim | None:
-        """Add the counters that `claim` is missing. Return None if there is nothing to report."""
-        name = product.feature if product else ""
-        if (rekeyed := self._update_keys(missing, claim, client, name)) is not None:
-            return rekeyed
-        demand = (
-            None
-            if claim.keys
-            else self._policy_evaluator.quota_demand(missing.feature, client, name)
-        )
-        own = product and find_missing_product_claim(
-            missing.id, missing.feature, product, client, self._state, self._policy_evaluator
-        )
-        if demand is None and own is None and missing.terms is None:
-            return None
-        return missing._replace(keys=demand.keys if demand else (), product=own)
-
-    def _may_need_new_keys(self, claim: QuotaClaim) -> bool:
-        """Return whether a claim's counters may be outdated although the policy is the same.
-
-        LDAP groups change, and the reservation of a product begins and ends with its price.
-        """
-        if self._policy_evaluator.current.ldap_groups:
-            return True
-        if not claim.keys or self._state.version < admission.SINCE:
-            return False
-        reserved = self._policy_evaluator.reservation_keys(claim.feature)
-        return bool(reserved) and reserved.isdisjoint(claim.keys)
-
-    def _update_keys(
-        self, missing: _MissingClaim, claim: QuotaClaim, client: ClientInfo, product: str
-    ) -> _MissingClaim | None:
-        """Return the new keys of a claim whose counters are outdated, or None."""
-        policy_evaluator, own = self._policy_evaluator, claim.product
-        if missing.id in self.shared_seat_ids:
-            return None
-        if (
-            not (claim.all_keys and self._may_need_new_keys(claim))
-            or policy_evaluator.loading is not None
-        ):
-            return None
-        keys = (
-            policy_evaluator.updated_quota_keys(claim.feature, client, claim.keys, product)
-            if claim.keys
-            else None
-        )
-        own_keys = (
-            policy_evaluator.updated_product_keys(own.feature, client, own.keys)
-            if own and own.keys
-            else None
-        )
-        if keys is None and own_keys is None:
-            return None
-        return missing._replace(
-            keys=claim.keys if keys is None else keys,
-            is_rekeyed=True,
-            product=own if own is None or own_keys is None else replace(own, keys=own_keys),
-        )
 
     def _scan_for_stale_claims(self) -> None:
         """Scan the next batch of quota claims, and release those whose checkouts have ended."""
         if _is_command_in_flight(self._pending_release):
             return
-        some = list(islice(self._stale_claim_scan, _SCAN_BATCH_SIZE))
+        some = list(islice(self._stale_claim_scan, SCAN_BATCH_SIZE))
         if not some:
             self._stale_claim_scan = iter(list(self._state.quotas.claims))
         name, claims = self._context.name, self._state.quotas.claims
@@ -775,16 +605,6 @@ class QuotaClaimer:
         """Return whether a checkout is in the ledger, or is being acquired or handed over."""
         ledger = self._grants.ledger
         return ledger.get(id) is not None or id in ledger.departing or id in self._pinned
-
-
-def _needs_version_recount(seats: FeatureSeats | None, checkout: LedgerCheckout) -> bool:
-    """Return whether a checkout may be running a version that is no longer the oldest."""
-    if seats is None or seats.recount_version is None:
-        return False
-    fields = decode_trusted_token(checkout.token)
-    if fields.is_proved or not fields.needs:
-        return True
-    return bool(fields.sharer or count_too_old_versions(seats.versions, fields.needs))
 
 
 def _is_command_in_flight(pending_outcome: asyncio.Future[CommandOutcome] | None) -> bool:

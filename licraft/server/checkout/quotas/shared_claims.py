@@ -68,7 +68,7 @@ class SharedClaims:
         self._license_manager = license_manager
         self._code_selector = code_selector
         self._quota_claimer = quota_claimer
-        self._shared_seat_ids = quota_claimer.shared_seat_ids
+        self._shared_seat_ids = quota_claimer.missing_claims.shared_seat_ids
         """The seats whose counters may not be those of the one token in the ledger."""
         self._unchecked: dict[str, None] = {}
         self._checked_for = 0, 0

@@ -1,0 +1,255 @@
+"""Finds the quota claims that existing seats are missing, so that a recount can add them.
+
+A checkout has no claim, or an outdated one, if it predates the policy or the license, or if a
+cached claim has covered it so far. `quota_claimer` decides when to look, and commits the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import cache
+from itertools import islice
+from typing import NamedTuple
+
+from licraft.core.counting import admission
+from licraft.core.counting.admission import (
+    count_booked_terms,
+)
+from licraft.core.log.commands import NoteRights
+from licraft.core.pool.state import PoolState
+from licraft.core.prices import Product, ProductClaim
+from licraft.core.product_version import count_too_old_versions
+from licraft.core.seats.allocation_table import FeatureSeats
+from licraft.core.seats.ledger import LedgerCheckout
+from licraft.core.seats.pool_held_seats import (
+    HoldPurpose,
+)
+from licraft.core.seats.quota import QuotaClaim
+from licraft.policies.policy import QUOTA_VERBS
+from licraft.schema.checkouts import ClientInfo
+from licraft.server.checkout.eligibility.client_origin import act_as_holder
+from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.quotas.claim_cache import ClaimCache
+from licraft.server.checkout.quotas.product_quotas import (
+    find_missing_product_claim,
+)
+from licraft.server.context import ServerContext
+from licraft.server.license.code_selection import CodeSelector
+from licraft.server.license.manager import LicenseManager
+from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.tokens import decode_trusted_token
+
+SCAN_BATCH_SIZE = 500
+"""The number of checkouts that one tick scans."""
+_NO_CLAIM = QuotaClaim((), "", 0)
+
+
+class MissingClaim(NamedTuple):
+    """A quota claim to backfill for an existing checkout."""
+
+    id: str
+    feature: str
+    seats: int
+    keys: tuple[str, ...]
+    terms: tuple[str, bool] | None
+    """The key of its license terms, and whether it has a license proof."""
+    is_rekeyed: bool = False
+    """Whether `keys` replaces the keys of an existing claim."""
+    product: ProductClaim | None = None
+
+
+class MissingClaimFinder:
+    """Compares this server's checkouts and the pool-held seats with their claims."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        policy_evaluator: PolicyEvaluator,
+        code_selector: CodeSelector,
+        license_manager: LicenseManager,
+        claim_cache: ClaimCache,
+    ) -> None:
+        self._context = context
+        self._grants = grants
+        self._policy_evaluator = policy_evaluator
+        self._code_selector = code_selector
+        self._license_manager = license_manager
+        self._claim_cache = claim_cache
+        self.shared_seat_ids: set[str] = set()
+        """The checkouts whose counters `SharedClaims` updates, because no one token shows them."""
+
+    @property
+    def _state(self) -> PoolState:
+        return self._context.state
+
+    def build_command(
+        self, missing_claims: Sequence[MissingClaim], *, complete: bool
+    ) -> NoteRights:
+        """Return the command that adds the claims. `complete` ends this server's recount."""
+        checkouts = tuple((each.id, each.feature, each.seats, each.keys) for each in missing_claims)
+        terms = tuple((each.id, *each.terms) for each in missing_claims if each.terms is not None)
+        rekeyed = tuple(each.id for each in missing_claims if each.is_rekeyed)
+        recount_index = self._state.quotas.recount_index
+        products = {each.id: each.product for each in missing_claims if each.product is not None}
+        return NoteRights(
+            self._context.name, recount_index, checkouts, complete, terms, rekeyed, products
+        )
+
+    def iter_batches(self) -> Iterator[list[MissingClaim | None]]:
+        """Yield batches of the quota claims that local, offline or booked checkouts lack."""
+        may_need_claims = cache(self._may_need_claims)  # A recount starts a new scan.
+        for part in self._grants.ledger.iter_batches(SCAN_BATCH_SIZE // 10):
+            claims = self._state.quotas.claims
+            yield [
+                self.find_for_checkout(each)
+                if each.id in claims or each.product is not None or may_need_claims(each.feature)
+                else None
+                for each in part
+            ]
+        ids = iter(list(self._state.pool_held) if self._state.version >= 4 else ())
+        while some := list(islice(ids, SCAN_BATCH_SIZE)):
+            yield list(map(self._find_for_pool_held, some))
+
+    def _may_need_claims(self, feature: str) -> bool:
+        """Return False if no checkout of the feature's own seats counts toward any quota."""
+        seats = self._state.table.features.get(feature)
+        products = self._license_manager.terms.products.get(feature, ())
+        return (
+            seats is None
+            or seats.recount_version is not None
+            or not self._policy_evaluator.current.rule_types_for((feature, *products)).isdisjoint(
+                QUOTA_VERBS
+            )
+            or self._code_selector.may_count_terms(seats)
+        )
+
+    def _find_for_pool_held(self, id: str) -> MissingClaim | None:
+        """Return the quota claim for booked or offline seats that a new policy has not counted."""
+        holding = self._state.pool_held.get(id)
+        if holding is None or holding.written_off or not holding.requested_count:
+            return None
+        if holding.purpose is HoldPurpose.SITE:
+            return None  # The state machine counts leased seats itself.
+        claim = self._state.quotas.claims.get(id, _NO_CLAIM)
+        terms = self._code_selector.terms_to_backfill(holding.feature, claim, None)
+        terms = terms if count_booked_terms(self._state, holding) else None
+        missing = MissingClaim(id, holding.feature, holding.count, (), terms)
+        with act_as_holder(holding) as client:
+            return self._add_missing_keys(missing, claim, client, holding.product)
+
+    def find_for_checkout(self, checkout: LedgerCheckout) -> MissingClaim | None:
+        """Return the quota claim that a checkout is missing, or None if it is missing none."""
+        id, feature, product = checkout.id, checkout.feature, checkout.product
+        cached = self._claim_cache.by_checkout.get(id)
+        if cached is not None and not cached.is_closed:
+            return None
+        if entry := self._state.find_lending_entry(id):
+            return self._find_for_step(checkout, entry)
+        claim, seats = (
+            self._state.quotas.claims.get(id, _NO_CLAIM),
+            self._state.table.features.get(feature),
+        )
+        if (
+            product is not None
+            or not (claim.keys and claim.terms)
+            or self._may_need_new_keys(claim)
+        ):
+            fields = decode_trusted_token(checkout.token)
+            terms = (
+                self._code_selector.terms_to_backfill(feature, claim, fields)
+                if checkout.units
+                else None
+            )
+            missing = MissingClaim(id, feature, checkout.count, (), terms)
+            if found := self._add_missing_keys(missing, claim, fields.client_info, product):
+                return found
+        uncounted = claim.version is None and _needs_version_recount(seats, checkout)
+        elsewhere = bool(claim.servers) and self._context.name not in claim.servers
+        return (
+            MissingClaim(id, feature, checkout.count, (), None) if uncounted or elsewhere else None
+        )
+
+    def _find_for_step(self, step: LedgerCheckout, entry: str) -> MissingClaim | None:
+        """A job step's booking is counted for it, unless the step's product spends booked units."""
+        state, client = self._state, ClientInfo(*step.client)
+        if step.product is None or state.pool_held[entry].product is not None:
+            return None
+        own = find_missing_product_claim(
+            step.id, step.feature, step.product, client, state, self._policy_evaluator
+        )
+        if own is None:
+            return None
+        return MissingClaim(step.id, step.feature, step.count, (), None, product=own)
+
+    def _add_missing_keys(
+        self, missing: MissingClaim, claim: QuotaClaim, client: ClientInfo, product: Product | None
+    ) -> MissingClaim | None:
+        """Add the counters that `claim` is missing. Return None if there is nothing to report."""
+        name = product.feature if product else ""
+        if (rekeyed := self._update_keys(missing, claim, client, name)) is not None:
+            return rekeyed
+        demand = (
+            None
+            if claim.keys
+            else self._policy_evaluator.quota_demand(missing.feature, client, name)
+        )
+        own = product and find_missing_product_claim(
+            missing.id, missing.feature, product, client, self._state, self._policy_evaluator
+        )
+        if demand is None and own is None and missing.terms is None:
+            return None
+        return missing._replace(keys=demand.keys if demand else (), product=own)
+
+    def _may_need_new_keys(self, claim: QuotaClaim) -> bool:
+        """Return whether a claim's counters may be outdated although the policy is the same.
+
+        LDAP groups change, and the reservation of a product begins and ends with its price.
+        """
+        if self._policy_evaluator.current.ldap_groups:
+            return True
+        if not claim.keys or self._state.version < admission.SINCE:
+            return False
+        reserved = self._policy_evaluator.reservation_keys(claim.feature)
+        return bool(reserved) and reserved.isdisjoint(claim.keys)
+
+    def _update_keys(
+        self, missing: MissingClaim, claim: QuotaClaim, client: ClientInfo, product: str
+    ) -> MissingClaim | None:
+        """Return the new keys of a claim whose counters are outdated, or None."""
+        policy_evaluator, own = self._policy_evaluator, claim.product
+        if missing.id in self.shared_seat_ids:
+            return None
+        if (
+            not (claim.all_keys and self._may_need_new_keys(claim))
+            or policy_evaluator.loading is not None
+        ):
+            return None
+        keys = (
+            policy_evaluator.updated_quota_keys(claim.feature, client, claim.keys, product)
+            if claim.keys
+            else None
+        )
+        own_keys = (
+            policy_evaluator.updated_product_keys(own.feature, client, own.keys)
+            if own and own.keys
+            else None
+        )
+        if keys is None and own_keys is None:
+            return None
+        return missing._replace(
+            keys=claim.keys if keys is None else keys,
+            is_rekeyed=True,
+            product=own if own is None or own_keys is None else replace(own, keys=own_keys),
+        )
+
+
+def _needs_version_recount(seats: FeatureSeats | None, checkout: LedgerCheckout) -> bool:
+    """Return whether a checkout may be running a version that is no longer the oldest."""
+    if seats is None or seats.recount_version is None:
+        return False
+    fields = decode_trusted_token(checkout.token)
+    if fields.is_proved or not fields.needs:
+        return True
+    return bool(fields.sharer or count_too_old_versions(seats.versions, fields.needs))
