@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from licraft.core.apply import apply
 from licraft.core.counting.admission import find_shortage
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.log.commands import EndRights, LogEntry, NoteRights, TakeRight
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.rules.quota import move_claim, release_server_quota_claims
@@ -94,5 +95,7 @@ def check(state: PoolState, held: dict[str, tuple[str, int]]):
     for user, seats in kept.items():
         if seats > 0 and has[user] + seats <= 4:
             demand = POLICY.quota_demand("cad", PolicyClient(user), TODAY)
-            claim = TakeRight("", "", "cad", seats, 0, demand.keys, demand.limits, demand.reserved)
+            claim = ProposedClaim(
+                "cad", seats, keys=demand.keys, limits=demand.limits, reserved=demand.reserved
+            )
             assert find_shortage(state, claim) is None, (user, has)
