@@ -141,7 +141,7 @@ class SeatComponents:
         self.grants = grants = GrantManager(
             name, replicated, lease.may_grant, clock, self.ledger_file, events, tombstones
         )
-        grants.wait_queue.tick_s = context.config.tick_s
+        grants.wait_queue.commit_time_s = context.proposer.recent_commit_time_s
         self.ceilings = UsageCeilings(context, grants)
         self.lender = Lender(context, grants)
         # Seats that are checked in may be owed to another server.

@@ -60,13 +60,13 @@ class FeatureQueue:
     overdue: dict[Waiter, None] = field(default_factory=dict)
     """The requests whose deadline has passed."""
     paused_until_s: float = float("-inf")
-    """No request is served before this time (see `WaitQueue`)."""
+    """No request is served before this time (see `WaitQueue.pause`)."""
     searches: dict[Waiter, float] = field(default_factory=dict)
     """The ready requests with other parts or ways, for which the pool may yet turn out to have
     seats. Each has the time at which its search is given up.
     """
     placeholders: list[Waiter] = field(default_factory=list)
-    """The parts for which seats are kept during a search for another feature, in queue order."""
+    """The parts for which seats are kept while another feature is awaited, in queue order."""
     placeholder_seats: int = 0
     """The total number of seats that those parts need."""
     set_aside: int = 0

@@ -152,7 +152,9 @@ class GrantManager:
         own = max(0, self._usable_allocation(queue.feature))
         had_excess, queue.has_excess = queue.has_excess, bool(seats.excess_seats)
         if had_excess and not queue.has_excess and queue.ready:
-            self.wait_queue.pause_for_peers(queue, self._server)
+            peers = [each for each in state.servers.values() if each.name != self._server]
+            if any(queue.feature in each.waiting for each in peers):
+                self.wait_queue.pause(queue)  # They could not borrow during the excess.
         queue.allocation = 0 if queue.has_excess else own
         queue.threshold_seats = max_in_use_within_threshold(own, self.borrowing_threshold(seats))
         owes = seats.pending or seats.above_target or seats.retiring or seats.excess_seats
@@ -328,7 +330,7 @@ class GrantManager:
                 continue
             if chosen.decision.done():
                 return  # Its client is about to send its next request.
-            if self.wait_queue.pause_for_proof_waiter(queue, chosen):
+            if self.wait_queue.is_behind_proof_waiter(chosen) and self.wait_queue.pause(queue):
                 return
             chosen.set_aside()
             self.wait_queue.wake(chosen)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from itertools import chain
 
 from licraft.core.log.commands import NoteWaiters
@@ -26,12 +27,49 @@ from licraft.server.seats.waiters import (
     insert_sorted,
     remove_sorted,
 )
+from licraft.util.memoization import memoize_by
 
 LOCAL_PREFIX = "+"
 """The name prefix of quotas that concern only this server and are not published."""
 LIMIT_SEPARATOR = "<="
 """The separator between the counter key and the maximum in the name of a limit's quota."""
+CODE_SET_INFIX = "/codes "
+"""What follows the feature in the name of a set of license codes (see `code_waiters`)."""
+OVERTAKING_LANE = "overtake"
+KEPT_LANE = "kept"
+"""The lane of the requests that keep a quota while they wait for something else."""
+_LANE_SEPARATOR = "\t"
 _SAMPLED_RANKS = (1, 2, 3, 4, 5, 6, 7, *(2**power for power in range(3, 21)))
+
+
+@dataclass(frozen=True, slots=True)
+class Precedence:
+    """The requests that one must leave room for: all before `order`, or only those in a `lane`.
+
+    A lane consists of requests that may pass the others, but not each other: the steps of one
+    booking, the owners of one reservation, or those with an `overtake` rule.
+    """
+
+    order: QueueOrder
+    lane: str = ""
+
+
+def add_lanes(quotas: Sequence[str], lanes: Iterable[str]) -> tuple[str, ...]:
+    """Return the names under which a request that is in `lanes` waits for `quotas`."""
+    return (*quotas, *(_name_in_lane(quota, lane) for lane in lanes for quota in quotas))
+
+
+def _name_in_lane(quota: str, lane: str) -> str:
+    return f"{quota}{_LANE_SEPARATOR}{lane}" if lane else quota
+
+
+def _is_code_set(quota: str) -> bool:
+    return CODE_SET_INFIX in quota and _LANE_SEPARATOR not in quota
+
+
+def version_quota_name(feature: str, limit: int) -> str:
+    """Return the name under which requests wait for the `limit` seats of the newest versions."""
+    return f"{feature}/newest {limit}"
 
 
 def limit_quota_name(key: str, limit: int) -> str:
@@ -54,6 +92,10 @@ class QuotaWaiterRegistry:
         """Sorted lists of waiting requests, by quota name and then by seat count."""
         self._alternatives: dict[int, list[Waiter]] = {}
         """The registered ways of each request, by its serial."""
+        self._own_code_sets: set[str] = set()
+        self._published_code_sets = memoize_by(
+            self._find_published_code_sets, key=lambda: replicated.state.index
+        )
         self.changed: dict[str, None] = {}
 
     def add(self, waiter: Waiter) -> None:
@@ -63,6 +105,8 @@ class QuotaWaiterRegistry:
         for quota in waiter.condition.quotas:
             size = waiter.condition.seats_of(quota)
             insert_sorted(self._waiters.setdefault(quota, {}).setdefault(size, []), waiter)
+            if _is_code_set(quota):
+                self._own_code_sets.add(quota)
             self.changed[quota] = None
 
     def remove(self, waiter: Waiter) -> None:
@@ -78,6 +122,7 @@ class QuotaWaiterRegistry:
                 del by_size[size]
             if not by_size:
                 del self._waiters[quota]
+                self._own_code_sets.discard(quota)
             self.changed[quota] = None
 
     def has_waiters(self, quota: str) -> bool:
@@ -86,6 +131,39 @@ class QuotaWaiterRegistry:
             if quota in server.quota_turns:
                 return True
         return quota in self._waiters
+
+    def is_empty(self) -> bool:
+        """Return whether no request is waiting on any quota, on any server."""
+        servers = self._replicated.state.servers.values()
+        return not (self._waiters or any(server.quota_turns for server in servers))
+
+    def list_code_sets(self, feature: str) -> list[str]:
+        """Return the names of the sets of a feature's codes that have waiters on any server."""
+        prefix = feature + CODE_SET_INFIX
+        names = self._own_code_sets | self._published_code_sets()
+        return [name for name in names if name.startswith(prefix)]
+
+    def _find_published_code_sets(self) -> set[str]:
+        servers = self._replicated.state.servers.values()
+        return {name for server in servers for name in server.quota_turns if _is_code_set(name)}
+
+    def count_owed(
+        self, quota: str, precedence: Precedence, room: int, limit: int | None = None
+    ) -> int:
+        """Return how much of a quota that has `room` a request must leave to earlier ones.
+
+        Requests for more than the quota's `limit`, which earlier releases publish, do not count.
+        """
+        largest = room if precedence.lane == OVERTAKING_LANE else limit
+        fits = None if largest is None else lambda seats: seats <= largest
+        return self.seats_ahead(_name_in_lane(quota, precedence.lane), precedence.order, fits)
+
+    def is_stalled(self, quota: str, order: QueueOrder, room: int) -> bool:
+        """Return whether an earlier request holds up the `room` in a quota without taking it."""
+        return bool(
+            self.seats_ahead(quota, order, lambda seats: seats > room)
+            or self.seats_ahead(_name_in_lane(quota, KEPT_LANE), order)
+        )
 
     def awaited_limit_keys(self) -> set[str]:
         """Return the counter keys of the limits that requests are waiting on, on any server."""

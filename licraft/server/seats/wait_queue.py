@@ -2,11 +2,12 @@
 
 All requests share one order (see `queue_order`). Those that need only seats are *ready*:
 `GrantManager.serve_queue` serves them in that order, and this server borrows seats for them. The
-others are *blocked*, for example by a limit, and do not hold up anyone else.
+others are *blocked*, for example by a limit, and hold up only those that need the same quota.
 
 A request has one `QueueEntry`, with a `Waiter` for each way to serve it. A way with several parts
 waits for one feature at a time. That this server has too few seats of a feature does not mean that
 the pool has, so the way keeps its turn for its other parts until the search for seats has failed.
+A way that loses its turn repeatedly keeps it for longer (see `wait_history`).
 
 Blocked requests are kept in one wait list per blocker, so that the work per event does not grow
 with the length of the queue. After a state change, only the head of a list is re-evaluated, and the
@@ -63,10 +64,13 @@ _LIMITS_SWEPT_PER_TICK = 20
 """The number of limits that one tick re-evaluates to catch rare changes, such as the end of a
 booking.
 """
-_SETTLE_S = 0.5
-"""Enough time for a server to commit a borrow for its requests and receive the seats."""
-_UNBLOCK_TICKS = 3
-"""The ticks that it can take to release an ended checkout's claim and unblock a request."""
+_PAUSE_COMMITS = 4
+"""A claim's release, a borrow, the request to lend and the transfer take one commit each."""
+_MIN_PAUSE_S = 0.5
+_MAX_PAUSE_S = 2.0
+"""A pause also delays requests that do not wait, whose clients time out after 5 s."""
+_NOT_SEARCHING: QueueOrder = (1 << 60, 0.0, 0)
+"""The `search_order` of seats that are kept for so long that nobody should await the outcome."""
 
 
 class WaitQueue:
@@ -104,8 +108,10 @@ class WaitQueue:
         self._limits_to_sweep: deque[str] = deque()
         self._dirty_limits: dict[str, None] = {}
         self._evaluated_index = -1
-        self.tick_s = 0.0
-        """The interval at which `tick` is called while requests are waiting."""
+        self._kept: dict[Waiter, list[Waiter]] = {}
+        """The placeholders for `WaitCondition.kept`, by the way that they belong to."""
+        self.commit_time_s: Callable[[], float] = lambda: 0.0
+        """A hook that returns how long this server's commits have recently taken."""
 
     def queue(self, feature: str) -> FeatureQueue:
         """Return the feature's queue, creating it if necessary."""
@@ -299,19 +305,13 @@ class WaitQueue:
         before = waiter.wait_list, waiter.order
         condition = waiter.evaluate()
         if condition is None:
-            self._pause_for_reuse(waiter)
+            queue = self.queue(waiter.condition.feature)
+            if waiter.count > 1 and len(queue.ready) > 1 and queue.ready[0] is waiter:
+                self.pause(queue)  # It may come back after asking peers for lingering seats.
             self.wake(waiter)
         elif condition != waiter.condition:
             self._move_to_wait_list(waiter, condition)
         return waiter.wait_list is before[0] and waiter.order == before[1]
-
-    def _pause_for_reuse(self, waiter: Waiter) -> None:
-        """Keep the seats collected for the first request while it asks peers for lingering ones."""
-        queue = self.queue(waiter.condition.feature)
-        is_ahead = len(queue.ready) > 1 and queue.ready[0] is waiter
-        now = self._clock.now()
-        if is_ahead and waiter.count > 1 and now > queue.paused_until_s + _SETTLE_S:
-            queue.paused_until_s = now + _SETTLE_S
 
     def reevaluate_seat_groups(self, *groups: str) -> None:
         """Re-evaluate the first waiting request of each group that may now reuse a seat.
@@ -354,6 +354,9 @@ class WaitQueue:
         for waiter in self._by_deadline[:due]:
             self.queue(waiter.condition.feature).overdue[waiter] = None
         del self._by_deadline[:due]
+        for waiter in list(self._kept):
+            if now >= waiter.history.keeps_until_s and waiter.wait_list is not None:
+                self.reevaluate(waiter)
         wait_lists = self._lists_to_evaluate
         if not wait_lists and self._evaluated_index != state.index:
             self._evaluated_index = state.index
@@ -381,29 +384,32 @@ class WaitQueue:
         if waiter.wait_list is None or self.reevaluate(waiter):
             return
         if was_blocked and not waiter.condition.blocker and len(self._replicated.state.servers) > 1:
-            self.queue(waiter.condition.feature).paused_until_s = self._clock.now() + _SETTLE_S
+            self.pause(self.queue(waiter.condition.feature))
 
-    def pause_for_peers(self, queue: FeatureQueue, own_name: str) -> None:
-        """Give peers time to borrow for their requests, which they cannot do during an excess."""
-        servers = self._replicated.state.servers.values()
-        if any(queue.feature in each.waiting for each in servers if each.name != own_name):
-            queue.paused_until_s = self._clock.now() + _SETTLE_S + self.tick_s
+    def pause(self, queue: FeatureQueue) -> bool:
+        """Stop serving a queue until an earlier request has had time to ask for the free seats.
 
-    def pause_for_proof_waiter(self, queue: FeatureQueue, waiter: Waiter) -> bool:
-        """Pause a queue if seats that have just become free may be an earlier request's.
+        This only improves the order: no request depends on it to be served eventually. A queue
+        runs for at least as long as it has paused. Return whether it is now paused.
+        """
+        now = self._clock.now()
+        pause_s = min(max(_MIN_PAUSE_S, _PAUSE_COMMITS * self.commit_time_s()), _MAX_PAUSE_S)
+        if now >= queue.paused_until_s + pause_s:
+            queue.paused_until_s = now + pause_s
+        return now < queue.paused_until_s
+
+    def is_behind_proof_waiter(self, waiter: Waiter) -> bool:
+        """Return whether the seats that have just become free may be an earlier request's.
 
         A request for a license proof is blocked until the claim of the seats' last holder has
-        been released, whereas `waiter` may need no claim. Return whether the queue is now paused.
+        been released, whereas `waiter` may need no claim.
         """
-        now, pause_s = self._clock.now(), _SETTLE_S + _UNBLOCK_TICKS * self.tick_s
-        if (
-            now < max(queue.paused_until_s + pause_s, waiter.began_s + _SETTLE_S)
-            or any(is_code_quota(quota, queue.feature) for quota in waiter.condition.quotas)
-            or not self.quota_waiters.has_code_waiter_ahead(queue.feature, waiter.order)
-        ):
-            return False
-        queue.paused_until_s = now + pause_s
-        return True
+        feature = waiter.condition.feature
+        return (
+            self._clock.now() >= waiter.began_s + _MIN_PAUSE_S
+            and not any(is_code_quota(quota, feature) for quota in waiter.condition.quotas)
+            and self.quota_waiters.has_code_waiter_ahead(feature, waiter.order)
+        )
 
     # -- searches for one of several parts or ways --------------------------------------------
 
@@ -411,19 +417,21 @@ class WaitQueue:
         """Keep the seats and quotas of a request's other parts from later requests."""
         queue.searches[waiter] = until_s
         waiter.placeholders = tuple(
-            Waiter(
-                waiter.entry,
-                condition=part,
-                order=self.sort_key_for(waiter, part.priority),
-                search_order=waiter.order,
-            )
+            self._add_placeholder(waiter, part, waiter.order)
             for part in waiter.condition.other_parts
         )
-        for part in waiter.placeholders:
-            other = self.queue(part.condition.feature)
-            insert_sorted(other.placeholders, part)
-            other.placeholder_seats += part.count
-            self.quota_waiters.add(part)
+
+    def _add_placeholder(
+        self, waiter: Waiter, condition: WaitCondition, search_order: QueueOrder
+    ) -> Waiter:
+        order = self.sort_key_for(waiter, condition.priority)
+        part = Waiter(waiter.entry, condition=condition, order=order, search_order=search_order)
+        if condition.blocker is None:
+            queue = self.queue(condition.feature)
+            insert_sorted(queue.placeholders, part)
+            queue.placeholder_seats += part.count
+        self.quota_waiters.add(part)
+        return part
 
     def end_failed_searches(self, queue: FeatureQueue) -> None:
         """Give up what is kept for the requests that the pool has too few seats for."""
@@ -442,17 +450,24 @@ class WaitQueue:
         if queue.searches.pop(waiter, None) is None:
             return
         for part in waiter.placeholders:
-            other = self.queue(part.condition.feature)
-            remove_sorted(other.placeholders, part)
-            other.placeholder_seats -= part.count
-            # Not at once, because the request may be about to take or keep these seats again.
-            asyncio.get_running_loop().call_soon(self._serve, other)
+            self._release_placeholder_seats(part)
 
     def _release_kept_quotas(self, waiter: Waiter) -> None:
         for part in waiter.placeholders:
-            self.quota_waiters.remove(part)
-            self.mark_quotas_changed(part.condition.quotas)
+            self._release_quotas(part)
         waiter.placeholders = ()
+
+    def _release_placeholder_seats(self, part: Waiter) -> None:
+        if part.condition.blocker is None:
+            queue = self.queue(part.condition.feature)
+            remove_sorted(queue.placeholders, part)
+            queue.placeholder_seats -= part.count
+            # Not at once, because the request may be about to take or keep these seats again.
+            asyncio.get_running_loop().call_soon(self._serve, queue)
+
+    def _release_quotas(self, waiter: Waiter) -> None:
+        self.quota_waiters.remove(waiter)
+        self.mark_quotas_changed(waiter.condition.quotas)  # Others may have been queued behind it.
 
     # -- bookkeeping ------------------------------------------------------------------------
 
@@ -489,6 +504,10 @@ class WaitQueue:
         insort(waiter.entry.alternatives, waiter, key=_rank)
         insort(queue.waiters.setdefault(waiter.entry, []), waiter, key=_rank)
         self.quota_waiters.add(waiter)
+        if condition.kept:
+            self._kept[waiter] = [
+                self._add_placeholder(waiter, part, _NOT_SEARCHING) for part in condition.kept
+            ]
         for wait_list in self._lists_containing(waiter, queue):
             insert_sorted(wait_list, waiter)
         if condition.blocker is None:
@@ -537,8 +556,10 @@ class WaitQueue:
         if not waiters[entry]:
             del waiters[entry]
         self._release_kept_quotas(waiter)
-        self.quota_waiters.remove(waiter)
-        self.mark_quotas_changed(waiter.condition.quotas)  # Others may have been queued behind it.
+        self._release_quotas(waiter)
+        for part in self._kept.pop(waiter, []):
+            self._release_placeholder_seats(part)
+            self._release_quotas(part)
 
     def _start_wait_timeout(self, waiter: Waiter) -> None:
         if waiter.timeouts.deadline_s <= self._clock.now():

@@ -16,6 +16,7 @@ from licraft.schema.public_client_ids import hash_client_id
 from licraft.schema.queue import WaitReason
 from licraft.server.seats.checkout_ownership import has_own_client_id
 from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.wait_history import WaitHistory
 
 QueueOrder = tuple[int, float, int]
 """A request's sort key: its queue key (see `queue_order`), arrival time and serial. Lowest is
@@ -61,6 +62,10 @@ class WaitCondition:
     """The IDs of the claims on those seats."""
     later_seats: int = 0
     """The seats of the feature that the parts after a blocked one need, which a site must lease."""
+    kept: tuple[WaitCondition, ...] = ()
+    """What a starving request keeps meanwhile (see `wait_history`): the quotas of each of these,
+    and the seats of those that have no blocker.
+    """
 
     def seats_of(self, quota: str) -> int:
         """Return how much the request needs of a quota, which may be one of its product's."""
@@ -165,6 +170,7 @@ class Waiter:
     """Placeholders that keep its turn for its other features while the pool is searched."""
     search_order: QueueOrder = (0, 0.0, 0)
     """For such a placeholder: the request's sort key for the feature that is searched for."""
+    history: WaitHistory = field(default_factory=WaitHistory)
 
     @property
     def client(self) -> ClientIdentity:

@@ -254,10 +254,10 @@ async def test_the_units_of_one_part_do_not_count_toward_the_version_of_another(
         await take(pool, "ann", {"analyze": 1, "cad": 1}, version="2")
 
 
-async def test_parts_that_exceed_a_limit_together_hold_up_nobody(pool):
+async def test_parts_that_exceed_a_limit_together_hold_up_nobody_outside_it(pool):
     async with pool:
         await pool.install({"units": 20}, prices=PRICES)
-        await install_policy(pool, "limit: units, for: everyone, together: 11")
+        await install_policy(pool, "limit: units, for: [ann, bob], together: 11")
         await take(pool, "bob", "small")
         waiting = await wait_for(pool, "ann", {"big": 1, "small": 1})
         await take(pool, "cy", "big", at=1)

@@ -584,7 +584,9 @@ class SeatAcquirer:
             return Denied(request, denial)
         # The log may contain checkins that this server has not applied yet, so propose the claim
         # and let the state machine decide. A leveled claim cannot be made without its seats.
-        if request.is_leveled or plan.earlier or plan.takeover.ended:
+        # The state machine knows nothing of the queue, so it cannot decide while others wait.
+        has_waiters = not self._wait_queue.quota_waiters.is_empty()
+        if request.is_leveled or plan.earlier or plan.takeover.ended or has_waiters:
             attempt.has_fresh_quotas = True
             await self._quota_claimer.catch_up()
             return Retry(RetryReason.QUOTAS_CHANGED)
@@ -617,9 +619,10 @@ class SeatAcquirer:
     ) -> Setback | None:
         """Commit the quota claim that a request needs, or take seats from its job's booking."""
         id, client = request.id, attempt.acquire_request.client
+        narrowed = self.wait_evaluator.avoid_awaited_codes(attempt.waiter, request, plan)
         if plan.kind is GrantKind.BOOKED:
             effect = await self._undelivered.commit(
-                id, self._job_steps.take_booked_seats(request, client)
+                id, self._job_steps.take_booked_seats(request, client, demand=narrowed)
             )
         elif plan.demand is None or id in attempt.held.claimed_ids:
             return None
@@ -636,7 +639,7 @@ class SeatAcquirer:
             self._quota_claimer.pin_claims(ids)
             may_cache = plan.cacheable_demand(attempt.acquire_request.options) is not None
             effect = await self._quota_claimer.commit_claim(
-                request, plan.demand, old_ids, may_cache=may_cache
+                request, narrowed or plan.demand, old_ids, may_cache=may_cache
             )
             if id in self._context.state.pool_held and plan.demand.terms is not None:
                 # A retry has taken the seats offline, so no server can get a claim with this ID.

@@ -1,7 +1,8 @@
-"""Side-effect-free evaluation of what a request would have to wait for right now.
+"""Evaluation of what a request would have to wait for right now.
 
 New requests, queued requests and requests that are about to be denied are all evaluated here,
-against the current license, policy and quota counters.
+against the current license, policy and quota counters. Nothing changes but the request's own record
+of what it has waited for.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.seats.borrow_types import BorrowReason
+from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.acquisition.admission import AdmissionController
@@ -38,7 +40,7 @@ from licraft.server.seats.checkout_ownership import (
     has_own_client_id,
 )
 from licraft.server.seats.grants import MAX_CHECKOUTS, GrantManager
-from licraft.server.seats.quota_waiters import LIMIT_SEPARATOR, LOCAL_PREFIX
+from licraft.server.seats.quota_waiters import KEPT_LANE, LIMIT_SEPARATOR, LOCAL_PREFIX, add_lanes
 from licraft.server.seats.reusable_seat_offers import SeatOffer
 from licraft.server.seats.waiters import QueueOrder, WaitCondition, Waiter
 
@@ -75,7 +77,11 @@ class WaitEvaluator:
         self._job_steps = job_steps
         self._seat_modes = seat_modes
         self.quota_checker = QuotaChecker(
-            context.replicated, grants.wait_queue.quota_waiters, job_steps, quota_claimer
+            context.replicated,
+            grants.wait_queue.quota_waiters,
+            job_steps,
+            quota_claimer,
+            admission.code_selector,
         )
 
     def evaluate(self, attempt: AcquireAttempt) -> WaitCondition | None:
@@ -203,7 +209,10 @@ class WaitEvaluator:
 
     def wait_condition(self, attempt: AcquireAttempt, plans: GrantPlans) -> WaitCondition | None:
         """Return what an admitted request has to wait for, or None if it needs no unused seats."""
-        waiter, checks = attempt.waiter, {}
+        waiter = attempt.waiter
+        stays_for = waiter.history.stays_for
+        checks: dict[str, QuotaCheckResult] = {}
+        blocked: dict[str, WaitCondition] = {}
         for request, plan in plans:
             is_counted = request.id in attempt.held.claimed_ids
             quota_check = checks[request.feature] = (
@@ -214,14 +223,86 @@ class WaitEvaluator:
                     request.client_request.feature, quota_check.is_at_cap, self._context.now()
                 )
             if quota_check.blocker is not None:
-                whole = _add_up_parts(request, plan)
-                waiting = self._build_wait_condition(attempt, plans, whole, quota_check)
-                if later := _count_later_seats(request, plans):
-                    waiting = replace(waiting, later_seats=later)
-                if 0 < (seats := plan.takeover.seats) < whole.count:
-                    return replace(waiting, taken_over=seats, taken_ids=plan.takeover.claim_ids)
-                return waiting
-        return self._build_seat_condition(attempt, plans, checks)
+                waiting = self._build_quota_condition(attempt, plans, request, plan, quota_check)
+                blocked.setdefault(quota_check.need, waiting)
+                if not stays_for:
+                    break
+        if not blocked:
+            condition = self._build_seat_condition(attempt, plans, checks)
+            if condition is None:
+                return None
+            return self._prevent_starvation(attempt, plans, condition, condition.feature)
+        if stays_for and all(each.feature != stays_for for each in blocked.values()):
+            for request in list_needed_seats(plans):
+                if request.feature == stays_for and self.is_short_of_seats(waiter, request):
+                    waiting = self._build_wait_condition(attempt, plans, request, checks[stays_for])
+                    return self._prevent_starvation(attempt, plans, waiting, stays_for)
+        need = stays_for if stays_for in blocked else next(iter(blocked))
+        return self._prevent_starvation(attempt, plans, blocked[need], need)
+
+    def _build_quota_condition(
+        self,
+        attempt: AcquireAttempt,
+        plans: GrantPlans,
+        request: SeatRequest,
+        plan: GrantPlan,
+        quota_check: QuotaCheckResult,
+    ) -> WaitCondition:
+        whole = _add_up_parts(request, plan)
+        waiting = self._build_wait_condition(attempt, plans, whole, quota_check)
+        if later := _count_later_seats(request, plans):
+            waiting = replace(waiting, later_seats=later)
+        if 0 < (seats := plan.takeover.seats) < whole.count:
+            return replace(waiting, taken_over=seats, taken_ids=plan.takeover.claim_ids)
+        return waiting
+
+    def _prevent_starvation(
+        self, attempt: AcquireAttempt, plans: GrantPlans, condition: WaitCondition, need: str
+    ) -> WaitCondition:
+        """Record the feature or quota that a request waits for, and add what it keeps meanwhile."""
+        is_plain = len(plans) == 1 and plans[0][1].kind is GrantKind.TAKE_UNUSED
+        if is_plain or not attempt.acquire_request.wait_s:
+            return condition
+        waiter = attempt.waiter
+        now = self._context.now()
+        is_first = bool(need) and self._is_first_in_line(waiter, condition, need)
+        waiter.history.record(need, now, waiter.entry.age_s(now), is_first=is_first)
+        if now >= waiter.history.keeps_until_s:
+            return condition
+        kept = self._list_kept_quotas(waiter, plans, condition)
+        if need == condition.feature:
+            # Seats come last: they are not kept while a quota, such as a reservation, blocks them.
+            blocked = {r.feature for r, plan in plans if self.check_quotas(waiter, r, plan).blocker}
+            for part in list_needed_seats(plans):
+                if part.feature != need and part.feature not in blocked:
+                    kept.append(WaitCondition(part.feature, part.count, self._priority(part)))
+        return replace(condition, other_parts=(), kept=tuple(kept))
+
+    def _is_first_in_line(self, waiter: Waiter, condition: WaitCondition, need: str) -> bool:
+        order = self._grants.wait_queue.sort_key_for(waiter, condition.priority)
+        if need != condition.feature:
+            return not self._grants.wait_queue.quota_waiters.seats_ahead(need, order)
+        return not self._grants.queue(need).has_request_ahead(waiter.entry, order)
+
+    def _list_kept_quotas(
+        self, waiter: Waiter, plans: GrantPlans, condition: WaitCondition
+    ) -> list[WaitCondition]:
+        """Return a placeholder for each part that has quotas besides those in `condition`."""
+        kept = []
+        for request, plan in plans:
+            order = self.queue_order(waiter, request)
+            names = self.quota_checker.name_all_quotas(request, plan, order)
+            if others := [name for name in names if name not in condition.quotas]:
+                part = WaitCondition(
+                    request.feature,
+                    request.count,
+                    self._priority(request),
+                    blocker=KEPT_LANE,
+                    quotas=add_lanes(others, [KEPT_LANE]),
+                    product=request.product,
+                )
+                kept.append(part)
+        return kept
 
     def _build_seat_condition(
         self, attempt: AcquireAttempt, plans: GrantPlans, checks: dict[str, QuotaCheckResult]
@@ -284,10 +365,28 @@ class WaitEvaluator:
         self, waiter: Waiter, request: SeatRequest, plan: GrantPlan
     ) -> QuotaCheckResult:
         """Check the quotas for one feature of a request, given its position in the queue."""
-        order, claimed = self.queue_order(waiter, request), waiter.condition.quotas
         return self.quota_checker.check(
-            request, plan, order, claimed, overtakes=self._may_overtake_in_queue(request)
+            request,
+            plan,
+            self.queue_order(waiter, request),
+            waiter.condition.quotas,
+            overtakes=self._may_pass_quota_waiters(waiter, request),
+            stays_for=waiter.history.stays_for,
         )
+
+    def avoid_awaited_codes(
+        self, waiter: Waiter, request: SeatRequest, plan: GrantPlan
+    ) -> QuotaDemand | None:
+        """Return a narrower demand if earlier requests are counting on some of its codes."""
+        if self._grants.wait_queue.quota_waiters.is_empty():
+            return None
+        order = self.queue_order(waiter, request)
+        overtakes = self._may_pass_quota_waiters(waiter, request)
+        return self.quota_checker.avoid_awaited_codes(request, plan, order, overtakes=overtakes)
+
+    def _may_pass_quota_waiters(self, waiter: Waiter, request: SeatRequest) -> bool:
+        # A running program must not lose its seat to a request that cannot use it yet.
+        return waiter.entry.reason is BorrowReason.FAILOVER or self._may_overtake_in_queue(request)
 
     def has_earlier_quota_waiter(
         self, waiter: Waiter, request: SeatRequest, quota_check: QuotaCheckResult

@@ -167,16 +167,21 @@ class JobStepManager:
         return shortage and self._quota_claimer.denials.explain(request, demand, shortage)
 
     async def take_booked_seats(
-        self, request: SeatRequest, client: ClientIdentity, code_filter: CodeFilter | None = None
+        self,
+        request: SeatRequest,
+        client: ClientIdentity,
+        code_filter: CodeFilter | None = None,
+        demand: QuotaDemand | None = None,
     ) -> CommandEffect | Problem:
         """Commit the move of seats from a job's booking to one of its steps on this server.
 
+        `demand` replaces the result of `find_demand`, to narrow the choice of license codes.
         Return REFUSED if the step does not fit, and NONE if that cannot be decided yet.
         """
         state, entry = self._state, self.find_booked_entry(request)
         if entry not in state.pool_held or request.feature not in state.table.features:
             return CommandEffect.REFUSED
-        demand = self.find_demand(request, entry, code_filter)
+        demand = demand or self.find_demand(request, entry, code_filter)
         if demand.terms is not None and state.table.features[request.feature].recounts_terms:
             return CommandEffect.NONE  # The limits would be computed from incomplete counts.
         claim = self._quota_claimer.build_claim(request, demand, [entry]).to_command(

@@ -1,19 +1,17 @@
 """Quota checks for checkout requests, which leave room for earlier requests in the queue.
 
-A quota is a policy limit, a version's seat count or a booking. It blocks only the requests that it
-applies to. Normally, a request that is too large for a quota does not hold up the requests behind
-it.
-
-The exceptions are the quotas that stand for the seats themselves: the unreserved seats of a feature
-that has reservations, and the seats of the license codes that a request may use. These are granted
-in queue order, so that later, smaller requests do not overtake a large one.
+A quota is a policy limit, a product's cap, a booking, or the part of a feature's seats that is
+unreserved or belongs to certain versions or license codes. A blocked request waits on one quota,
+and later requests get only what it does not need of that one, so that small requests do not starve
+a large one. Job steps, owners of reserved seats and requests with an `overtake` rule may pass it
+(see `Precedence`).
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Hashable, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Hashable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from msgspec import structs
 
@@ -23,10 +21,12 @@ from licraft.core.counting.admission import (
     Quota,
     QuotaKind,
     count_others,
+    find_shortage,
     iter_quotas,
     list_free_terms,
 )
 from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.counting.supply import limit_to_terms
 from licraft.core.licenses.license_terms import (
     SeatsByTerms,
     TermsDemand,
@@ -40,14 +40,29 @@ from licraft.schema.queue import WaitReason
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.seat_request import SeatRequest
+from licraft.server.checkout.quotas.code_waiters import (
+    CodeWaiters,
+    name_code_set,
+)
 from licraft.server.checkout.quotas.job_steps import JobStepManager
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.server.seats.quota_waiters import QuotaWaiterRegistry, limit_quota_name
+from licraft.server.license.code_selection import CodeSelector
+from licraft.server.seats.quota_waiters import (
+    CODE_SET_INFIX,
+    OVERTAKING_LANE,
+    Precedence,
+    QuotaWaiterRegistry,
+    add_lanes,
+    limit_quota_name,
+    version_quota_name,
+)
 from licraft.server.seats.waiters import QueueOrder
 
 _RESERVED = "reserved"
 _CAPS = (QuotaKind.CAP, QuotaKind.MEMBERS, QuotaKind.TABLE)
+_VERSIONS = (QuotaKind.VERSION, QuotaKind.RESERVED_VERSION)
+_WIDER_THAN_TERMS = (*_VERSIONS, QuotaKind.PROOFS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +77,25 @@ class QuotaCheckResult:
     reason: WaitReason = WaitReason.SEATS
     is_at_cap: bool = False
     """Whether the blocker is a product's cap or price table, which usage reports need to know."""
+    need: str = ""
+    """The name of the quota that blocks the request (see `wait_history`)."""
+
+
+@dataclass(slots=True)
+class _Part:
+    """One part of a request, with its quotas by name."""
+
+    request: SeatRequest
+    demand: QuotaDemand
+    old_ids: list[str]
+    quotas: dict[str, Quota]
+    reserved: Quota | None
+    is_step: bool
+    overtakes: bool
+    lanes: tuple[str, ...] = ()
+    """The lanes in which it waits."""
+    passing_lane: str = ""
+    """The one of them in which it may pass other requests right now, if any."""
 
 
 _UNLIMITED = QuotaCheckResult()
@@ -87,7 +121,9 @@ class QuotaChecker:
         quota_waiters: QuotaWaiterRegistry,
         job_steps: JobStepManager,
         quota_claimer: QuotaClaimer,
+        code_selector: CodeSelector,
     ) -> None:
+        self._code_waiters = CodeWaiters(replicated, quota_waiters, quota_claimer, code_selector)
         self._quota_claimer = quota_claimer
         self._replicated = replicated
         self._quota_waiters = quota_waiters
@@ -101,11 +137,13 @@ class QuotaChecker:
         awaited: Collection[str],
         *,
         overtakes: bool,
+        stays_for: str = "",
     ) -> QuotaCheckResult:
         """Check whether a request fits its quotas, leaving room for earlier requests.
 
         `order` is its queue position, and `awaited` lists the quotas that it is already waiting on.
         If `overtakes` is true, room is left only for earlier requests that would fit right now.
+        If several quotas block it, it waits on the first, or on the one named by `stays_for`.
         """
         demand = self._find_demand(request, plan)
         if demand is None:
@@ -115,65 +153,197 @@ class QuotaChecker:
                 # The booking has not begun.
                 return QuotaCheckResult((entry,), (entry, request.count), WaitReason.BOOKING)
             return _UNLIMITED
-        quotas = self._name_quotas(request, plan, demand, self._list_replaced_ids(request, plan))
-        reserved = quotas.pop(_RESERVED, None)
-        may_pass = overtakes or reserved is not None or plan.kind is GrantKind.BOOKED
-        for name, quota in quotas.items():
-            if quota.is_short:
-                # The blocker is the same as below, or each grant would move the whole wait list.
-                blocker = name, quota.needed, may_pass
-                names = (name,) if _can_ever_fit(quota, demand) else ()
-                return QuotaCheckResult(names, blocker, _wait_reason(quota), quota.kind in _CAPS)
-        for name, quota in quotas.items():
-            if not self._quota_waiters.has_waiters(name):
-                continue
-            if plan.kind is GrantKind.BOOKED and _wait_reason(quota) != WaitReason.BOOKING:
-                continue  # The earlier requests may be waiting for the step's job to end.
-            largest = (
-                self._largest_fitting(request, plan, demand, quota)
-                if may_pass
-                else _largest_waiter(quota, demand)
-            )
-            blocked = self._check_earlier_waiters(name, quotas, largest, order, awaited, may_pass)
-            if blocked is not None:
+        part = self._build_part(request, plan, demand, overtakes=overtakes)
+        first: QuotaCheckResult | None = None
+        for blocked in self._iter_blocks(part, order, awaited):
+            if not stays_for or blocked.need == stays_for:
                 return blocked
-        if reserved is None or (reserved.needed <= 0 and not reserved.is_short):
-            return QuotaCheckResult(tuple(quotas))
-        result = self._check_reservations(request, reserved, demand, order, overtakes=overtakes)
-        return result if result.blocker else QuotaCheckResult((*quotas, *result.quotas))
+            first = first or blocked
+        unreserved = self._check_unreserved_seats(part, order)
+        if unreserved.blocker and (first is None or unreserved.need == stays_for):
+            return unreserved
+        return first or QuotaCheckResult(
+            add_lanes(list(part.quotas), part.lanes) + unreserved.quotas
+        )
 
-    def _largest_fitting(
-        self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, quota: Quota
-    ) -> int:
-        """Return the size up to which an earlier request for a quota surely fits right now."""
-        if quota.kind is not QuotaKind.TERMS:
-            return quota.headroom
-        # It may need a proof, for which not all codes can be combined.
-        free = self._list_free_terms(self._quota_claimer.build_claim(request, demand), Counter())
-        return min(quota.headroom, count_choosable_seats(free, proved=True))
+    def name_all_quotas(
+        self, request: SeatRequest, plan: GrantPlan, order: QueueOrder
+    ) -> tuple[str, ...]:
+        """Return the names of all quotas that a request needs, whether or not they have room."""
+        if (demand := self._find_demand(request, plan)) is None:
+            return ()
+        part = self._build_part(request, plan, demand, overtakes=False)
+        unreserved = self._check_unreserved_seats(part, order)
+        return add_lanes(list(part.quotas), part.lanes) + unreserved.quotas
 
-    def _check_earlier_waiters(
-        self,
-        name: str,
-        quotas: dict[str, Quota],
-        largest: int,
-        order: QueueOrder,
-        awaited: Collection[str],
-        may_pass: bool,
-    ) -> QuotaCheckResult | None:
-        """Return a blocking result if earlier requests of up to `largest` seats need the rest."""
-        quota = quotas[name]
-        seats = quota.needed
-        if seats > 0 and seats + self._seats_ahead(name, order, largest) > quota.headroom:
-            # The earlier request may turn out to be blocked, so keep this request's position on
-            # its other quotas.
-            awaited_quotas = [each for each in quotas if each != name and each in awaited]
-            return QuotaCheckResult(
-                (name, *awaited_quotas),
-                (name, seats, may_pass, *awaited_quotas),
-                is_at_cap=quota.kind in _CAPS,
-            )
+    def avoid_awaited_codes(
+        self, request: SeatRequest, plan: GrantPlan, order: QueueOrder, *, overtakes: bool
+    ) -> QuotaDemand | None:
+        """Return a request's demand without the codes that earlier requests are counting on.
+
+        Even a request that may pass them takes other seats if it can. Return None if the demand
+        stays as it is.
+        """
+        demand = self._find_demand(request, plan)
+        if demand is None or (terms := demand.terms) is None:
+            return None
+        if not self._code_waiters.has_waiter_ahead(request.feature, Precedence(order)):
+            return None
+        part = self._build_part(request, plan, demand, overtakes=overtakes)
+        free = dict(self._code_waiters.list_free(request, demand, part.old_ids))
+        for lane in (part.passing_lane,) if part.is_step else ("", part.passing_lane):
+            precedence = Precedence(order, lane)
+            left = self._code_waiters.list_remaining(request, demand, part.old_ids, precedence)
+            if chosen := dict(choose_terms(left, request.count, proved=demand.proofs is not None)):
+                whole = [key for key, seats in left if seats == free[key]]
+                keys = [*chosen, *whole] if len(chosen) == 1 else [*whole, *chosen]
+                return replace(demand, terms=replace(terms, eligible=tuple(dict.fromkeys(keys))))
         return None
+
+    def _build_part(
+        self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, *, overtakes: bool
+    ) -> _Part:
+        old_ids = self._list_replaced_ids(request, plan)
+        quotas = self._name_quotas(request, plan, demand, old_ids)
+        reserved = quotas.pop(_RESERVED, None)
+        is_step = plan.kind is GrantKind.BOOKED
+        part = _Part(request, demand, old_ids, quotas, reserved, is_step, overtakes)
+        if is_step:
+            part.passing_lane = old_ids[0]
+            part.lanes = (old_ids[0],)
+            return part
+        if reserved is not None:
+            self._add_owner_lane(part, demand.keys, demand.reserved, reserved.needed)
+        if (product := demand.product) is not None:
+            self._add_owner_lane(part, product.claim.keys, product.reserved, product.claim.seats)
+        if overtakes:
+            part.passing_lane = OVERTAKING_LANE
+            part.lanes += (OVERTAKING_LANE,)
+        return part
+
+    def _add_owner_lane(
+        self, part: _Part, keys: Sequence[str], reserved: Sequence[tuple[str, int]], needed: int
+    ) -> None:
+        """Put a request in its reservation's lane. It may pass if the reservation covers it."""
+        for key, seats in reserved:
+            if seats and key in keys:
+                part.lanes += (key,)
+                if needed <= seats - self._replicated.state.quotas.counts.get(key, 0):
+                    part.passing_lane = key
+
+    def _iter_blocks(
+        self, part: _Part, order: QueueOrder, awaited: Collection[str]
+    ) -> Iterator[QuotaCheckResult]:
+        """Yield a result for each quota that is full, then for each that earlier requests need."""
+        short = [quota for quota in part.quotas.values() if quota.is_short]
+        # Waiting on the wider of two quotas would hold up seats that the request cannot use.
+        short.sort(
+            key=lambda each: (_VERSIONS[0] if each.kind in _VERSIONS else each.kind, each.limit)
+        )
+        for quota in short:
+            is_wider = quota.kind in _WIDER_THAN_TERMS and short[-1].kind is QuotaKind.TERMS
+            yield self._block(part, short[-1] if is_wider else quota, _wait_reason(quota))
+        if self._quota_waiters.is_empty():
+            return
+        is_stalled = self._is_stalled(part, order)
+        # The requests ahead of a step may be waiting for its job to end.
+        precedence = Precedence(order, part.passing_lane if is_stalled or part.is_step else "")
+        for name, quota in part.quotas.items():
+            owed = self._count_owed(part, name, precedence)
+            if not owed or quota.needed + owed <= quota.headroom:
+                continue
+            if is_stalled:
+                yield self._block(part, quota, _wait_reason(quota))
+            else:
+                # The earlier request may turn out to be blocked, so keep this request's position
+                # on its other quotas.
+                others = [each for each in part.quotas if each in awaited]
+                yield self._block(part, quota, WaitReason.SEATS, others)
+
+    def _block(
+        self, part: _Part, quota: Quota, reason: WaitReason, others: Sequence[str] = ()
+    ) -> QuotaCheckResult:
+        """Return the result for a request that waits on `quota`, and on `others` meanwhile."""
+        own = _list_names(part.request, part.demand, quota, self._replicated.state.version)
+        names = (*own, *others)
+        version = None
+        if quota.kind is QuotaKind.TERMS:
+            names += self._code_waiters.name_short_version(part.request, part.demand)
+            version = part.demand.version
+        names = add_lanes(list(dict.fromkeys(names)), part.lanes)
+        can_fit = self._can_ever_fit(part, quota)
+        # It does not depend on whether the quota is full, or each grant would move the wait list.
+        blocker = names, quota.needed, version, can_fit
+        if not can_fit:
+            return QuotaCheckResult((), blocker, reason, quota.kind in _CAPS)
+        return QuotaCheckResult(names, blocker, reason, quota.kind in _CAPS, own[-1])
+
+    def _can_ever_fit(self, part: _Part, quota: Quota) -> bool:
+        """Return False if a request for several seats would not even fit into an empty pool."""
+        if quota.needed <= 1:
+            return True  # It holds up nothing, because it moves on once the quota has any room.
+        state = self._replicated.state
+        claim = self._quota_claimer.build_claim(part.request, part.demand)
+        if part.demand.terms is not None:
+            claim = limit_to_terms(state, claim, part.demand.terms, QuotaState())
+        return find_shortage(state, claim, QuotaState()) is None and all(
+            each.needed <= each.limit
+            for each in part.quotas.values()
+            if each.kind is not QuotaKind.TERMS
+        )
+
+    def _is_stalled(self, part: _Part, order: QueueOrder) -> bool:
+        """Return whether the earlier requests may hold up a request for more than a moment."""
+        demand = part.demand
+        for name, quota in part.quotas.items():
+            if quota.kind is QuotaKind.TERMS or not self._quota_waiters.has_waiters(name):
+                continue
+            # What is reserved for this request is no room for the others.
+            has_own_room = quota.kind is QuotaKind.RESERVED_CAP or (
+                quota.kind in _VERSIONS and demand.newer
+            )
+            if self._quota_waiters.is_stalled(name, order, 0 if has_own_room else quota.headroom):
+                return True
+        return demand.terms is not None and self._code_waiters.is_stalled(
+            part.request, demand, Precedence(order)
+        )
+
+    def _count_owed(self, part: _Part, name: str, precedence: Precedence) -> int:
+        """Return how much of a quota's room a request must leave to earlier requests."""
+        quota = part.quotas[name]
+        if quota.kind is QuotaKind.TERMS:
+            is_needed = quota.needed > 0 or part.is_step
+            return self._count_owed_terms(part, name, precedence) if is_needed else 0
+        if quota.needed <= 0:
+            return 0
+        if _wait_reason(quota) is WaitReason.BOOKING:
+            largest = quota.headroom if part.overtakes else quota.limit
+            return self._seats_ahead(name, precedence.order, largest)
+        return self._quota_waiters.count_owed(name, precedence, quota.headroom, quota.limit)
+
+    def _count_owed_terms(self, part: _Part, name: str, precedence: Precedence) -> int:
+        request = part.request
+        if not self._code_waiters.has_waiter_ahead(request.feature, precedence):
+            # Servers of earlier releases publish no sets of codes, but name equal requests alike.
+            room = part.quotas[name].headroom
+            terms = part.demand.terms
+            largest = room if part.passing_lane or terms is None else _count_eligible_seats(terms)
+            return self._quota_waiters.count_owed(name, precedence, room, largest)
+        if CODE_SET_INFIX not in name:
+            return 0
+        free = self._code_waiters.list_free(request, part.demand, part.old_ids)
+        left = self._code_waiters.list_remaining(request, part.demand, part.old_ids, precedence)
+        is_proved = part.demand.proofs is not None
+        before = count_choosable_seats(free, proved=is_proved)
+        return before - count_choosable_seats(left, proved=is_proved)
+
+    def _check_unreserved_seats(self, part: _Part, order: QueueOrder) -> QuotaCheckResult:
+        quota = part.reserved
+        if quota is None or (quota.needed <= 0 and not quota.is_short):
+            return _UNLIMITED
+        return self._check_reservations(
+            part.request, quota, part.demand, order, overtakes=part.overtakes
+        )
 
     def has_earlier_waiter(self, quota_check: QuotaCheckResult, order: QueueOrder) -> bool:
         """Return whether an earlier request is waiting on any of the checked quotas."""
@@ -280,14 +450,14 @@ class QuotaChecker:
         """
         found: dict[str, Quota] = {}
         for quota in self._list_quotas(request, plan, demand, old_ids):
-            name = _name_quota(request.feature, demand, quota, self._replicated.state.version)
-            known = found.get(name)
             is_units = quota.kind is QuotaKind.BOOKED_UNITS  # Steps wait with their units.
-            if known is None or (
-                not known.is_short
-                and (is_units or quota.is_short or quota.headroom < known.headroom)
-            ):
-                found[name] = quota
+            for name in _list_names(request, demand, quota, self._replicated.state.version):
+                known = found.get(name)
+                if known is None or (
+                    not known.is_short
+                    and (is_units or quota.is_short or quota.headroom < known.headroom)
+                ):
+                    found[name] = quota
         for name, alone in self._name_quotas(request, plan, demand, ()).items() if old_ids else ():
             if name in found:
                 quota = found[name]
@@ -327,7 +497,7 @@ class QuotaChecker:
             return QuotaCheckResult(tuple(names))
         unused = in_service - sum(quotas.counts.get(key, 0) for key, _ in reserved)
         reason = WaitReason.RESERVATION if count <= unused and quota.is_short else WaitReason.SEATS
-        return QuotaCheckResult(tuple(names), (own, count, overtakes), reason)
+        return QuotaCheckResult(tuple(names), (own, count, overtakes), reason, need=own)
 
 
 def deny_for_earlier_requests(request: SeatRequest) -> Problem:
@@ -336,22 +506,23 @@ def deny_for_earlier_requests(request: SeatRequest) -> Problem:
     return build_feature_denial(409, DenialCode.NO_SEATS, request.feature, summary)
 
 
-def _largest_waiter(quota: Quota, demand: QuotaDemand) -> int:
-    """Return the size of the largest earlier request that later ones must leave room for."""
-    if quota.kind is QuotaKind.TERMS and (terms := demand.terms) is not None:
-        return sum(seats for _, seats in _list_eligible_seats(terms))
-    return quota.limit if quota.kind is QuotaKind.PROOFS else quota.headroom
+def _count_eligible_seats(terms: TermsDemand) -> int:
+    return sum(seats for key, seats in terms.provable or terms.licensed if key in terms.eligible)
 
 
-def _can_ever_fit(quota: Quota, demand: QuotaDemand) -> bool:
-    """Return False if a request needs a proof for more seats than its codes can be combined to."""
-    if quota.kind is QuotaKind.TERMS and (terms := demand.terms) is not None and terms.provable:
-        return quota.needed <= count_choosable_seats(_list_eligible_seats(terms), proved=True)
-    return True
-
-
-def _list_eligible_seats(terms: TermsDemand) -> list[tuple[str, int]]:
-    return [each for each in terms.provable or terms.licensed if each[0] in terms.eligible]
+def _list_names(
+    request: SeatRequest, demand: QuotaDemand, quota: Quota, state_version: int
+) -> tuple[str, ...]:
+    """Return a quota's name among equal requests, and any under which unequal ones compete."""
+    name = _name_quota(request.feature, demand, quota, state_version)
+    if quota.kind in _VERSIONS:
+        return name, version_quota_name(request.feature, quota.limit)
+    if quota.kind is QuotaKind.TERMS and demand.terms is not None:
+        return name, name_code_set(request.feature, demand.terms, request.count)
+    if quota.kind is QuotaKind.RESERVED_CAP and demand.product is not None:
+        claim = demand.product.claim
+        return name, f"{claim.feature}/unreserved cap {claim.terms}"
+    return (name,)
 
 
 def _name_quota(feature: str, demand: QuotaDemand, quota: Quota, state_version: int) -> str:
