@@ -19,6 +19,7 @@ from licraft.core.licenses.license_terms import MAX_CANDIDATES, parse_terms
 from licraft.core.log.site_commands import NoteDemand, SetTurns
 from licraft.core.site_records.sites import (
     MAX_LISTED_REQUESTS,
+    OwnSeats,
     SeatDemand,
     WaitingRequest,
     resolve_limits,
@@ -379,6 +380,7 @@ class DemandPublisher:
                 need.waiter.condition.may_overtake,
                 int(1000 * need.waiter.entry.age_s(now)),
                 need.needs_proof,
+                _find_own_seats(need.waiter.condition, feature),
             )
             for need in needs[: MAX_LISTED_REQUESTS + len(self._turns.get(feature, ()))]
         )
@@ -389,7 +391,7 @@ class DemandPublisher:
             waiter = attempt.waiter
             classes = self._list_fitting_classes(attempt, feature)
             key = waiter.entry, feature, classes
-            if waiter.wait_list is not None and waiter.condition.taken_over:
+            if waiter.wait_list is not None and 0 < waiter.condition.taken_over < waiter.count:
                 count -= self._count_reusable_seats(waiter.condition, classes)
             needs_proof = _needs_proof(attempt, count)
             need = needs.setdefault(key, _Need(waiter, waiter.order, count, count, needs_proof))
@@ -436,6 +438,12 @@ class DemandPublisher:
             )
         )
         return tuple(dict.fromkeys(fitting))
+
+
+def _find_own_seats(condition: WaitCondition, feature: str) -> OwnSeats | None:
+    if not condition.taken_over or condition.feature != feature:
+        return None
+    return OwnSeats(condition.count, condition.taken_over, condition.taken_ids)
 
 
 def _needs_proof(attempt: AcquireAttempt, count: int) -> bool:

@@ -252,7 +252,10 @@ class WaitEvaluator:
         waiting = self._build_wait_condition(attempt, plans, whole, quota_check)
         if later := _count_later_seats(request, plans):
             waiting = replace(waiting, later_seats=later)
-        if 0 < (seats := plan.takeover.seats) < whole.count:
+        if plan.kind is GrantKind.BOOKED:
+            entry = self._job_steps.find_booked_entry(request)
+            return replace(waiting, taken_over=whole.count, taken_ids=(entry,))
+        if seats := min(plan.takeover.seats, whole.count):
             return replace(waiting, taken_over=seats, taken_ids=plan.takeover.claim_ids)
         return waiting
 
