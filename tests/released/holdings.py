@@ -152,10 +152,12 @@ class Holdings:
         self.offline = {}
         """The key of each offline checkout, by its ID."""
 
-    def hold_every_kind(self):
+    def hold_every_kind(self, *more_terms):
         pool = self._pool
         key = wait_for(lambda: pool.get("alpha", "/v1/pool")["pool_key"], READY_S, "a pool key")
-        self._codes = [make_code(pool.vendor, pool_key=key, **terms) for terms in list_terms()]
+        self._codes = [
+            make_code(pool.vendor, pool_key=key, **terms) for terms in (*more_terms, *list_terms())
+        ]
         self._install(1, self._codes)
         self._send("PUT", "/v1/policy", {"text": POLICY})
         self._wait_everywhere("/v1/policy", "number", 1)
@@ -173,26 +175,33 @@ class Holdings:
             self.check_out("bob", feature, proved=True)
         self.check_out("ann", "plot")
         self._send("POST", "/v1/checkins", {"tokens": [self.seats.pop()["token"]]})
-        self._take_offline("cy", "cad", 30)
-        self._book("job", {"cad": 2})
+        self.take_offline("cy", "cad", 30)
+        self.book("job", {"cad": 2})
         self.check_out("ann", "cad", booking="job")
+
+    def renew_first_code(self, terms):
+        """Replace the license's first code with one that has these terms, and return that."""
+        key = self._pool.get("alpha", "/v1/pool")["pool_key"]
+        self._codes[0] = make_code(self._pool.vendor, pool_key=key, **terms)
+        self._install(2, self._codes)
+        return self._codes[0]
 
     def hold_remaining_seats(self):
         """Take all that was sold of the features of which `hold_excess` takes too much."""
         for user in PEOPLE:
             self.check_out(user, "paint", proved=True)
             self.check_out(user, "heat")
-            self._take_offline(user, "field", 2)
+            self.take_offline(user, "field", 2)
 
     def hold_excess(self):
         """Take more than was sold of a version, an edition, a cap, named places and seats."""
-        self._book("cheap", {"flow": 4})
+        self.book("cheap", {"flow": 4})
         for user in PEOPLE:
             self.check_out("ann", "flow", version="2", booking="cheap")
             self.check_out(user, "paint", options=PRO, proved=True)
-            self._take_offline(user, "heat", 30)
-            self._take_offline(user, "sketch", 30)
-        ids = [self._take_offline(user, "field", 2) for user in PEOPLE]
+            self.take_offline(user, "heat", 30)
+            self.take_offline(user, "sketch", 30)
+        ids = [self.take_offline(user, "field", 2) for user in PEOPLE]
         self._install(2, self._codes[:-1])
         for id in ids:
             body = {"key": self.offline[id], "machine": MACHINE, "seconds": 30 * DAY_S}
@@ -215,14 +224,16 @@ class Holdings:
         seat = {"name": f"{feature} of {user}", "token": answer["token"], "vendor": vendor}
         self.seats.append(seat | {"code": answer["proof"]["code"] if proved else ""})
 
-    def _take_offline(self, user, feature, days):
-        request = build_request(user, feature=feature, machine=MACHINE, seconds=days * DAY_S)
+    def take_offline(self, user, feature, days, **fields):
+        request = build_request(
+            user, feature=feature, machine=MACHINE, seconds=days * DAY_S, **fields
+        )
         answer = self._send("POST", "/v1/offline", request)
         ticket = json.loads(base64.urlsafe_b64decode(answer["ticket"].split(".")[1] + "=="))
         self.offline[answer["id"]] = ticket["key"]
         return answer["id"]
 
-    def _book(self, job, features):
+    def book(self, job, features):
         self._send("POST", "/v1/bookings", build_request("ann", id=job, features=features, wait=10))
 
     def _send(self, method, path, body=None, **more):

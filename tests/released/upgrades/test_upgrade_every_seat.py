@@ -1,4 +1,4 @@
-"""A pool of 5a956fb1 is upgraded while it holds every kind of seat, and more than was sold."""
+"""Pools of 0.4 and 0.5 and their sites are upgraded while they hold every kind of seat."""
 
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -14,7 +14,7 @@ from released.upgrade_fixtures import PATIENCE_S, post, renew_all, run_released_
 from released.upgrade_fixtures import python as python
 from released.upgrade_fixtures import site as site
 
-pytestmark = [pytest.mark.gate, pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)]
+pytestmark = pytest.mark.gate
 
 LASTING = ("/v1/offline", "/v1/bookings", "/v1/features/draw/named-users", "/v1/sites")
 
@@ -46,6 +46,7 @@ def check_only_what_was_sold_is_free(pool):
         pool.checkin("beta", answer["token"])
 
 
+@pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)
 @pytest.mark.parametrize("fails_over", [False, True], ids=["seats stay", "seats fail over"])
 def test_no_seat_is_lost_and_no_server_stops(pool, site, fails_over):
     pool.wait_ready()
@@ -91,7 +92,81 @@ def test_no_seat_is_lost_and_no_server_stops(pool, site, fails_over):
         assert pool.ask("gamma", "POST", f"/v1/offline/{id}/return", {"key": key}).status < 300
     assert pool.ask("gamma", "DELETE", "/v1/bookings/cheap").status < 300
     check_only_what_was_sold_is_free(pool)
-    assert pool.unbalanced() == []
-    for each in (pool, site):
+    check_servers(pool, site)
+
+
+def check_servers(*pools):
+    for each in pools:
+        assert each.unbalanced() == []
         assert all(map(each.running, each.names))
         assert not any("Traceback" in log.read_text() for log in each.directory.glob("*.log"))
+
+
+def weld_terms(edition, offline):
+    return {"feature": "weld", "count": 4, "options": {"edition": edition, "offline": offline}}
+
+
+def hold_seats_at_site(at_site):
+    at_site.check_out("fay", "cad")
+    at_site.check_out("fay", "pre")
+    at_site.book("site-job", {"cad": 1})
+    at_site.check_out("ann", "cad", booking="site-job")
+    at_site.take_offline("gus", "weld", 1, options=holdings.PRO)
+    at_site.check_out("fay", "weld", options=holdings.PRO, proved=True)
+
+
+def check_pro_is_sold_out(*pools):
+    for each in pools:
+
+        def decide(each=each):
+            status = each.checkout("alpha", "weld", options=holdings.PRO).status
+            return status != 503 and status
+
+        assert wait_for(decide, PATIENCE_S, "a decision") == 409
+
+
+@pytest.mark.parametrize("python", ["aa71ad0c"], indirect=True)
+def test_seats_of_0_5_survive_the_upgrade_and_count_after_a_renewal(pool, site):
+    pool.wait_ready()
+    site.wait_ready()
+    held = holdings.Holdings(pool)
+    held.hold_every_kind(weld_terms("pro", "30d"), weld_terms("basic", "30d"))
+    held.hold_remaining_seats()
+    held.take_offline("dee", "weld", 20, options=holdings.PRO)
+    held.check_out("bob", "weld", options=holdings.PRO, proved=True)
+    site_processes.join(
+        site, site_processes.add_site(pool, "north", cap=5, lease=3 * holdings.DAY_S)
+    )
+    at_site = holdings.Holdings(site, pool)
+    hold_seats_at_site(at_site)
+
+    def list_both():
+        lasting = license_models.list_held(lambda path: site.get("alpha", path).body, LASTING[:2])
+        return list_held(pool, "alpha"), lasting
+
+    def check_seats(server):
+        renew_all(pool, server, held.seats)
+        renew_all(site, "alpha", at_site.seats)
+        holdings.check_new_requests(partial(post, pool, server))
+        wait_for(lambda: list_both() == before, PATIENCE_S, f"still {before}")
+
+    before = list_both()
+    for each, name in ((pool, "gamma"), (site, "alpha"), (pool, "beta"), (pool, "alpha")):
+        assert state_version(each) == 5
+        each.stop(name)
+        if name == "beta":  # Its seats fail over to an upgraded server. The others' stay.
+            renew_all(pool, "gamma", held.seats)
+        each.start(name)
+        each.wait_ready()
+        check_seats(name)
+    assert state_version(pool) == state_version(site) == LATEST_STATE_VERSION
+
+    renewal = held.renew_first_code(weld_terms("pro", "60d"))
+    wait_for(lambda: "60d" in str(site.get("alpha", "/v1/license").body), PATIENCE_S, "the renewal")
+    held.seats[-1]["code"] = at_site.seats[-1]["code"] = renewal
+    check_pro_is_sold_out(pool, site)
+    check_seats("beta")
+    pool.checkin("alpha", held.seats[-1]["token"])
+    at_site.check_out("hal", "weld", options=holdings.PRO, proved=True)
+    check_pro_is_sold_out(pool)
+    check_servers(pool, site)

@@ -1,0 +1,130 @@
+"""A booked, lingering or replaced seat changes its code at a site that can lease no more."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from datetime import date
+
+import pytest
+from support.virtual.site_steps import enqueue, license, set_policy
+from support.virtual.sites import Company, ask
+
+from licraft.schema.bookings import BookingRequest
+from licraft.schema.checkouts import Authorization, ClientInfo
+
+BASIC = {"options": ["edition=basic"]}
+PRO = {"options": ["edition=pro"]}
+NEWER = {"version": "2"}
+
+
+def versions(**options):
+    return [
+        {"count": 5, "version": "1", "options": options},
+        {"count": 3, "version": "2", "options": options},
+    ]
+
+
+def editions(**options):
+    return [
+        {"count": 5, "options": {"edition": "basic", **options}},
+        {"count": 3, "options": {"edition": "pro", **options}},
+    ]
+
+
+@asynccontextmanager
+async def site_with(codes, **limits):
+    async with Company({}, servers=1) as company:
+        await license(company, *codes)
+        yield company, await company.add_site(lease=7200, **limits)
+
+
+async def book(site, count=1):
+    request = BookingRequest("job", {"cad": count}, 3600.0, client=ClientInfo("job", "ann", "ws1"))
+    status, answer = await site.server("alpha").book(request)
+    assert status == 201, answer
+    await site.advance(1.0)
+
+
+@pytest.mark.parametrize(("codes", "asked"), [(versions, NEWER), (editions, PRO)])
+@pytest.mark.parametrize("limits", [{"cap": 3}, {"cap": 3, "floor": 3, "servers": 2}])
+async def test_steps_get_their_booked_seats_at_the_cap(codes, asked, limits):
+    async with site_with(codes(), **limits) as (company, lyon):
+        await book(lyon, 3)
+        await asyncio.gather(*(company.hold(lyon, n, booking="job", **asked) for n in (2, 1)))
+        assert (await ask(lyon)).code == "no_seats"
+        assert company.leased() == 3
+        assert (await ask(company.parent, **asked)).code == "no_seats"
+        await company.hold(company.parent, 5)
+
+
+@pytest.mark.parametrize(("codes", "asked"), [(versions, NEWER), (editions, PRO)])
+@pytest.mark.parametrize("lingers", [False, True])
+async def test_a_lingering_or_replaced_seat_changes_its_code_at_the_cap(codes, asked, lingers):
+    async with site_with(codes(linger="1h") if lingers else codes(), cap=1) as (company, lyon):
+        old = await company.hold(lyon)
+        if lingers:
+            await old.check_in()
+        await company.hold(lyon, instead_of=None if lingers else old.token, **asked)
+        await lyon.advance(2.0)
+        assert company.leased() == 1
+
+
+@pytest.mark.parametrize("rest", ["in use", "awaited", "reserved"])
+async def test_a_step_gets_a_newer_version_though_the_parent_has_no_seat_to_lease(rest):
+    async with site_with(versions()) as (company, lyon):
+        await book(lyon)
+        if rest == "reserved":
+            await set_policy(company, "reserve: cad, for: bob, seats: 7")
+        else:
+            await company.hold(company.parent, 7)
+        if rest == "awaited":
+            await enqueue(company, company.parent)
+        await company.hold(lyon, booking="job", **NEWER)
+        assert company.leased() == 1
+
+
+@pytest.mark.parametrize(("codes", "asked"), [(versions, NEWER), (editions, PRO)])
+async def test_a_step_waits_for_a_sold_out_code(codes, asked):
+    async with site_with(codes(), cap=1) as (company, lyon):
+        await book(lyon)
+        holder = await company.hold(company.parent, 3, **asked)
+        step = await enqueue(company, lyon, booking="job", **asked)
+        await lyon.advance(8.0)
+        assert not step.done()
+        await holder.check_in()
+        await asyncio.wait_for(step, 2.0)
+
+
+async def test_a_trade_leaves_a_reserved_version_alone():
+    async with site_with(versions(), cap=1) as (company, lyon):
+        await book(lyon)
+        await set_policy(company, "reserve: cad, for: bob, seats: 3, version: '2'")
+        assert not isinstance(await ask(lyon, booking="job", **NEWER), Authorization)
+
+
+@pytest.mark.parametrize("is_answer_lost", [False, True])
+async def test_an_unused_trade_exceeds_no_edition_and_is_undone(is_answer_lost):
+    async with site_with(editions(), cap=1) as (company, lyon):
+        await book(lyon)
+        lyon.parent_link.delay_s = 0.3
+        step = asyncio.ensure_future(ask(lyon, booking="job", wait=10.0, **PRO))
+        await lyon.until(lambda: company.leased() == 2)
+        step.cancel()
+        if is_answer_lost:
+            lyon.parent_link.is_cut = True
+            await company.hold(lyon, booking="job", **BASIC)
+            assert (await ask(company.parent, 5, **BASIC)).code == "no_seats"
+            lyon.parent_link.is_cut = False
+        await lyon.until(lambda: company.leased() == 1)
+        await company.hold(company.parent, 3, **PRO)
+
+
+@pytest.mark.parametrize("floor", [1, 2])
+async def test_a_site_at_its_cap_collects_units_that_one_proof_can_cover(floor):
+    codes = [
+        {"count": 4, "expires": date(2100, 1, 1)},
+        {"count": 4, "max_ttl": 30},
+        {"feature": "flow", "paid_with": "cad", "price": 2, "level": ["user"]},
+    ]
+    async with site_with(codes, floor=floor, cap=2) as (company, lyon):
+        nonce = f"4.1.{company.parent.key.public.fingerprint}"
+        await company.hold(lyon, feature="flow", nonce=nonce)
