@@ -155,6 +155,21 @@ class ClassMix:
         """Return the seats in use whose version, options or proof the leased seats do not have."""
         return max(self.list_shortfalls(self.leased))
 
+    def _count_kept_for_holders(self) -> Counter[str]:
+        """Return the held seats, by terms, of classes that the parent keeps more of than it offers.
+
+        The parent already counts those holders, so they need no other seats of their edition.
+        """
+        name = self.seats.feature
+        lease = self.state.uplink.leases.get(name) if self.state.uplink else None
+        kept = Counter[str]()
+        if lease is None or lease.kept == lease.seats:
+            return kept
+        for each in self.feature.classes:
+            if lease.kept.get(each.id, 0) > lease.seats.get(each.id, 0):
+                kept[each.terms] += lease.kept[each.id]
+        return kept & Counter(self.state.quotas.terms.get(name, {}))
+
     def list_shortfalls(self, leased: Mapping[str, int]) -> list[int]:
         """Return how many seats the holders need beyond `leased`, in each way of counting them."""
         quotas, name, versions = self.state.quotas, self.seats.feature, self.seats.versions
@@ -171,7 +186,9 @@ class ClassMix:
         bound = sum(sum(classes.values()) for classes in signed.values())
         found = [
             sum(max(0, held.get(terms, 0) - count) for terms, count in by_terms.items()),
-            count_excess_seats(by_terms, held, self.state.editions),
+            count_excess_seats(
+                by_terms | self._count_kept_for_holders(), held, self.state.editions
+            ),
             quotas.proofs.get(name, 0) - bound if self.feature.classes else 0,
             count_uncovered_proofs(quotas, name, signed),
         ]
