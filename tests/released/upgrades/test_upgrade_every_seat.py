@@ -115,6 +115,15 @@ def hold_seats_at_site(at_site):
     at_site.check_out("fay", "weld", options=holdings.PRO, proved=True)
 
 
+def wait_for_proof(pool, seat, code):
+    def has_code():
+        body = {"tokens": [seat["token"]], "nonce": holdings.make_nonce(seat["vendor"])}
+        return post(pool, "alpha", "/v1/heartbeats", body).get("proof", {}).get("codes") == [code]
+
+    wait_for(has_code, PATIENCE_S, f"{seat['name']} is proved with the new code")
+    seat["code"] = code
+
+
 def check_pro_is_sold_out(*pools):
     for each in pools:
 
@@ -163,8 +172,9 @@ def test_seats_of_0_5_survive_the_upgrade_and_count_after_a_renewal(pool, site):
 
     renewal = held.renew_first_code(weld_terms("pro", "60d"))
     wait_for(lambda: "60d" in str(site.get("alpha", "/v1/license").body), PATIENCE_S, "the renewal")
-    held.seats[-1]["code"] = at_site.seats[-1]["code"] = renewal
     check_pro_is_sold_out(pool, site)
+    wait_for_proof(pool, held.seats[-1], renewal)
+    wait_for_proof(site, at_site.seats[-1], renewal)
     check_seats("beta")
     pool.checkin("alpha", held.seats[-1]["token"])
     at_site.check_out("hal", "weld", options=holdings.PRO, proved=True)
