@@ -51,6 +51,7 @@ class BusyGenerator(Generator):
         self._favorite = self.pick(*self.products or ["cad"])
         self._has_support = self.uses("edition")
         self._operations = 0
+        self._has_new_license = False
 
     def _pick_feature(self):
         return self.pick(self._favorite, super()._pick_feature())
@@ -98,6 +99,7 @@ class BusyGenerator(Generator):
         ]
         if old.count < inf:
             changes.append({"count": self.pick(1, max(1, old.count - 1), old.count + 1)})
+            changes += [{"count": 1}] * 2 * ("renewal" in self.traits)
         if old.support:
             changes += [{"support": str(int(old.support) + 1)}] * 2
         if old.edition:
@@ -135,7 +137,9 @@ class BusyGenerator(Generator):
             code = self.pick(*codes)
             edition = request.edition and code.edition
             request = replace(request, version=min(request.version, code.version), edition=edition)
-        return replace(request, waits=kind is not v.TakeOffline and self.uses("wait", 0.7))
+        if kind is v.TakeOffline:
+            return replace(request, accepts_renewals=self.random.random() < 0.75)
+        return replace(request, waits=self.uses("wait", 0.7))
 
     def make_operation(self):
         self._operations += 1
@@ -143,7 +147,12 @@ class BusyGenerator(Generator):
             if self.uses("offline", 0.6):
                 return self.make_request(v.TakeOffline)
             return self.make_request(v.Book if self.uses("booking") else v.Checkout)
-        return super().make_operation()
+        if self._has_new_license and self.uses("renewal", 0.7):
+            operation = v.Renew(self._pick_server(), self.random.randrange(60), self.pick(98, 266))
+        else:
+            operation = super().make_operation()
+        self._has_new_license = isinstance(operation, v.InstallLicense)
+        return operation
 
     def _pick_count(self, kind):
         return self.pick(1, 2, 2, 2, 3) if kind is v.Book or self.uses("count", 0.35) else 1

@@ -154,6 +154,8 @@ class Driver:
         """Return the operation with IDs for its targets, or None if it has nothing to apply to."""
         if isinstance(operation, v.Request):
             return self._resolve_request(operation)
+        if isinstance(operation, v.SetClockForward) and self._stops_at_an_end(operation):
+            return replace(operation, hours=operation.hours + 8)
         if isinstance(operation, v.StartLastServer):
             return None if self.pool.names[-1] in self.pool.running else operation
         if (
@@ -172,6 +174,14 @@ class Driver:
         if session and isinstance(operation, v.Reduce):
             operation = replace(operation, feature=pick_feature(session.response, operation))
         return session and replace(operation, target=session.request.id)
+
+    def _stops_at_an_end(self, change):
+        """An old client's seat can end at noon, and the pool frees it only a little later."""
+        return any(
+            each.until_hour == self.hour + change.hours and not each.request.accepts_renewals
+            for each in self.sessions.values()
+            if isinstance(each.request, v.TakeOffline)
+        )
 
     def _may_retry(self, session):
         is_whole = len(session.checkouts) == len(session.request.parts)
@@ -261,7 +271,7 @@ class Driver:
             self.events.append(wire.read_enlargement(request, job.response, response))
             job.response = response
             return
-        grant = self._read_grant(request, response)
+        grant = self._read_grant(request, response, request.hours)
         self.events.append(grant)
         session.status = {v.Book: "booked", v.TakeOffline: "offline"}.get(type(request), "running")
         session.until_hour, session.changed_s = grant.seats[0].until, self.pool.now()
@@ -271,10 +281,14 @@ class Driver:
         if old:
             old.status = "ended"
 
-    def _read_grant(self, request, response):
+    def _read_grant(self, request, response, hours):
         grant = wire.read_grant(request, response, self._codes)
-        if isinstance(request, v.TakeOffline) and (proof := grant.seats[0].proof):
-            verify_each_day(request, response, proof.signer)
+        if isinstance(request, v.TakeOffline):
+            (seats,) = grant.seats
+            is_explained = seats.until >= self.hour + hours or response.shortened
+            require(is_explained, "shortened without a reason", grant)
+            if seats.proof:
+                verify_each_day(request, response, seats.proof.signer)
         return grant
 
     async def _plan(self, session):
@@ -357,6 +371,7 @@ class Driver:
     async def _renew(self, name, session, ticket, hours):
         if ticket:
             renewal = OfflineRenewal(ticket.key, ticket.machine, hours * 3600.0)
+            renewal.accepts_renewals = session.request.accepts_renewals
             response = await self._call(self.server(name).renew_offline(ticket.id, renewal))
         else:
             client = wire.write_request(session.request).client
@@ -364,12 +379,12 @@ class Driver:
             response = await self._call(
                 self.server(name).change_booking(session.request.id, change)
             )
-        return self._read_change(session, response)
+        return self._read_change(session, response, hours)
 
-    def _read_change(self, session, response):
+    def _read_change(self, session, response, hours=0):
         if isinstance(response, Problem):
             return response
-        grant = self._read_grant(session.request, response)
+        grant = self._read_grant(session.request, response, hours)
         session.response, session.until_hour = response, grant.seats[0].until
         return grant
 

@@ -20,8 +20,9 @@ async def check_health(pool, server):
     views = {name: get_pool_status(pool.server(name), {}) for name in pool.running}
     view = views[server.config.server]
     worst = find_worst(each.severity for each in view.concerns)
-    down = {each.about for each in view.concerns if each.code == "server_down"}
-    down |= {each.name for each in view.servers if each.state == "new"}
+    down = {
+        each.about for each in view.concerns if each.code in ("server_down", "server_not_started")
+    }
     require(down == set(pool.names) - set(views), "wrong alerts about down servers", down)
     require(view.health.severity == worst, "wrong verdict in the web UI", view.health)
     _check_status(view, server.features().features, worst)

@@ -15,6 +15,8 @@ SHORTAGES = {"seats", "terms", "reservation", "queue"}
 """A request with only these obstacles waits for seats, and must not starve."""
 TURNS_PER_NEED = 2
 """How often a request may lose its turn for each kind of seats that it can be short of."""
+OLD_CLIENT_TOLERANCE_HOURS = 24
+"""For how long after its code's last day a client of 0.5.1 accepts an offline seat."""
 LICENSE_CAUSES = {"license", "named_users", "seats", "terms", "cap"}
 
 
@@ -464,18 +466,22 @@ def check_end(state, holding, hours, old_end=-inf):
         latest = min(latest, state.hour + site.lease_hours)
         earliest = min(earliest, state.hour + sites.find_shortest_lease_hours(state, claim))
     if isinstance(holding.request, TakeOffline):
+        is_renewed = _is_renewed_throughout(state, holding, hours)
         codes = [*holding.codes, *state.seat_codes(claim.counted) * holding.is_outdated]
         for code in codes + state.prices(claim.feature) * bool(claim.price):
-            earliest = min(earliest, state.hour + code.offline_hours, (code.expires + 1) * 24)
+            code_end = inf if is_renewed else (code.expires + 1) * 24
+            earliest = min(earliest, state.hour + code.offline_hours, code_end)
         if rule := state.first_rule("offline", claim):
             latest = min(latest, state.hour + rule.time_s // 3600)
         if claim.proof:
             latest = min(latest, state.hour + claim.proof.offline_hours)
+        if claim.proof and not holding.request.accepts_renewals:
+            latest = min(latest, (claim.proof.expires + 1) * 24 + OLD_CLIENT_TOLERANCE_HOURS)
         for midnight in range((state.hour // 24 + 1) * 24, latest, 24):
             lasting = [h for h in state.holdings if midnight < h.until_hour < inf or h is holding]
             then = replace(state, hour=midnight, policy=(), holdings=tuple(lasting))
             if then.codes != state.codes:
-                earliest = min(earliest, midnight)
+                earliest = earliest if is_renewed else min(earliest, midnight)
                 users = tuple(replace(each, uses=frozenset()) for each in then.named_users)
                 unproved = replace(holding, claim=replace(claim, offline_hours=0))
                 then = replace(then, named_users=users).swap(holding, unproved)
@@ -483,6 +489,27 @@ def check_end(state, holding, hours, old_end=-inf):
                     latest = min(latest, midnight)
     require(end <= max(latest, old_end), "lasts too long", f"{holding} until {end}, not {latest}")
     require(end >= min(earliest, latest), "ends too early", f"{holding} at {end}, not {earliest}")
+
+
+def _is_renewed_throughout(state, holding, hours):
+    """Return whether a seat's codes last, or have successors with room for all that is held."""
+    claim = holding.claim
+    is_ordinary = not (claim.price or state.sites or state.retired or holding.is_outdated)
+    if not (is_ordinary and holding.request.accepts_renewals) or state.count_places(claim.feature):
+        return False
+    codes = holding.codes
+    taken = state.count_taken(claim.feature)
+
+    def is_enough(new, old):
+        return new.prover == old.prover and new.count >= taken and new.offline_hours >= hours
+
+    for day in range(state.hour // 24 + 1, (state.hour + hours) // 24 + 1):
+        valid = sold.seat_codes(sold.valid_codes(state.license, day), claim.feature)
+        pairs = [(new, old) for new in valid for old in codes if sold.can_succeed(new, old)]
+        if {old for _, old in pairs} != codes or not all(is_enough(*pair) for pair in pairs):
+            return False
+        codes = {new for new, _ in pairs}
+    return True
 
 
 def accept_renewal(state, renewal, response, is_granted):

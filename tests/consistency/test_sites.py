@@ -9,6 +9,9 @@ from consistency.site_run import SiteRun
 from licraft.server.admin.views import company_lists
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher
 from licraft.server.checkout.eligibility.referrals import ParentReferrals
+from licraft.server.sites.uplink.planner import LeasePlanner
+
+_list_requests = LeasePlanner._list_requests
 
 
 def play(seed):
@@ -32,7 +35,17 @@ def test_a_parent_and_its_sites_agree_with_the_model(seed):
     play(seed)
 
 
+def list_requests_as_new(self, demand):
+    return [structs.replace(each, waited_s=0.0) for each in _list_requests(self, demand)]
+
+
 MUTANTS = [
+    Mutant(
+        "a site's waiting request loses its age",
+        {(LeasePlanner, "_list_requests"): list_requests_as_new},
+        first_seed=400_012,
+        killed_by="out of turn",
+    ),
     Mutant(
         "each site serves its own queue",
         {(DemandPublisher, "list_contested"): lambda self, site, features: None},

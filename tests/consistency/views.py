@@ -142,9 +142,11 @@ class ViewReader:
             await exchange_reports(self.pool)
         server = self.pool.server(self._random.choice(informed or self.pool.running))
         reading = Reading(server, server.features().features)
+        started = {name for name, each in server.state.servers.items() if each.state_name != "new"}
+        stopped = started - set(self.pool.running)
         for each in reading.features:
             _read_api(reading, "the API", each)
-            down = [part for name, part in each.servers.items() if name not in self.pool.running]
+            down = [part for name, part in each.servers.items() if name in stopped]
             if not each.uncounted:
                 reading.stranded[each.feature] = sum(p.allocated - p.in_use for p in down)
         state = server.state

@@ -217,8 +217,12 @@ class Checkout(Request):
     """Seats for a running program. With `job`, the program is a step of that booking."""
 
 
+@entity
 class TakeOffline(Request):
     """Seats for a machine without a network."""
+
+    accepts_renewals: bool = True
+    """False for a client of 0.5.1 or earlier, which verifies only a ticket's first code."""
 
 
 class Book(Request):

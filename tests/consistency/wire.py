@@ -130,6 +130,7 @@ def write_request(request, old_token=UNSET, retry=UNSET):
     (feature, count), *others = request.parts.items()
     if isinstance(request, v.TakeOffline):
         machine = [f"id.{who.host}"]
+        common["accepts_renewals"] = request.accepts_renewals
         return OfflineRequest(feature, machine=machine, count=count, seconds=seconds, **common)
     common |= {"wait": wait, "nonce": make_nonce(request), "booking": request.job or UNSET}
     if others:
