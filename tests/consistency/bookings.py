@@ -66,8 +66,7 @@ def merge_added_seats(state, request):
         if old := state.find_booked(request.booking, added.claim.feature):
             claims = old.claim, added.claim
             claim = _resize(added.claim, sum(c.count for c in claims), sum(c.units for c in claims))
-            first = old.first_price or old.claim.price
-            whole = replace(old, claim=claim, codes=old.codes | added.codes, first_price=first)
+            whole = replace(old, claim=claim, codes=old.codes | added.codes)
         state = state.swap(added, None).swap(old, whole)
     return state
 
@@ -87,8 +86,6 @@ def reduce(state, operation, response, is_done):
         return state.swap(old, None)
     (units,) = (each.units for each in response.seats if each.feature == claim.feature)
     if claim.price:
-        if old.first_price in state.codes and old.first_price.cost(seats) < inf:
-            claim = replace(claim, price=old.first_price, paid=claim.units)
         price = admission.find_booked_price(state, claim, seats)
         due = min(claim.units, max(price.cost(seats), sold.charge(steps))) if price else claim.units
         require(units == due or may_time_out, "wrong price", f"{response}, not {due}")

@@ -99,7 +99,6 @@ class BusyGenerator(Generator):
         ]
         if old.count < inf:
             changes.append({"count": self.pick(1, max(1, old.count - 1), old.count + 1)})
-            changes += [{"count": 1}] * 2 * ("renewal" in self.traits)
         if old.support:
             changes += [{"support": str(int(old.support) + 1)}] * 2
         if old.edition:
@@ -113,7 +112,10 @@ class BusyGenerator(Generator):
         return self._copy(old, **self.pick(*changes))
 
     def change_license(self):
-        """Return the license with one term of one code changed, or rarely with any change."""
+        """Return the license with one term of one code changed, or sometimes more."""
+        if self.uses("renewal", 0.4):  # Not all offline seats and bookings can then be extended.
+            self.codes = tuple(self._copy(code, count=1) for code in self.codes)
+            return self.codes
         if self.random.random() < 0.15:
             return super().change_license()
         feature = self._pick_feature()

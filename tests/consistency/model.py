@@ -255,8 +255,19 @@ def _note_new_codes(before, state):
             state = state.swap(holding, new)
     for user in state.named_users:
         if user.feature in changed:
-            state = state.swap_user(user, replace(user, uses=frozenset()))
+            kinds = _follow_places(user, state.seat_codes(user.feature))
+            state = state.swap_user(user, replace(user, uses=frozenset(), kinds=kinds))
     return _unsettle_linger(state) if changed else state
+
+
+def _follow_places(user, codes):
+    """A place whose code is gone moves to one with the same application options, if any."""
+    current = {code.options for code in codes}
+    kinds = user.kinds & current
+    for kind in user.kinds - current:
+        edition, *_ = kind
+        kinds |= {code.options for code in codes if code.application_options == edition} or {kind}
+    return kinds
 
 
 def _restart_timeout(state, holder):

@@ -62,8 +62,6 @@ class Holding(Terse):
     lingers: bool = False
     is_outdated: bool = False
     """Whether the feature's valid codes have changed since the grant."""
-    first_price: Code | None = None
-    """The price at which an enlarged booking was made."""
     assumed_version: float = 0
     """The version that it counts against since a code for an older one was added (licenses.rst)."""
     may_have_moved: bool = False

@@ -49,6 +49,7 @@ def codes_with_a_place(state, claim):
         return usable
     own = state.find_user(feature, claim.client.user)
     others = [each for each in state.users_of(feature) if each is not own]
+    current = {code.options for code in state.seat_codes(feature)}
     had = own.kinds if own else frozenset()
     if len(had & {code.options for code in usable}) > 1:
         return frozenset()
@@ -56,7 +57,8 @@ def codes_with_a_place(state, claim):
 
     def has_room(code):
         alike = [c for c in usable if c.options == code.options and c.version >= code.version]
-        rivals = sum(code.options in each.kinds for each in others)
+        # Users whose edition is no longer sold get a place of any kind.
+        rivals = sum(code.options in each.kinds or not each.kinds <= current for each in others)
         taken = sum(len(each.kinds) or 1 for each in others) + len(had | {code.options})
         return rivals < sum(c.named_users for c in alike) and taken <= state.count_places(feature)
 
