@@ -9,15 +9,15 @@ import time
 
 # On Linux and macOS, `time.monotonic` stops while the machine is suspended. The clock that keeps
 # running is CLOCK_BOOTTIME on Linux and the system's own CLOCK_MONOTONIC on macOS.
-_CLOCK_ID: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+CLOCK_ID: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 _BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 
 def boottime() -> float:
     """Return the time in seconds on a monotonic clock that keeps running during suspend."""
-    if _CLOCK_ID is None:
+    if CLOCK_ID is None:
         return time.monotonic()
-    return time.clock_gettime(_CLOCK_ID)
+    return time.clock_gettime(CLOCK_ID)
 
 
 def read_boot_id() -> str:

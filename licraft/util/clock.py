@@ -8,9 +8,12 @@ Users can change the wall clock, so it is used only for messages and for the poo
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from datetime import datetime, timezone
+from functools import partial
 from typing import Protocol
 
+from licraft.util.boottime import CLOCK_ID
 from licraft.util.boottime import boottime as boottime
 
 _FIRST_S, _LAST_S = -30_610_224_000, 253_402_300_799
@@ -31,7 +34,10 @@ class Clock(Protocol):
 class SystemClock:
     """The `Clock` implementation that reads the machine's real clocks."""
 
-    now = staticmethod(boottime)
+    # Every request reads the clock, and this is `boottime` without the cost of a Python call.
+    now: Callable[[], float] = staticmethod(
+        time.monotonic if CLOCK_ID is None else partial(time.clock_gettime, CLOCK_ID)
+    )
     wall = staticmethod(time.time)
 
 

@@ -53,7 +53,8 @@ def client_fields(info: ClientInfo | None) -> ClientIdentity:
     """Return the client's identity in the form that tokens and the ledger store."""
     if info is None:
         return NOBODY
-    return ClientIdentity(info.id, info.user, info.host, info.pid, info.app)
+    # Every checkout gets here, and the constructor of a named tuple is a further Python call.
+    return tuple.__new__(ClientIdentity, (info.id, info.user, info.host, info.pid, info.app))
 
 
 class TokenFields(msgspec.Struct, array_like=True, gc=False):
