@@ -1,7 +1,5 @@
 """Bookings that start later or change their size (bookings.rst)."""
 
-from math import inf
-
 from consistency import admission, responses, sold
 from consistency.obstacles import is_blocked
 from consistency.responses import require

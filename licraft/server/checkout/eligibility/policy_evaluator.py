@@ -445,7 +445,7 @@ class PolicyEvaluator:
         return {
             (key, seats): oldest
             for version, key, seats in policy.list_version_reservations(feature, self._pool_time())
-            if (oldest := count_too_old_versions(versions, version)) >= position
+            if position <= (oldest := count_too_old_versions(versions, version)) < len(versions)
         }
 
     def _count_versions(self, feature: str) -> int:

@@ -523,6 +523,9 @@ class SharedSeatManager:
         )
         if seats is None or len(seats.versions) > 1 or (claim and (claim.proved or claim.terms)):
             return False
+        fields = decode_trusted_token(checkout.token)
+        if not self._code_selector.has_licensed_edition(checkout.id, fields):
+            return False
         return self._share_limit(checkout.feature) == inf and not self.is_released(checkout)
 
     def list_options(self, checkout: LedgerCheckout) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.admission import Quota, QuotaKind
 from licraft.core.licenses.license import UNCOUNTED_SEATS
-from licraft.core.licenses.license_terms import TermsDemand
+from licraft.core.licenses.license_terms import TermsDemand, count_free_seats
 from licraft.core.seat_counts import SEAT
 from licraft.core.seats.quota import cached_counter
 from licraft.policies.policy import QuotaDemand
@@ -174,6 +174,10 @@ class QuotaDenials:
                 "with different terms, which one license proof cannot cover: request fewer at a "
                 "time"
             )
+        elif total >= in_service and (twice := self._count_charged_twice(request.feature, terms)):
+            free += twice
+            detail = describe_use(request.count, total - free, total, unit, "for this request")
+            detail += "; those from an earlier license have the options of several current codes"
         elif total >= in_service:
             return self._explain_full_feature(request, in_service - free)
         else:
@@ -181,6 +185,14 @@ class QuotaDenials:
             detail = describe_use(request.count, total - free, total, unit, f"for {which}")
             detail += self._explain_lease(request)
         return _deny_seats(request.feature, detail, total - free, total, unit)
+
+    def _count_charged_twice(self, feature: str, terms: TermsDemand) -> int:
+        """Return the unused seats that are not free, because held seats have their options."""
+        state = self._context.state
+        held = state.quotas.terms.get(feature, {})
+        free = count_free_seats(terms.licensed, held, state.editions)
+        unused = sum(seats for _, seats in terms.licensed) - sum(held.values())
+        return max(0, unused - sum(free.values()))
 
     def _explain_lease(self, request: SeatRequest) -> str:
         site = self._responses.site
