@@ -39,6 +39,7 @@ from licraft.licensing.codes import vendor_of
 from licraft.offline.fingerprint import is_same_machine
 from licraft.offline.proof_dates import find_older_clients_end
 from licraft.offline.ticket import Ticket, TicketPeriod, sign_ticket
+from licraft.policies.policy import QuotaDemand
 from licraft.policies.rule import MAX_SEATS, PolicyRule
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.offline import (
@@ -357,21 +358,19 @@ class OfflineCheckoutHandler:
         demand = self._quota_claimer.required_claim(request, proved)
         if demand is None:
             return proved
-        if not own and self._is_behind_code_waiters(request, code_filter):
-            return code_filter  # Asking for fewer codes would let it overtake them.
+        if not own and self._is_behind_code_waiters(request, demand):
+            return code_filter
         # The policy's quotas and the product's are the same with a proof as without.
         demand = replace(demand, limits=(), reserved=(), product=None)
         return code_filter if self._quota_claimer.predict_denial(request, demand, own) else proved
 
-    def _is_behind_code_waiters(self, request: SeatRequest, code_filter: CodeFilter) -> bool:
+    def _is_behind_code_waiters(self, request: SeatRequest, demand: QuotaDemand) -> bool:
         """Return whether earlier requests need the free seats of the codes that it accepts."""
-        demand = self._quota_claimer.required_claim(request, code_filter)
-        if demand is None or demand.reserved:
-            return False
         plan = GrantPlan(GrantKind.CLAIM_QUOTA, demand=replace(demand, limits=(), product=None))
         client = client_fields(request.client)
         waiter = self._grants.wait_queue.create_waiter("", client, BorrowReason.REQUEST)
-        return self._wait_evaluator.check_quotas(waiter, request, plan).blocker is not None
+        check = self._wait_evaluator.check_quotas(waiter, request, plan)
+        return check.blocker is not None and check.need not in dict(demand.reserved)
 
     def _filter_for_ticket(self, id: str, holding: PoolHeldSeats) -> CodeFilter:
         """Return what a license code must allow to prove offline seats for their remaining time."""
