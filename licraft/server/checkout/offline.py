@@ -173,6 +173,10 @@ class OfflineCheckoutHandler:
         before = self._checkouts_in_progress.get(request.id)
         known = self._state.pool_held.get(request.id)
         if before is None and known is not None:
+            if known.vendor and self._is_same_machine(known, request.machine):
+                await self._move_to_current_code(request.id, known)  # A renewal may have started.
+                if request.id not in self._state.pool_held:
+                    return await self.check_out(request)
             return self._respond_to_retry(known, request)
         if before is not None and (denial := self._responses.check_can_serve()):
             # A retry must not wait here again, because the other servers may have a quorum.
@@ -382,6 +386,7 @@ class OfflineCheckoutHandler:
         # The machine keeps its old ticket if it distrusts the new one. While that ticket is valid,
         # the seats must therefore not move to a code that somebody else has signed.
         is_valid = parse_terms(key).expires >= self._state.pool_day.isoformat()
+        is_valid |= holding.until_s > self._state.time_s  # The ticket has the code's renewal.
         if holding.vendor and is_valid:
             pinned = structs.replace(code_filter, vendors=(holding.vendor,))
             is_resigned = key in self._proof_signer.provable_seats(holding.feature).groups
@@ -483,18 +488,22 @@ class OfflineCheckoutHandler:
         if denied := check_named_user(self._state, holding.feature, client.user):
             return denied
         rule = self._policy_evaluator.find_rule("offline", holding.feature, client, product=name)
-        code_filter = self._filter_for_ticket(id, holding)
         limits = self._find_policy_limits(holding, client, rule)
         # Seats that cannot be extended must not take a new code's room from those that can.
         verdict = judge_period(self._state, id, holding, holding.until_s, limits)
         if isinstance(verdict, Quota):
             return explain_refused_period(name, verdict)
+        await self._move_to_current_code(id, holding)
+        code_filter = self._filter_for_ticket(id, holding)
+        return self.plan_ticket(id, holding, request, code_filter, rule, limits)
+
+    async def _move_to_current_code(self, id: str, holding: PoolHeldSeats) -> None:
+        """Count offline seats under a code that can prove them today, if one has room."""
+        code_filter = self._filter_for_ticket(id, holding)
         selection = self._code_selector.select(holding.feature, code_filter)
-        place = find_place(self._state, holding.feature, client.user, selection, id)
+        place = find_place(self._state, holding.feature, holding.client.user, selection, id)
         if (selection.provable or holding.vendor) and not isinstance(place, Problem):
             await self._proof_issuer.commit_claim(id, holding.feature, holding.count, code_filter)
-            code_filter = self._filter_for_ticket(id, holding)  # The claim may have moved.
-        return self.plan_ticket(id, holding, request, code_filter, rule, limits)
 
     def plan_ticket(
         self,

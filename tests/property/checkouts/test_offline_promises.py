@@ -43,6 +43,7 @@ def check_promise(office, seat, days):
     ticket = parse_ticket(seat.ticket)[0]
     assert bool(seat.shortened) == (ticket.until - ticket.taken < days * DAY_S - 60)
     if not office.read_vendor_code(ticket.code):
+        assert office.state.pool_held[seat.id].vendor != office.pool.key.public.fingerprint
         return
     required = RequiredTerms(ticket.version, [f"edition={ticket.options['edition']}"])
     assert office.list_faults(seat, required) == []

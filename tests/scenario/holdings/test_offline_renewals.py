@@ -137,3 +137,25 @@ async def test_a_renewal_in_the_ticket_can_forbid_a_write_off():
         seat = await office.take()
         denial = await office.server.admin.change_handlers.write_off_offline_seats(seat.id)
         assert denial.status == 403
+
+
+async def test_a_seat_that_runs_under_a_renewal_stays_counted_against_it():
+    async with open_office() as office:
+        foreign = office.sell(3, 300, 5, key=CUSTOMER)
+        await office.install(office.sell(0, 2, 1), office.sell(3, 200, 1), foreign)
+        assert_period(office, seat := await office.take(), 21)
+        await office.pass_days(10)
+        assert await office.start_all() == []
+        assert_period(office, await office.renew(seat), 31)
+        assert await office.start_all() == []
+
+
+@pytest.mark.parametrize("seats", [1, 2])
+async def test_a_request_that_is_repeated_under_the_renewal_has_a_proof(seats):
+    async with open_office() as office:
+        renewals = [office.sell(3, 300 + number, 1, version="2028") for number in range(seats)]
+        await office.install(office.sell(0, 2, version="2027"), *renewals)
+        same = {"id": "lap7", "client": ClientInfo(user="ann")}
+        await office.take(**same)
+        await office.pass_days(4)
+        assert_period(office, await office.take(**same), 21)

@@ -226,8 +226,9 @@ async def test_offline_seats_and_bookings_end_with_the_lease():
     async with Company() as company:
         lyon = await company.add_site(lease=7200)
         server, ann = lyon.server("alpha"), ClientInfo(user="ann", host="lap1")
-        status, _ = await server.take_offline(OfflineRequest("cad", "lap1", MACHINE, client=ann))
+        status, seat = await server.take_offline(OfflineRequest("cad", "lap1", MACHINE, client=ann))
         assert status == 201
+        assert "this site's lease" in seat.shortened
         assert 7100 < server.state.pool_held["lap1"].until_s - server.state.time_s <= 7200
         longer = OfflineRequest("cad", "lap2", MACHINE, seconds=7300.0, client=ann)
         assert "this site's lease" in (await server.take_offline(longer))[1].detail
