@@ -40,6 +40,7 @@ TESTED_ELSEWHERE = (
     *("cannot write the audit log", "cannot read the audit log", "no leader"),
     *("no server can grant seats", "no seats can be granted", "a backup is being restored"),
     *("is waiting for its data", "could form a new pool", "the unreadable end of its journal"),
+    *("has never started in this pool", "under the rules of an older release"),
 )
 """Alerts that other files test."""
 
