@@ -20,6 +20,7 @@ from itertools import chain
 from licraft.core.log.commands import NoteWaiters
 from licraft.core.seats.wait_queue import QuotaWaiters
 from licraft.server.consensus.replicated_state import ReplicatedState
+from licraft.server.seats.wait_history import HISTORY_PREFIX, name_history
 from licraft.server.seats.waiters import (
     QueueOrder,
     Waiter,
@@ -63,8 +64,10 @@ def _name_in_lane(quota: str, lane: str) -> str:
     return f"{quota}{_LANE_SEPARATOR}{lane}" if lane else quota
 
 
-def _is_code_set(quota: str) -> bool:
-    return CODE_SET_INFIX in quota and _LANE_SEPARATOR not in quota
+def _is_indexed(quota: str) -> bool:
+    """Return whether a name carries data, so that it is looked up by its prefix."""
+    is_code_set = CODE_SET_INFIX in quota and _LANE_SEPARATOR not in quota
+    return is_code_set or quota.startswith(HISTORY_PREFIX)
 
 
 def version_quota_name(feature: str, limit: int) -> str:
@@ -92,9 +95,9 @@ class QuotaWaiterRegistry:
         """Sorted lists of waiting requests, by quota name and then by seat count."""
         self._alternatives: dict[int, list[Waiter]] = {}
         """The registered ways of each request, by its serial."""
-        self._own_code_sets: set[str] = set()
-        self._published_code_sets = memoize_by(
-            self._find_published_code_sets, key=lambda: replicated.state.index
+        self._own_index: set[str] = set()
+        self._published_index = memoize_by(
+            self._build_published_index, key=lambda: replicated.state.index
         )
         self.changed: dict[str, None] = {}
 
@@ -105,8 +108,8 @@ class QuotaWaiterRegistry:
         for quota in waiter.condition.quotas:
             size = waiter.condition.seats_of(quota)
             insert_sorted(self._waiters.setdefault(quota, {}).setdefault(size, []), waiter)
-            if _is_code_set(quota):
-                self._own_code_sets.add(quota)
+            if _is_indexed(quota):
+                self._own_index.add(quota)
             self.changed[quota] = None
 
     def remove(self, waiter: Waiter) -> None:
@@ -122,7 +125,7 @@ class QuotaWaiterRegistry:
                 del by_size[size]
             if not by_size:
                 del self._waiters[quota]
-                self._own_code_sets.discard(quota)
+                self._own_index.discard(quota)
             self.changed[quota] = None
 
     def has_waiters(self, quota: str) -> bool:
@@ -139,13 +142,20 @@ class QuotaWaiterRegistry:
 
     def list_code_sets(self, feature: str) -> list[str]:
         """Return the names of the sets of a feature's codes that have waiters on any server."""
-        prefix = feature + CODE_SET_INFIX
-        names = self._own_code_sets | self._published_code_sets()
+        return self._list_names(feature + CODE_SET_INFIX)
+
+    def find_history(self, request_id: str, rank: int) -> str:
+        """Return the encoded `WaitHistory` that any server has for a way of a request, or ""."""
+        prefix = name_history(request_id, rank)
+        return max(self._list_names(prefix), default="").removeprefix(prefix)
+
+    def _list_names(self, prefix: str) -> list[str]:
+        names = self._own_index | self._published_index()
         return [name for name in names if name.startswith(prefix)]
 
-    def _find_published_code_sets(self) -> set[str]:
+    def _build_published_index(self) -> set[str]:
         servers = self._replicated.state.servers.values()
-        return {name for server in servers for name in server.quota_turns if _is_code_set(name)}
+        return {name for server in servers for name in server.quota_turns if _is_indexed(name)}
 
     def count_owed(
         self, quota: str, precedence: Precedence, room: int, limit: int | None = None

@@ -56,7 +56,7 @@ _LIGHT_USER_LIMIT = 10
 """Once a queue reaches `MAX_PER_USER` requests, it accepts only users with fewer requests than
 this.
 """
-_POSITION_HOLD_S = 2.0
+POSITION_HOLD_S = 2.0
 """How long a client's queue position is held between two of its long-poll requests."""
 _EVALUATIONS_PER_TICK = 200
 """The maximum number of requests that one tick re-evaluates."""
@@ -280,7 +280,7 @@ class WaitQueue:
             return
         for waiter in list(queue.overdue):
             timeouts = waiter.timeouts
-            may_resume = timeouts.resumes and now < timeouts.deadline_s + _POSITION_HOLD_S
+            may_resume = timeouts.resumes and now < timeouts.deadline_s + POSITION_HOLD_S
             if waiter.decision.done():
                 if not may_resume:
                     self.dequeue(waiter)
@@ -355,7 +355,7 @@ class WaitQueue:
             self.queue(waiter.condition.feature).overdue[waiter] = None
         del self._by_deadline[:due]
         for waiter in list(self._kept):
-            if now >= waiter.history.keeps_until_s and waiter.wait_list is not None:
+            if waiter.wait_list and not waiter.history.is_keeping(waiter.entry.age_s(now)):
                 self.reevaluate(waiter)
         wait_lists = self._lists_to_evaluate
         if not wait_lists and self._evaluated_index != state.index:

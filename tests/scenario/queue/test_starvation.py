@@ -6,6 +6,7 @@ from datetime import date
 
 import pytest
 from support.virtual.proved_seats import CUSTOMER, Site
+from support.virtual.sites import Company
 
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
@@ -40,7 +41,7 @@ class Users(Site):
         assert not isinstance(answer, Problem), answer
         await self.pool.advance(1.0)
 
-    async def ask(self, user, wanted="cad", count=1, *, proof=False, at="", **more):
+    async def ask(self, user, wanted="cad", count=1, *, proof=False, at="", roams=False, **more):
         """Request a feature or a dictionary of features. Resend a long poll as a client does."""
         pool = self.pool
         number = next(self.numbers)
@@ -61,6 +62,8 @@ class Users(Site):
                 return None
             await asyncio.sleep(0.02)  # The network's delay.
             more["waited"] = pool.now() - began_s
+            if roams:  # As behind a load balancer.
+                at = pool.names[pool.names.index(at) - 1]
 
     async def take(self, *arguments, **more):
         seat = await self.ask(*arguments, **more)
@@ -77,10 +80,11 @@ class Users(Site):
         await self.pool.checkin(seat.server, seat.token)
         await self.pool.advance(settle_s)
 
-    async def count_overtakes(self, waiting, held, settle_s=0.5):
+    async def count_overtakes(self, waiting, held, settle_s=0.5, hold_s=0.0):
         """Replace each of the `held` seats in turn with its request, until none is left."""
         overtakes = 0
         while held and not waiting.done():
+            await self.pool.advance(hold_s)
             seat, request = held.pop(0)
             await self.check_in(seat, settle_s)
             if seat := await self.ask(**{"user": "late", **request}):
@@ -174,6 +178,20 @@ async def test_a_request_for_proofs_leaves_the_seats_of_another_signer_free():
         assert await users.count_overtakes(ann, held) == 0
 
 
+async def test_an_offline_request_does_without_a_proof_that_an_earlier_request_needs():
+    async with open_pool(1) as users:
+        options = {"offline": "30d"}
+        await users.install(
+            users.code(2, options=options), users.code(2, pool_key=None, options=options)
+        )
+        held = await users.take("bob", **PROOF)
+        ann = await users.wait_for("ann", count=2, **PROOF)
+        ticket, _ = await users.take_offline(1)
+        assert not isinstance(ticket, Problem), ticket
+        await users.check_in(held)
+        assert ann.result()
+
+
 @pytest.mark.parametrize(
     ("wanted", "rule"),
     [
@@ -257,6 +275,39 @@ async def test_two_features_that_are_never_free_together_are_granted(servers, li
         held = [(await users.take("early", name), {"wanted": name}) for name in BOTH]
         ann = await users.wait_for("ann", BOTH)
         assert await users.count_overtakes(ann, held) <= 4
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+async def test_two_features_are_granted_to_a_request_that_moves_between_servers(is_limited):
+    async with open_pool(2, tick_s=0.25) as users:
+        await users.pool.install(BOTH)
+        if is_limited:
+            await users.set_policy(*(f"limit: {n}, for: everyone, together: 1" for n in BOTH))
+        held = [(await users.take("early", name), {"wanted": name}) for name in BOTH]
+        ann = await users.wait_for("ann", BOTH, roams=True)
+        assert await users.count_overtakes(ann, held, hold_s=SLICE_S + 5) <= 4
+
+
+@pytest.mark.parametrize("waits_at_site", [True, False])
+async def test_two_features_that_another_pool_uses_in_turn_are_granted(waits_at_site):
+    async with Company(BOTH, servers=1) as company:
+        pools = [await company.add_site(), company.parent]
+        own, other = pools if waits_at_site else reversed(pools)
+
+        async def use_all_the_time(feature, after_s):
+            await asyncio.sleep(after_s)  # So that the features are never free together.
+            while True:
+                holder = await company.hold(other, user="bob", feature=feature, wait=300.0)
+                await asyncio.sleep(12.0)  # Longer than a site's turn.
+                await holder.check_in()
+
+        starts = [("cad", 0.0), ("sim", 6.0)] * 2
+        tasks = [asyncio.ensure_future(use_all_the_time(*each)) for each in starts]
+        await own.advance(8.0)
+        ann = await Users(own).wait_for("ann", BOTH)
+        await own.until(ann.done, "the waiting request is served", 100.0)
+        for task in tasks:
+            task.cancel()
 
 
 async def test_a_limit_and_an_edition_that_never_have_room_together_are_granted():

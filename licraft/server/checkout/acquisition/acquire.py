@@ -257,14 +257,20 @@ class SeatAcquirer:
                 waited_s = max(
                     waited_s, self._denials.record_wait(strip_generated_id(part.client_request))
                 )
+        history = self._wait_queue.quota_waiters.find_history(id, request.rank) if waited_s else ""
         if held := self._wait_queue.resume_held_position(id, request.rank, client, seats, entry):
             return held
         if entry is not None:
-            return Waiter(entry, request.rank)
-        waiter = self._wait_queue.create_waiter(id, client, request.reason, waited_s, request.since)
-        waiter.entry.former_checkout = request.options.former_checkout
-        if request.arrived_s is not None:
-            waiter.entry.tried_s = waiter.began_s - request.arrived_s
+            waiter = Waiter(entry, request.rank)
+        else:
+            waiter = self._wait_queue.create_waiter(
+                id, client, request.reason, waited_s, request.since
+            )
+            waiter.entry.former_checkout = request.options.former_checkout
+            if request.arrived_s is not None:
+                waiter.entry.tried_s = waiter.began_s - request.arrived_s
+        if history:
+            waiter.history.resume(history, waited_s)
         return waiter
 
     def _end_attempt(self, attempt: AcquireAttempt) -> None:

@@ -321,6 +321,9 @@ class DemandPublisher:
                 feature = waiter.condition.feature
                 if held or feature in self._gates or waiter.entry.age_s(now) >= _LOCAL_SEARCH_S:
                     yield attempt, feature, waiter.count + waiter.condition.later_seats
+                for part in waiter.condition.kept:
+                    if part.feature != feature and part.feature in self._gates:
+                        yield attempt, part.feature, part.count
 
     def _sum_up_parent(self, now: float) -> tuple[SeatDemand, ...]:
         sites: dict[tuple[str, tuple[str, ...]], str] = {}

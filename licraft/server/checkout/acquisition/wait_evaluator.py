@@ -42,6 +42,8 @@ from licraft.server.seats.checkout_ownership import (
 from licraft.server.seats.grants import MAX_CHECKOUTS, GrantManager
 from licraft.server.seats.quota_waiters import KEPT_LANE, LIMIT_SEPARATOR, LOCAL_PREFIX, add_lanes
 from licraft.server.seats.reusable_seat_offers import SeatOffer
+from licraft.server.seats.wait_history import name_history
+from licraft.server.seats.wait_queue import POSITION_HOLD_S
 from licraft.server.seats.waiters import QueueOrder, WaitCondition, Waiter
 
 GrantPlans = list[tuple[SeatRequest, GrantPlan]]
@@ -263,14 +265,18 @@ class WaitEvaluator:
         self, attempt: AcquireAttempt, plans: GrantPlans, condition: WaitCondition, need: str
     ) -> WaitCondition:
         """Record the feature or quota that a request waits for, and add what it keeps meanwhile."""
-        is_plain = len(plans) == 1 and plans[0][1].kind is GrantKind.TAKE_UNUSED
-        if is_plain or not attempt.acquire_request.wait_s:
+        if not (attempt.acquire_request.wait_s and _may_lose_turns(plans)):
             return condition
         waiter = attempt.waiter
-        now = self._context.now()
+        age_s = waiter.entry.age_s(self._context.now())
         is_first = bool(need) and self._is_first_in_line(waiter, condition, need)
-        waiter.history.record(need, now, waiter.entry.age_s(now), is_first=is_first)
-        if now >= waiter.history.keeps_until_s:
+        if age_s < waiter.history.resumed_at_age_s + 2 * POSITION_HOLD_S:
+            is_first = bool(need)  # Its own position at the previous server may still be ahead.
+        waiter.history.record(need, age_s, is_first=is_first)
+        if attempt.timeouts.resumes and (history := waiter.history.encode()):
+            name = name_history(waiter.entry.id, waiter.rank) + history
+            condition = replace(condition, quotas=(*condition.quotas, name))
+        if not waiter.history.is_keeping(age_s):
             return condition
         kept = self._list_kept_quotas(waiter, plans, condition)
         if need == condition.feature:
@@ -320,7 +326,11 @@ class WaitEvaluator:
         short = [
             r for r in needed if self._awaits_turn(waiter, r) or self.is_short_of_seats(waiter, r)
         ] or needed
-        request = next((r for r in short if r.feature == waiter.condition.feature), short[0])
+        history = waiter.history
+        if history.has_moved and history.is_keeping(waiter.entry.age_s(self._context.now())):
+            short = [r for r in short if r.feature != history.stays_for] or short
+        current = waiter.condition.feature or history.stays_for
+        request = next((r for r in short if r.feature == current), short[0])
         if self._awaits_turn(waiter, request):
             # The parent's queue decides the order, except under the limits that the site counts.
             limits = tuple(q for q in checks[request.feature].quotas if LIMIT_SEPARATOR in q)
@@ -568,6 +578,13 @@ def _equivalence_key(request: SeatRequest, plan: GrantPlan) -> tuple[object, ...
         plan.takeover.claim_ids,
         quotas,
     )
+
+
+def _may_lose_turns(plans: GrantPlans) -> bool:
+    """Return False if a request has at most one quota, which it keeps while it waits for seats."""
+    request, plan = plans[0]
+    is_compound = request.product is not None or bool(request.version or request.booking)
+    return len(plans) > 1 or is_compound or _has_several_quotas(plan)
 
 
 def _has_several_quotas(plan: GrantPlan) -> bool:

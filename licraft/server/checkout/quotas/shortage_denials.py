@@ -69,6 +69,7 @@ class ShortageDenials:
         own_name, servers = self._context.name, self._context.state.servers
         return (
             bool(self._grants.queue(seats.feature).waiters)
+            or bool(self._grants.queue(seats.feature).placeholders)
             or any(each.need and name != own_name for name, each in seats.pending.items())
             or any(
                 seats.feature in each.waiting for name, each in servers.items() if name != own_name
