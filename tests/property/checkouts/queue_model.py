@@ -87,6 +87,26 @@ class Model:
             for users, most in self.rules.limits(request.user)
         )
 
+    def awaited_limit(self, request: Request):
+        """The limit whose room is set aside for a request: the smallest one that it exceeds."""
+        limits = self.rules.limits(request.user)
+        if not self.can_ever_fit(request) or any(request.count > most for _, most in limits):
+            return None
+        short = [(users, most) for users, most in limits if self.used(users) + request.count > most]
+        return min(short, key=lambda limit: limit[1], default=None)
+
+    def is_behind_at_limit(self, request: Request) -> bool:
+        """Whether the room in one of its limits is set aside for an earlier, larger request."""
+        if self.rules.overtakes and request.count == 1:
+            return False
+        queue = self.queue()
+        return any(
+            self.awaited_limit(earlier) in self.rules.limits(request.user)
+            for earlier in queue[: queue.index(request)]
+            if earlier.user != self.rules.closed_to
+            and (earlier.user == request.user or not self.has_own_seats(request))
+        )
+
     def reserved(self) -> tuple[str, int]:
         return self.rules.reserved if self.rules.reserved and not self.rules.lends else ("", 0)
 
@@ -109,7 +129,7 @@ class Model:
         if request.user == self.rules.closed_to:
             return {"hours"}
         is_kept = self.room(request) < request.count <= self.licensed - self.used()
-        found = {"limit"} if self.is_limited(request) else set()
+        found = {"limit"} if self.is_limited(request) or self.is_behind_at_limit(request) else set()
         if is_kept or not self.can_ever_fit(request):
             found.add("reservation")
         is_behind = self.queue()[0] is not request
@@ -153,7 +173,11 @@ class Model:
                 continue
             if self._reuse(request):
                 return request
-            if request in passed_over or self.is_limited(request):
+            if (
+                request in passed_over
+                or self.is_limited(request)
+                or self.is_behind_at_limit(request)
+            ):
                 continue
             has_own = self.has_own_seats(request) and request.user not in holding_up
             may_pass = has_own or (self.rules.overtakes and request.count == 1)
@@ -169,7 +193,8 @@ class Model:
         """The requests that a limit blocks, if all before them that it has room for are granted."""
         fitting, found = [], []
         for request in self.queue():
-            (found if self.is_limited(request, fitting) else fitting).append(request)
+            is_blocked = self.is_limited(request, fitting) or self.is_behind_at_limit(request)
+            (found if is_blocked else fitting).append(request)
         return found
 
     def outcomes(self, were_limited: list[Request]):
