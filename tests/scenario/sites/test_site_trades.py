@@ -128,3 +128,11 @@ async def test_a_site_at_its_cap_collects_units_that_one_proof_can_cover(floor):
     async with site_with(codes, floor=floor, cap=2) as (company, lyon):
         nonce = f"4.1.{company.parent.key.public.fingerprint}"
         await company.hold(lyon, feature="flow", nonce=nonce)
+
+
+async def test_a_site_does_not_exchange_the_renewed_seat_of_a_running_edition():
+    async with site_with(editions(), floor=3) as (company, lyon):
+        await company.hold(lyon, **PRO)
+        await license(company, *editions(offline="60d"))
+        await company.hold(company.parent, 2, wait=5.0, **PRO)
+        assert (await ask(company.parent, wait=5.0, **PRO)).code == "no_seats"

@@ -184,11 +184,12 @@ class ClassMix:
             by_terms[each.terms] += count
             by_place[count_too_old_versions(versions, each.code.version or "")] += count
         bound = sum(sum(classes.values()) for classes in signed.values())
+        kept = self._count_kept_for_holders()
+        # Terms without seats must stay listed, or their edition would count as no longer sold.
+        covering = {terms: max(count, kept[terms]) for terms, count in by_terms.items()}
         found = [
             sum(max(0, held.get(terms, 0) - count) for terms, count in by_terms.items()),
-            count_excess_seats(
-                by_terms | self._count_kept_for_holders(), held, self.state.editions
-            ),
+            count_excess_seats(covering, held, self.state.editions),
             quotas.proofs.get(name, 0) - bound if self.feature.classes else 0,
             count_uncovered_proofs(quotas, name, signed),
         ]
