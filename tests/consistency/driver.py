@@ -287,7 +287,7 @@ class Driver:
             (seats,) = grant.seats
             is_explained = seats.until >= self.hour + hours or response.shortened
             require(is_explained, "shortened without a reason", grant)
-            if seats.proof:
+            if seats.proof and not request.client.site:  # A site's tickets prove nothing.
                 verify_each_day(request, response, seats.proof.signer)
         return grant
 

@@ -53,7 +53,7 @@ MUTANTS = [
     Mutant(
         "an extension ignores today's license",
         {(hold_periods._Holding, "find_shortage"): judge_only_later_days},
-        first_seed=4,
+        first_seed=400_335,
         killed_by="renewed despite",
     ),
 ]
@@ -66,5 +66,5 @@ def play(seed):
 @pytest.mark.mutant
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
 def test_a_pool_that_breaks_a_promise_is_caught(mutant):
-    seeds = {mutant.first_seed, *range(FIRST_BUSY_SEED, FIRST_BUSY_SEED + 300)}
+    seeds = {mutant.first_seed, *range(FIRST_BUSY_SEED, FIRST_BUSY_SEED + 400)}
     assert_killed_by_a_seed(mutant, play, sorted(seeds))
