@@ -459,8 +459,15 @@ def _check_edition(state, request, route, seats):
 
 
 def check_end(state, holding, hours, old_end=-inf):
+    end = holding.until_hour
+    earliest, latest = _find_end_range(state, holding, hours, old_end)
+    require(end <= max(latest, old_end), "lasts too long", f"{holding} until {end}, not {latest}")
+    require(end >= earliest, "ends too early", f"{holding} at {end}, not {earliest}")
+
+
+def _find_end_range(state, holding, hours, old_end=-inf):
     """An offline seat lasts as long as requested, but only while it fits each day's license."""
-    end, claim = holding.until_hour, holding.claim
+    claim = holding.claim
     latest = earliest = state.hour + hours
     if site := state.find_site(holding.site):
         latest = min(latest, state.hour + site.lease_hours)
@@ -487,8 +494,7 @@ def check_end(state, holding, hours, old_end=-inf):
                 then = replace(then, named_users=users).swap(holding, unproved)
                 if midnight >= old_end and is_blocked(admission.check_standing(then, unproved)):
                     latest = min(latest, midnight)
-    require(end <= max(latest, old_end), "lasts too long", f"{holding} until {end}, not {latest}")
-    require(end >= min(earliest, latest), "ends too early", f"{holding} at {end}, not {earliest}")
+    return min(earliest, latest), latest
 
 
 def _is_renewed_throughout(state, holding, hours):
@@ -521,6 +527,11 @@ def accept_renewal(state, renewal, response, is_granted):
         ]
         for holding in holdings:
             excuses += admission.check_lease_time(state, holding.claim, renewal.hours)
+            if holding.claim.proof:  # A new ticket must not prove less time than the old one.
+                end, _ = _find_end_range(state, holding, holding.until_hour - state.hour)
+                excuses += obstacle_if(
+                    "license", holding.claim.feature, possible=end < holding.until_hour
+                )
         require(excuses or not holdings, "renewal denied for no reason", response)
         return state
     require(holdings, "renewed after its end", response)
