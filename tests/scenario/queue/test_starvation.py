@@ -130,7 +130,9 @@ async def test_seats_of_an_edition_are_collected_for_the_first_request(servers, 
         held = await users.hold(PRO, later)
         ann = await users.wait_for("ann", count=2, **first)
         # With a reservation, a later request may get a basic seat as the last unreserved one.
-        assert await users.count_overtakes(ann, held, settle_s=0.0) <= (1 if rule else 0)
+        assert await users.count_overtakes(ann, held, settle_s=0.0) <= (
+            1 if rule and not later else 0
+        )
 
 
 async def test_later_requests_get_the_seats_that_a_waiting_one_cannot_use():

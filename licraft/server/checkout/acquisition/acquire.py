@@ -297,12 +297,12 @@ class SeatAcquirer:
 
     async def _run_pass_with_rollback(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Try once to acquire a request's seats, and release what it obtained if it fails."""
-        result: Granted | Denied | Retry | None = None
         try:
             result = await self._run_pass(attempt)
-        finally:
-            rolled_back = attempt.held.release(result)
-        if rolled_back:
+        except BaseException:
+            attempt.held.release(None)
+            raise
+        if rolled_back := attempt.held.release(result):
             await self._wait_for_release(rolled_back)
         return result
 
