@@ -159,6 +159,7 @@ def _check_queue(state, request, route):
             competes = not (causes & NOT_COMPETING or _must_overtake(state, claim))
             competes &= not ("terms" in causes and _leaves_enough(state, request, claim, its.claim))
         competes |= "cap" in causes and its.claim.feature == claim.feature
+        competes |= "site_cap" in causes and other.client.site == claim.client.site
         shares_limit = any(rule.matches(other.client) for rule in limits)
         yield from obstacle_if("queue", claim.feature, possible=competes or shares_limit)
         yield from obstacle_if("limit", claim.feature, possible=shares_limit)
