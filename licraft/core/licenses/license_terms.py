@@ -251,6 +251,8 @@ class TermsDemand:
     """The fingerprint of the vendor key whose codes will prove the seats, if that is certain."""
     foreign: SeatsByTerms = ()
     """The seats that other keys have sold in addition, by `signed_terms_key`."""
+    at_most: SeatsByTerms = ()
+    """How many of some terms' free seats it may take, if earlier requests wait for the rest."""
 
     def limits(
         self, held: Mapping[str, int], proved: Mapping[str, int], editions: Editions
@@ -260,6 +262,8 @@ class TermsDemand:
         `held` and `proved` give the seats in use under each terms, in total and with a proof.
         """
         free = count_free_seats(self.licensed, held, editions)
+        for key, seats in self.at_most:
+            free[key] = min(free.get(key, 0), seats)
         free_proved = count_free_seats(self.provable, proved, editions)
         found = (
             (key, held.get(key, 0) + free.get(key, 0), proved.get(key, 0) + free_proved.get(key, 0))

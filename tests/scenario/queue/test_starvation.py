@@ -135,6 +135,17 @@ async def test_seats_of_an_edition_are_collected_for_the_first_request(servers, 
         )
 
 
+async def test_a_later_request_combines_editions_to_leave_a_seat_for_an_earlier_one():
+    async with open_pool() as users:
+        await users.install_editions(basic=1)
+        held = await users.take("bob", count=2, at="beta", **PRO)
+        first = await users.wait_for("ann", at="gamma", **PRO)
+        later = await users.wait_for("cy", count=2, at="beta")
+        await users.check_in(held, 1.5)
+        assert first.result()
+        assert later.result()
+
+
 async def test_later_requests_get_the_seats_that_a_waiting_one_cannot_use():
     async with open_pool() as users:
         await users.install(

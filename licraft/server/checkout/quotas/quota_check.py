@@ -179,7 +179,7 @@ class QuotaChecker:
     def avoid_awaited_codes(
         self, request: SeatRequest, plan: GrantPlan, order: QueueOrder, *, overtakes: bool
     ) -> QuotaDemand | None:
-        """Return a request's demand without the codes that earlier requests are counting on.
+        """Return a request's demand without the seats that earlier requests are counting on.
 
         Even a request that may pass them takes other seats if it can. Return None if the demand
         stays as it is.
@@ -190,14 +190,11 @@ class QuotaChecker:
         if not self._code_waiters.has_waiter_ahead(request.feature, Precedence(order)):
             return None
         part = self._build_part(request, plan, demand, overtakes=overtakes)
-        free = dict(self._code_waiters.list_free(request, demand, part.old_ids))
         for lane in (part.passing_lane,) if part.is_step else ("", part.passing_lane):
             precedence = Precedence(order, lane)
             left = self._code_waiters.list_remaining(request, demand, part.old_ids, precedence)
-            if chosen := dict(choose_terms(left, request.count, proved=demand.proofs is not None)):
-                whole = [key for key, seats in left if seats == free[key]]
-                keys = [*chosen, *whole] if len(chosen) == 1 else [*whole, *chosen]
-                return replace(demand, terms=replace(terms, eligible=tuple(dict.fromkeys(keys))))
+            if choose_terms(left, request.count, proved=demand.proofs is not None):
+                return replace(demand, terms=replace(terms, at_most=tuple(left)))
         return None
 
     def _build_part(
