@@ -12,6 +12,7 @@ compare the same quotas, so they cannot disagree with it.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from enum import IntEnum, auto
@@ -20,6 +21,7 @@ from typing import NamedTuple
 
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.leveling import MAX_GROUP_MEMBERS, seats_left_in_table
+from licraft.core.licenses import editions
 from licraft.core.licenses.license_terms import (
     SeatsByTerms,
     count_choosable_seats,
@@ -166,14 +168,21 @@ def list_free_terms(
         unused = count_free_seats(claim.sold, held, state.editions)
     else:
         claim = replace(claim, newer=(), newer_positions=())
-    found, taken = [], 0
-    for key, count in free:
-        shown = replace(claim, version=parse_terms(key).version)
+    found = []
+    taken = Counter[int]()  # By the position of their version.
+    for key, usable in free:
+        count = usable
+        version = parse_terms(key).version
+        shown = replace(claim, version=version)
         quotas = _iter_version_quotas(other_claims, seats, shown, state.version, unused)
-        headroom = min((each.headroom for each in quotas if each.limit), default=claim.count)
-        usable = count if headroom >= claim.count else max(0, min(count, headroom - taken))
-        taken += usable if headroom < claim.count else 0
-        found.append((key, usable))
+        limiting = [each for each in quotas if each.limit]
+        if any(each.is_short for each in limiting):
+            for quota in limiting:
+                oldest = int(quota.key or 0) if state.version >= editions.SINCE else 0
+                room = quota.headroom - sum(n for place, n in taken.items() if place >= oldest)
+                count = max(0, min(count, room))
+            taken[count_too_old_versions(seats.versions, version)] += count
+        found.append((key, count))
     return found
 
 

@@ -167,10 +167,10 @@ def move_to_sold_classes(
 def has_complete_counters(state: PoolState, feature: str) -> bool:
     """Return whether all servers and all sites have reported the classes of their seats."""
     seats = state.table.features.get(feature)
-    return seats is not None and not (is_recounting(seats) or seats.withheld)
+    return seats is not None and not (awaits_license_recount(seats) or seats.withheld)
 
 
-def is_recounting(seats: FeatureSeats) -> bool:
+def awaits_license_recount(seats: FeatureSeats) -> bool:
     """Return whether checkouts from before a license change may be missing from the counters."""
     return seats.recounts_terms or seats.recount_version is not None
 

@@ -16,7 +16,7 @@ from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.log.claim_commands import RekeyClaim, RenameClaim
 from licraft.core.log.events import Event, GroupChanged, QuotasChanged
 from licraft.core.pool.state import PoolState
-from licraft.core.rules.quota import is_recounting
+from licraft.core.rules.quota import awaits_policy_recount
 from licraft.core.rules.registry import rule_for
 from licraft.core.seats.quota import QuotaClaim
 
@@ -47,7 +47,7 @@ def rekey_claim(state: PoolState, command: RekeyClaim, events: list[Event]) -> C
     is_valid = claim.count > 0 and claim.feature in state.table.features
     if not (is_own and is_valid and quotas.policy and quotas.policy == command.policy):
         return NO_EFFECT
-    if command.limits and is_recounting(state):
+    if command.limits and awaits_policy_recount(state):
         return NO_EFFECT
     if (full := find_full_limit(state, command)) is not None:
         return refused_outcome(DenialCode.LIMIT_REACHED, full.used)

@@ -125,11 +125,11 @@ def find_unknown_quota(state: PoolState, claim: ProposedClaim) -> QuotaKind | No
     if demand is not None and (
         is_outdated
         or (demand.cap is not None and seats.recounts_terms)
-        or (demand.claim.keys and is_recounting(state))
+        or (demand.claim.keys and awaits_policy_recount(state))
     ):
         return QuotaKind.PRODUCT_LIMIT
     adds_keys = claim.keys and not (existing and existing.keys)
-    if claim.policy != state.quotas.policy or (adds_keys and is_recounting(state)):
+    if claim.policy != state.quotas.policy or (adds_keys and awaits_policy_recount(state)):
         return QuotaKind.LIMIT
     if claim.version is not None and seats.recount_version is not None:
         return QuotaKind.VERSION
@@ -151,7 +151,7 @@ def _drop_counted_parts(claim: ProposedClaim, existing: QuotaClaim | None) -> Pr
     return replace(claim, version=version, proofs=proofs, terms=None)
 
 
-def is_recounting(state: PoolState) -> bool:
+def awaits_policy_recount(state: PoolState) -> bool:
     """Return whether a working server has yet to report its checkouts for the counters."""
     silent = state.servers.keys() - state.quotas.recounted_servers
     return bool(silent) and any(state.servers[name].is_active for name in silent)

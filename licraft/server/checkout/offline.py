@@ -32,7 +32,7 @@ from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import EndKept, EndRights, ExtendKept, KeepSeats
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
-from licraft.core.rules.quota import is_recounting
+from licraft.core.rules.quota import awaits_policy_recount
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
 from licraft.licensing.codes import vendor_of
@@ -465,10 +465,10 @@ class OfflineCheckoutHandler:
         """Return False while the counters that judge an extension of `id` are being rebuilt."""
         state = self._state
         holding = state.pool_held.get(id)
-        if holding is None or not is_recounting(state):
+        if holding is None or not awaits_policy_recount(state):
             return True
         seats = state.table.features.get(holding.feature)
-        if seats is not None and lease_admission.is_recounting(seats):
+        if seats is not None and lease_admission.awaits_license_recount(seats):
             return False
         return not self._find_policy_limits(holding, describe_holder(holding), None).policy
 

@@ -11,8 +11,8 @@ import msgspec
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting import admission
 from licraft.core.counting.lease_admission import (
+    awaits_license_recount,
     has_complete_counters,
-    is_recounting,
     list_held_seats,
 )
 from licraft.core.counting.site_write_offs import is_report_believed
@@ -144,7 +144,9 @@ class SiteLeasing:
 
         def is_counted() -> bool:
             features = self._context.state.table.features
-            return not any(is_recounting(features[f]) for f in request.features if f in features)
+            return not any(
+                awaits_license_recount(features[f]) for f in request.features if f in features
+            )
 
         if request.catalog != (await self._catalogs.get()).digest_for(site):
             await self._context.wait_until(is_counted, _RECOUNT_S)

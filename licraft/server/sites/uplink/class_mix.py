@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from licraft.core.counting.lease_admission import is_recounting
+from licraft.core.counting.lease_admission import awaits_license_recount
 from licraft.core.counting.leased_license import count_uncovered_proofs
 from licraft.core.licenses.license_terms import count_excess_seats
 from licraft.core.pool.state import PoolState
@@ -130,7 +130,7 @@ class ClassMix:
     ) -> dict[str, int]:
         """Return the lease with up to `count` fewer spare seats. The `preferred` ones go last."""
         lower = dict(self.leased)
-        if self.is_mixed and is_recounting(self.seats):
+        if self.is_mixed and awaits_license_recount(self.seats):
             return lower
         # After a license change, some holders may have no seats of their kind to begin with.
         before = self.list_shortfalls(lower) if self.is_mixed else []

@@ -15,7 +15,7 @@ from itertools import islice
 
 from msgspec import structs
 
-from licraft.core.counting.lease_admission import is_recounting
+from licraft.core.counting.lease_admission import awaits_license_recount
 from licraft.core.counting.leased_license import count_claimed_seats
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import MAX_SEATS
@@ -492,7 +492,7 @@ class LeasePlanner:
 def _count_held_seats(class_mix: ClassMix, retained: Mapping[str, int]) -> Counter[str]:
     """Return the leased seats, and those of the others in `retained` that holders may be using."""
     seats, holds = class_mix.seats, Counter(class_mix.leased)
-    if not (seats.excess_seats or is_recounting(seats) or class_mix.count_uncovered()):
+    if not (seats.excess_seats or awaits_license_recount(seats) or class_mix.count_uncovered()):
         return holds
     holds |= Counter({id: min(count, seats.deployed) for id, count in retained.items()})
     # A code that was removed for a while may still have holders here.
