@@ -25,6 +25,7 @@ GATE_SEEDS = (
     *range(100_000, 100_008),
     *(45394, 45420, 45757, 45863, 45955, 47171, 47847, 79728),
     *(151_073, 152_306, 154_091),
+    *(79929, 400_020, 400_094),
 )
 
 
@@ -37,9 +38,6 @@ def test_a_parent_and_its_sites_agree_with_the_model(seed):
 
 
 KNOWN_FAULTS = {
-    "a site keeps an idle seat after a renewal of server options": 400_020,
-    "a site keeps an idle seat after a renewal of editions": 400_094,
-    "a running seat at a site's cap does not make way for a proof": 79929,
     "booked seats do not change their edition if all other seats are reserved": 46376,
 }
 

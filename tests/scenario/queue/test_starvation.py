@@ -168,6 +168,7 @@ async def test_later_requests_get_the_seats_that_a_waiting_one_cannot_use():
         ({"version": "2026"}, {"version": "2026"}),
         ({"version": "2026"}, {"version": "2025"}),
         ({"version": "2026"}, PROOF),
+        (PROOF, {"version": "2026"}),
         ({"version": "2026"} | PROOF, {"version": "2026"}),
     ],
 )
@@ -177,8 +178,9 @@ async def test_seats_of_a_version_are_collected_for_the_first_request(first, lat
         old = await users.take("cy", version="2024", **PROOF)
         held = await users.hold({"version": "2026"}, later)
         ann = await users.wait_for("ann", count=2, **first)
-        await users.check_in(old)
-        await users.take("cy", version="2024", **PROOF)
+        if "version" in first:
+            await users.check_in(old)
+            await users.take("cy", version="2024", **PROOF)
         assert await users.count_overtakes(ann, held) == 0
 
 

@@ -128,19 +128,19 @@ class CodeWaiters:
         names += (name for name, _ in self._iter_version_rooms(feature, QuotaDemand()))
         return any(self._quota_waiters.seats_ahead(name, precedence.order) for name in names)
 
-    def name_short_version(self, request: SeatRequest, demand: QuotaDemand) -> tuple[str, ...]:
-        """Return the version quota, if any, in which requests without terms must leave room.
+    def name_short_versions(self, request: SeatRequest, demand: QuotaDemand) -> tuple[str, ...]:
+        """Return the version quotas in which requests without terms must leave room.
 
         If all codes have the same options, only the seats with a proof are counted per code.
         """
         terms = demand.terms
         if terms is None or len({parse_terms(key).options for key, _ in terms.licensed}) > 1:
             return ()
-        rooms = (
-            list(self._iter_version_rooms(request.feature, demand, key)) for key in terms.eligible
-        )
-        oldest = min(rooms, key=len, default=[])
-        return tuple(name for name, room in oldest if room < request.count)[:1]
+        names: list[str] = []
+        for key in _list_usable_terms(terms, request.count):
+            rooms = self._iter_version_rooms(request.feature, demand, key)
+            names += [name for name, room in rooms if room < request.count][:1]
+        return tuple(names)
 
     def _iter_code_sets(
         self, feature: str, rival: QuotaDemand, precedence: Precedence

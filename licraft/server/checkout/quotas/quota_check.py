@@ -265,7 +265,7 @@ class QuotaChecker:
         names = (*own, *others)
         version = None
         if quota.kind is QuotaKind.TERMS:
-            names += self._code_waiters.name_short_version(part.request, part.demand)
+            names += self._code_waiters.name_short_versions(part.request, part.demand)
             version = part.demand.version
         names = add_lanes(list(dict.fromkeys(names)), part.lanes)
         can_fit = self._can_ever_fit(part, quota)

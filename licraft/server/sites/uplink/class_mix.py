@@ -14,6 +14,7 @@ from licraft.core.pool.state import PoolState
 from licraft.core.product_version import count_too_old_versions, version_coverage_sort_key
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
+from licraft.core.site_records.sites import make_class_id
 from licraft.server.license.leased_seats import LeasableFeature, LeasedClass
 from licraft.server.sites.messages import Wish
 
@@ -155,23 +156,45 @@ class ClassMix:
         """Return the seats in use whose version, options or proof the leased seats do not have."""
         return max(self.list_shortfalls(self.leased))
 
+    def covers_holders(self, leased: Mapping[str, int]) -> bool:
+        """Return whether `leased` has each holder's edition, version and proof, under any code."""
+        _own_terms, *others = self._list_shortfalls(leased, Counter())
+        return not any(others)
+
     def _count_kept_for_holders(self) -> Counter[str]:
         """Return the held seats, by terms, of classes that the parent keeps more of than it offers.
 
-        The parent already counts those holders, so they need no other seats of their edition.
+        The parent already counts those holders, so they need no other seats of their edition. If
+        the lease covers all holders, however, the site returns the kept seats instead.
         """
         name = self.seats.feature
         lease = self.state.uplink.leases.get(name) if self.state.uplink else None
         kept = Counter[str]()
-        if lease is None or lease.kept == lease.seats:
+        if lease is None or lease.kept == lease.seats or self.covers_holders(lease.seats):
             return kept
         for each in self.feature.classes:
             if lease.kept.get(each.id, 0) > lease.seats.get(each.id, 0):
                 kept[each.terms] += lease.kept[each.id]
         return kept & Counter(self.state.quotas.terms.get(name, {}))
 
+    def _count_excess_proofs(self, bound: Mapping[str, Mapping[str, int]]) -> int:
+        """Count each signer's proofs beyond all its `bound` seats, even those of past codes."""
+        name = self.seats.feature
+        proofs = Counter[str]()
+        for key, count in self.state.quotas.signed_terms.get(name, {}).items():
+            proofs[key.partition(" ")[0]] += count
+        excess = 0
+        for signer, count in proofs.items():
+            ids = ((terms, make_class_id(name, signer, terms)) for terms in bound)
+            if own := [bound[terms][id] for terms, id in ids if id in bound[terms]]:
+                excess += max(0, count - sum(own))
+        return excess
+
     def list_shortfalls(self, leased: Mapping[str, int]) -> list[int]:
         """Return how many seats the holders need beyond `leased`, in each way of counting them."""
+        return self._list_shortfalls(leased, self._count_kept_for_holders())
+
+    def _list_shortfalls(self, leased: Mapping[str, int], kept: Counter[str]) -> list[int]:
         quotas, name, versions = self.state.quotas, self.seats.feature, self.seats.versions
         held = quotas.terms.get(name, {})
         by_terms = Counter[str]()
@@ -184,7 +207,6 @@ class ClassMix:
             by_terms[each.terms] += count
             by_place[count_too_old_versions(versions, each.code.version or "")] += count
         bound = sum(sum(classes.values()) for classes in signed.values())
-        kept = self._count_kept_for_holders()
         # Terms without seats must stay listed, or their edition would count as no longer sold.
         covering = {terms: max(count, kept[terms]) for terms, count in by_terms.items()}
         found = [
@@ -192,6 +214,7 @@ class ClassMix:
             count_excess_seats(covering, held, self.state.editions),
             quotas.proofs.get(name, 0) - bound if self.feature.classes else 0,
             count_uncovered_proofs(quotas, name, signed),
+            self._count_excess_proofs(signed),
         ]
         for place in range(1, len(versions)):
             newer = sum(count for its, count in by_place.items() if its >= place)

@@ -38,7 +38,12 @@ from licraft.server.sites.messages import (
 )
 from licraft.server.sites.uplink.class_mix import ClassMix
 from licraft.server.sites.uplink.stalled_requests import StallDetector, trim_stalled
-from licraft.server.sites.uplink.trades import plan_reverse_trade, plan_trades, request_trades
+from licraft.server.sites.uplink.trades import (
+    plan_reverse_trade,
+    plan_trades,
+    plan_vacating_trade,
+    request_trades,
+)
 from licraft.server.sites.uplink.turns import list_unserved_requests
 
 SPARE_FOR_S = 60.0
@@ -412,6 +417,10 @@ class LeasePlanner:
         report.more = _wish_for_seats(
             class_mix, spread, ids, min(missing, feature.max_seats - leased)
         )
+        is_full = busy == leased == feature.limits.cap
+        if is_full and not served and (trade := plan_vacating_trade(class_mix, wanted, others)):
+            report.trades = [trade]
+            report.more = [trade.wish]
         _shrink_to(plan, class_mix, retained, [id for id in order if id not in needed], spread)
 
     def _list_requests(self, demand: Mapping[str, list[SeatDemand]]) -> list[QueuedRequest]:
@@ -492,7 +501,8 @@ class LeasePlanner:
 def _count_held_seats(class_mix: ClassMix, retained: Mapping[str, int]) -> Counter[str]:
     """Return the leased seats, and those of the others in `retained` that holders may be using."""
     seats, holds = class_mix.seats, Counter(class_mix.leased)
-    if not (seats.excess_seats or awaits_license_recount(seats) or class_mix.count_uncovered()):
+    is_settled = not (seats.excess_seats or awaits_license_recount(seats))
+    if is_settled and class_mix.covers_holders(holds):
         return holds
     holds |= Counter({id: min(count, seats.deployed) for id, count in retained.items()})
     # A code that was removed for a while may still have holders here.

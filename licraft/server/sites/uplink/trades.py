@@ -68,6 +68,14 @@ def plan_reverse_trade(class_mix: ClassMix, kept: Mapping[str, int]) -> Trade | 
     return None
 
 
+def plan_vacating_trade(
+    class_mix: ClassMix, wanted: Sequence[str], others: Sequence[str]
+) -> Trade | None:
+    """Give up the seats that other pools have `wanted`, if `others` would do for their holders."""
+    given = _choose_spare(class_mix, class_mix.count_unleased(others), wanted)
+    return Trade(dict(given), Wish(tuple(others), given.total())) if given else None
+
+
 def request_trades(
     report: FeatureReport, trades: Mapping[QueuedRequest, Trade], *, takes_turns: bool
 ) -> None:
