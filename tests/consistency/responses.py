@@ -268,13 +268,15 @@ def _find_bound(state, waiter, wanted, taken):
     rules = [rule for rule, _ in admission.list_reservations(state, wanted.counted)]
     is_mixed = len({code.terms for code in codes}) > 1
     needs_edition = is_mixed and not wanted.price and bool(waiter.edition)
+    # Seats from an earlier license can fill the total while the edition has room.
+    may_lack_total = any(each.is_outdated for each in state.holdings_of(wanted.counted))
     needs = (
         len(_list_all_routes(state, waiter))
         + (is_mixed and bool(waiter.proof))
         + (is_mixed and bool(state.count_places(wanted.counted)))
         + any(code.version < waiter.version for code in codes)
         + any(rule.version or needs_edition or rule.matches(waiter.client) for rule in rules)
-        + (needs_edition and taken.edition != waiter.edition)
+        + (needs_edition and (taken.edition != waiter.edition or may_lack_total))
     )
     return 0 if needs == 1 else TURNS_PER_NEED * (needs + needs_edition) * wanted.units
 
@@ -483,7 +485,7 @@ def _find_end_range(state, holding, hours, old_end=-inf):
             latest = min(latest, state.hour + rule.time_s // 3600)
         if claim.proof:
             latest = min(latest, state.hour + claim.proof.offline_hours)
-        if claim.proof and not holding.request.accepts_renewals:
+        if claim.proof and not (holding.request.accepts_renewals or site):
             latest = min(latest, (claim.proof.expires + 1) * 24 + OLD_CLIENT_TOLERANCE_HOURS)
         for midnight in range((state.hour // 24 + 1) * 24, latest, 24):
             lasting = [h for h in state.holdings if midnight < h.until_hour < inf or h is holding]
