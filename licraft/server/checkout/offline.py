@@ -24,7 +24,7 @@ from licraft.core.counting.hold_periods import (
     judge_period,
     short_signature,
 )
-from licraft.core.licenses.editions import OFFLINE
+from licraft.core.licenses.editions import OFFLINE, edition_of
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_expiry import MAX_SCHEDULE_DATES, future_change_dates
 from licraft.core.licenses.license_terms import parse_terms
@@ -398,8 +398,13 @@ class OfflineCheckoutHandler:
             self._code_selector.select(holding.feature, code_filter).provable is None
             and holding.vendor
         ):
-            # The new ticket replaces the old options.
-            return structs.replace(code_filter, succeeds="")
+            # The new ticket replaces the old options, so prefer the codes that include them.
+            code_filter = structs.replace(code_filter, succeeds="")
+            groups = self._code_selector.select(holding.feature, code_filter).groups
+            sold = (group.terms.options for group in groups)
+            closest = self._state.editions.list_closest(parse_terms(key).options, sold)
+            keys = (group.key for group in groups if group.terms.options in closest)
+            return structs.replace(code_filter, terms="\n".join(keys))
         return code_filter
 
     def _respond_to_retry(
@@ -493,9 +498,33 @@ class OfflineCheckoutHandler:
         verdict = judge_period(self._state, id, holding, holding.until_s, limits)
         if isinstance(verdict, Quota):
             return explain_refused_period(name, verdict)
+        if self._would_lose_options(id, holding):
+            summary = (
+                "the seats keep their current end, and cannot be extended: their options are no "
+                "longer licensed; to get the new ones, return the seats and take them again"
+            )
+            return build_feature_denial(403, DenialCode.NOT_LICENSED, name, summary)
         await self._move_to_current_code(id, holding)
         code_filter = self._filter_for_ticket(id, holding)
         return self.plan_ticket(id, holding, request, code_filter, rule, limits)
+
+    def _would_lose_options(self, id: str, holding: PoolHeldSeats) -> bool:
+        """Return whether a new ticket could be missing an option that the application requires."""
+        terms = self._license_manager.terms
+        known = self._state.editions.known
+        if (product := holding.product) is not None:
+            given = edition_of(terms.options_of(holding.feature, "", product))
+            return not set(known.get(product.terms, ())).issubset(given)
+        key = self._code_selector.terms_of(id)
+        selection = self._code_selector.select(
+            holding.feature, self._filter_for_ticket(id, holding)
+        )
+        options = [group.code.program_options for group in selection.groups if selection.provable]
+        held = set(known.get(parse_terms(key).options, ()))
+        return not all(
+            held.issubset(edition_of(each))
+            for each in options or [terms.options_under(holding.feature, key)]
+        )
 
     async def _move_to_current_code(self, id: str, holding: PoolHeldSeats) -> None:
         """Count offline seats under a code that can prove them today, if one has room."""

@@ -6,11 +6,12 @@ from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
-from support.virtual.proved_seats import Site
+from support.virtual.proved_seats import DAY_S, Site
 
 from licraft.core.log.commands import RestorePool
 from licraft.core.pool.backup import extract_backup
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.offline import OfflineRenewal
 from licraft.testing import InProcessPool
 
 PRO = ["edition=pro"]
@@ -101,3 +102,22 @@ async def test_a_restored_pool_knows_the_edition_of_an_offline_seat():
         await site.pool.server(site.pool.leader).proposer.submit(RestorePool(saved))
         await site.install(*sell(site, {"offline": "60d"}))
         assert len(await site.start_all(options=PRO)) == 1
+
+
+@pytest.mark.parametrize(
+    ("options", "is_extended"),
+    [({"edition": "trial"}, False), ({"edition": "pro", "support": "2027"}, True)],
+    ids=str,
+)
+async def test_an_extension_takes_no_option_from_an_offline_seat(options, is_extended):
+    async with open_site() as site:
+        basic, pro = sell(site, {})
+        await site.install(basic, pro)
+        ticket, _ = await site.take_offline(5, options=PRO)
+        await site.install(basic, site.code(3, options=options))
+        renewal = OfflineRenewal(ticket.key, ticket.machine, seconds=20 * DAY_S)
+        response = await site.pool.server(site.pool.leader).renew_offline(ticket.id, renewal)
+        if is_extended:
+            assert site.read_ticket(response)[1].program_options == options
+        else:
+            assert "their options are no longer licensed" in response.detail
