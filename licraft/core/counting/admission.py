@@ -176,6 +176,8 @@ def list_free_terms(
         shown = replace(claim, version=version)
         quotas = _iter_version_quotas(other_claims, seats, shown, state.version, unused)
         limiting = [each for each in quotas if each.limit]
+        if proved is None:  # Without a proof, the seats do not count at their code's version.
+            limiting = [q for q in limiting if q.kind is QuotaKind.RESERVED_VERSION and q.used]
         if any(each.is_short for each in limiting):
             for quota in limiting:
                 oldest = int(quota.key or 0) if state.version >= editions.SINCE else 0

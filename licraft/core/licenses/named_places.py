@@ -130,7 +130,7 @@ def redistribute_places(names: NamedUserList) -> None:
         for name, user in current.items():
             if not (user.used or is_full()):
                 placed[name] = ()
-            for place in user.used:
+            for place in _list_used(names, user):
                 before = placed.get(name, ())
                 may_add = len(before) < maximum and not is_full()
                 if may_add and (after := _reenter(names, before, place, must_fit=True)):
@@ -140,10 +140,15 @@ def redistribute_places(names: NamedUserList) -> None:
             placed.setdefault(name, ())
     for name, user in names.users.items():
         classes, is_suspended = placed.get(name, ()), name in current and name not in placed
-        for place in user.used if user.is_removed else ():
+        for place in _list_used(names, user) if user.is_removed else ():
             classes = _reenter(names, classes, place, must_fit=False)
         if (user.classes, user.is_suspended) != (classes, is_suspended):
             names.users[name] = replace(user, classes=classes, is_suspended=is_suspended)
+
+
+def _list_used(names: NamedUserList, user: NamedUser) -> list[Place]:
+    """Put the places whose codes are gone last, because one of the others may stand in for them."""
+    return sorted(user.used, key=lambda place: place.options in names.successors)
 
 
 def _reenter(

@@ -15,7 +15,6 @@ from licraft.core.licenses.license_terms import (
     TermsDemand,
     count_choosable_seats,
     parse_terms,
-    terms_of_code,
 )
 from licraft.core.licenses.named_users import (
     NamedUserList,
@@ -31,7 +30,6 @@ from licraft.core.product_version import version_coverage_sort_key
 from licraft.schema.problems import NAMED_USERS, Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.license.code_selection import CodeSelection
-from licraft.server.license.terms import CodeGroup
 
 
 def find_place(
@@ -80,25 +78,13 @@ def restrict_terms(
     if demand is None or names is None or len(names.classes) < 2:
         return demand
     usable = tuple(_list_usable_terms(state, feature, user, selection))
-    sold = [(key, _count_sold_seats(state, feature, selection.by_key[key])) for key in usable]
+    sold = [(key, selection.by_key[key].seats) for key in usable]
     if count > count_choosable_seats(sold, proved=selection.provable is not None):
         usable = tuple(_list_usable_terms(state, feature, user, selection, any_edition=True))
     if usable == demand.eligible:
         return demand
     positions = ",".join(map(str, sorted(map(demand.eligible.index, usable))))
     return replace(demand, eligible=usable, name=f"{demand.name}:{positions}")
-
-
-def _count_sold_seats(state: PoolState, feature: str, group: CodeGroup) -> int:
-    """Return the seats that were sold with a group's terms, even if a site has leased fewer."""
-    if state.uplink is None:
-        return group.seats
-    pairs = zip(state.uplink.catalog.entries, state.license.codes, strict=False)
-    return sum(
-        entry.seats
-        for entry, code in pairs
-        if code.feature == feature and not code.price and terms_of_code(code) == group.terms
-    )
 
 
 def may_share_seat(

@@ -84,9 +84,11 @@ def request_trades(
     if takes_turns:
         queue = {(each.ticket, each.classes): each for each in report.queue}
         for request, trade in trades.items():
-            queue[request.ticket, request.classes] = structs.replace(
-                request, count=trade.wish.count
-            )
+            queued = structs.replace(request, count=trade.wish.count)
+            if trade.wish.count <= sum(trade.gives.values()):
+                # It returns what it takes, and earlier requests may be waiting for its job to end.
+                queued = structs.replace(queued, priority=1, overtakes=True)
+            queue[request.ticket, request.classes] = queued
         report.queue = list(queue.values())[:MAX_QUEUED]
         return
     request, trade = next(iter(trades.items()))
