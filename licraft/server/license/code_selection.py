@@ -20,7 +20,7 @@ from msgspec import Struct, UnsetType, structs
 from licraft.core.counting import admission
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import derive_terms_demand, limit_to_terms
-from licraft.core.licenses.editions import edition_of
+from licraft.core.licenses.editions import SERVER_OPTIONS, edition_of
 from licraft.core.licenses.license import add_code_seats
 from licraft.core.licenses.license_terms import (
     SeatsByTerms,
@@ -381,7 +381,14 @@ class CodeSelector:
         if feature not in terms.different_options:
             return None
         # The earlier code had no options, or the seats were granted before the pool's upgrade.
-        likely = min(terms.groups(feature).values(), key=lambda g: bool(g.code.program_options))
+        likely = min(
+            terms.groups(feature).values(),
+            key=lambda group: (
+                not SERVER_OPTIONS.issuperset(group.code.program_options),
+                not covers_version(group.code.version, claim.version or None),
+                bool(group.code.program_options),
+            ),
+        )
         return key or seats.plain_terms or likely.key, is_proved
 
 

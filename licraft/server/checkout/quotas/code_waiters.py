@@ -217,7 +217,8 @@ def _build_rival_demand(demand: QuotaDemand, precedence: Precedence) -> QuotaDem
 
 def name_code_set(feature: str, terms: TermsDemand, count: int) -> str:
     """Return the name under which a request for `count` seats waits for its codes."""
-    digests = sorted(map(_digest, _list_usable_terms(terms, count)[:_MAX_NAMED_CODES]))
+    usable = _list_usable_terms(terms, count) or terms.eligible  # A site can lease more of them.
+    digests = sorted(map(_digest, usable[:_MAX_NAMED_CODES]))
     return f"{feature}{CODE_SET_INFIX}{_name_signer(terms)} {','.join(digests)}"
 
 

@@ -59,6 +59,8 @@ from licraft.server.seats.quota_waiters import (
 )
 from licraft.server.seats.waiters import QueueOrder
 
+_LEASED = (QuotaKind.VERSION, QuotaKind.PROOFS, QuotaKind.TERMS)
+"""The kinds of quotas that grow with a site's lease."""
 _RESERVED = "reserved"
 _CAPS = (QuotaKind.CAP, QuotaKind.MEMBERS, QuotaKind.TABLE)
 _VERSIONS = (QuotaKind.VERSION, QuotaKind.RESERVED_VERSION)
@@ -279,6 +281,9 @@ class QuotaChecker:
         """Return False if a request for several seats would not even fit into an empty pool."""
         if quota.needed <= 1:
             return True  # It holds up nothing, because it moves on once the quota has any room.
+        if self._quota_claimer.could_lease_enough(part.request, part.demand):
+            fixed = (each for each in part.quotas.values() if each.kind not in _LEASED)
+            return all(each.needed <= each.limit for each in fixed)
         state = self._replicated.state
         claim = self._quota_claimer.build_claim(part.request, part.demand)
         if part.demand.terms is not None:
@@ -316,7 +321,9 @@ class QuotaChecker:
         if _wait_reason(quota) is WaitReason.BOOKING:
             largest = quota.headroom if part.overtakes else quota.limit
             return self._seats_ahead(name, precedence.order, largest)
-        return self._quota_waiters.count_owed(name, precedence, quota.headroom, quota.limit)
+        may_grow = quota.kind in _LEASED and self._replicated.state.uplink is not None
+        limit = None if may_grow else quota.limit
+        return self._quota_waiters.count_owed(name, precedence, quota.headroom, limit)
 
     def _count_owed_terms(self, part: _Part, name: str, precedence: Precedence) -> int:
         request = part.request

@@ -36,12 +36,13 @@ from licraft.core.counting.admission import (
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import limit_to_terms
 from licraft.core.licenses import editions
+from licraft.core.licenses.license_terms import count_choosable_seats
 from licraft.core.log.claim_commands import RenameClaim
 from licraft.core.log.commands import Command, EndRights, TakeRight
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState, ServerStatus
 from licraft.core.prices import ProductDemand
-from licraft.core.product_version import count_too_old_versions
+from licraft.core.product_version import count_too_old_versions, covers_version
 from licraft.core.rules.quota import find_unknown_quota
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import (
@@ -216,6 +217,22 @@ class QuotaClaimer:
         if demand.terms is None:
             return claim
         return limit_to_terms(state, claim, demand.terms, count_others(state, claim))
+
+    def could_lease_enough(self, request: SeatRequest, demand: QuotaDemand) -> bool:
+        """Return whether this pool is a connected site whose lease could grow to fit a request."""
+        site = self._responses.site
+        feature = site.features().get(request.feature) if site and not site.uplink.error else None
+        if feature is None or request.count > feature.max_seats:
+            return False
+        is_proved = demand.proofs is not None
+        fitting = [
+            (each.terms, each.licensed)
+            for each in feature.classes
+            if covers_version(each.code.version, demand.version or None)
+            and (demand.terms is None or each.terms in demand.terms.eligible)
+            and (each.code.pool_key or not is_proved)
+        ]
+        return request.count <= count_choosable_seats(fitting, proved=is_proved)
 
     def must_await_recount(self, request: SeatRequest, demand: QuotaDemand) -> bool:
         """Return whether the counters that would decide a claim are still incomplete."""
