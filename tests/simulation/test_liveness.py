@@ -31,6 +31,7 @@ def limp(seed, fault):
 
 @pytest.mark.mutant
 @pytest.mark.parametrize("fault", BY_FAULT)
+@pytest.mark.soak
 def test_a_missing_rule_costs_a_seat(fault):
     assert_killed_by_a_seed(BY_FAULT[fault], lambda seed: limp(seed, fault), range(1, 41))
 

@@ -13,10 +13,7 @@ from simulation.run import plan, run_plan
 pytestmark = pytest.mark.mutant
 
 FIRST = 7
-# The gate kills each mutant once, by its scenario if it has one.
-BY_SEEDS = [
-    pytest.param(m, marks=[pytest.mark.soak] if m.scenario else []) for m in MUTATIONS if m.seeds
-]
+BY_SEEDS = [m for m in MUTATIONS if m.seeds]
 BY_SCENARIO = [m for m in MUTATIONS if m.scenario]
 PASSED = []
 """The seeds and plans that the product has passed. Many mutants are killed by the same one."""
@@ -29,6 +26,7 @@ def test_a_mutant_is_killed_by_its_scenario(mutant):
 
 
 @pytest.mark.parametrize("mutant", BY_SEEDS, ids=str)
+@pytest.mark.soak
 def test_a_mutant_is_killed_by_a_seed(mutant):
     """If this gets slow, set the mutant's `first_seed` to the seed that `pytest -rP` shows."""
     seeds = range(FIRST, FIRST + mutant.seeds)

@@ -195,5 +195,6 @@ TestLeveling.settings = examples(1, steps=60)
 
 @pytest.mark.mutant
 @pytest.mark.parametrize("mutant", STATE_MUTANTS, ids=str)
+@pytest.mark.soak
 def test_a_mutant_is_killed(mutant):
     assert_killed_by_machine(mutant, LevelingMachine)

@@ -134,5 +134,6 @@ MUTANTS = [
 
 @pytest.mark.mutant
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+@pytest.mark.soak
 def test_a_mutant_is_killed(mutant):
     assert_killed_by_a_seed(mutant, play, range(30))

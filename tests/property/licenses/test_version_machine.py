@@ -490,5 +490,6 @@ def test_the_product_passes_each_scenario(mutant):
 
 @pytest.mark.mutant
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+@pytest.mark.soak
 def test_a_mutant_is_killed(mutant):
     assert_killed(mutant, mutant.scenario)

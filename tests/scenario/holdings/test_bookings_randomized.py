@@ -168,5 +168,6 @@ MUTANTS = [
 
 @pytest.mark.mutant
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+@pytest.mark.soak
 def test_a_mutant_is_killed(mutant):
     assert_killed_by_a_seed(mutant, lambda seed: run_virtual(run_history(seed)), range(20))

@@ -113,6 +113,7 @@ def test_a_seed_begins_with_its_configuration_in_the_consistency_test():
 
 @pytest.mark.mutant
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+@pytest.mark.soak
 def test_a_mutant_is_killed(mutant):
     """If this gets slow, set the mutant's first seed to the one that `pytest -rP` shows."""
     assert_killed_by_a_seed(mutant, run, dict.fromkeys((*SEEDS, *range(1, 41))), run_product)
