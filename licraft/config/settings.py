@@ -1,7 +1,7 @@
 """The pydantic model of a license server's configuration file, with all defaults.
 
-To add a key, add a field here and an example to `config/node.yaml`. The field's docstring appears
-in the manual. A validator's ValueError text is shown after the word "expected" in the error
+To add a key, add a field here and an example to `config/all-settings.yaml`. The field's docstring
+appears in the manual. A validator's ValueError text is shown after the word "expected" in the error
 message. All other messages come from the `validation` module.
 """
 

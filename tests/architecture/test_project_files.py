@@ -20,7 +20,7 @@ CONFIGS = sorted((ROOT / "config").rglob("*.yaml"))
 def test_the_examples_are_there():
     names = {str(path.relative_to(ROOT / "config")) for path in CONFIGS}
     three = {f"pool-of-three/{name}.yaml" for name in ("alpha", "beta", "gamma")}
-    assert {"node.yaml", "single-server.yaml", *three} <= names
+    assert {"all-settings.yaml", "node.yaml", "single-server.yaml", *three} <= names
 
 
 @pytest.mark.parametrize("path", CONFIGS, ids=lambda path: path.name)

@@ -61,7 +61,7 @@ def test_defaults_are_shown_as_they_are_written() -> None:
 
 def test_the_annotated_configuration_has_every_key() -> None:
     """A secret is either in the file or in a file of its own, so the example has only one."""
-    example = yaml.safe_load((REFERENCE.parents[1] / "config/node.yaml").read_text("utf-8"))
+    example = yaml.safe_load((REFERENCE.parents[1] / "config/all-settings.yaml").read_text("utf-8"))
     missing = []
     for key in load_generator().list_config_keys():
         *path, last = key.name.split(".")

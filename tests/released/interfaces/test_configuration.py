@@ -14,7 +14,7 @@ from licraft.errors import PoolUnavailable
 from released import configuration, text
 
 RELEASED: configuration.Manifest = text.read("configuration")
-ANNOTATED = Path(__file__).parents[3] / "config/node.yaml"
+ANNOTATED = Path(__file__).parents[3] / "config/all-settings.yaml"
 
 
 def test_configurations_and_variables_mean_what_they_did() -> None:
