@@ -9581,7 +9581,9 @@ static int read_servers(struct client *client, const char *text, licraft_error *
 
 static int read_token(struct client *client, const char *token, licraft_error *error) {
     struct text header = {0};
-    size_t length = strlen(token += strspn(token, " \t\r\n"));
+    token += strspn(token, " \t\r\n");
+    /* During a rotation, a token file has two lines, and the newer token comes first. */
+    size_t length = strcspn(token, "\n");
     while (length && strchr(" \t\r\n", token[length - 1])) length--;
     for (size_t i = 0; i < length; i++)
         if (token[i] <= ' ' || token[i] > '~')

@@ -19,6 +19,7 @@ from licraft.cli.common.terminal.next_steps import (
     steps_to_start_servers,
 )
 from licraft.cli.common.terminal.output import print_message
+from licraft.config.addresses import is_loopback
 from licraft.config.settings import MAX_SERVERS, validate_public_url
 from licraft.provisioning.pool_files import (
     PEER_PORT_OFFSET,
@@ -156,6 +157,11 @@ def init(
         click.echo(f"The load balancer needs {directory / 'ca.crt'} to verify the servers.")
     elif https:
         click.echo(f"All clients also need {directory / 'ca.crt'}: set LICRAFT_CA to its path.")
+    if not public_url and all(is_loopback(server.host) for server in servers):
+        click.echo(
+            "Only this machine can reach the pool. To serve other machines, create it with "
+            "--server NAME=HOST:7700:7800."
+        )
     for advice in advise_on_pool_size([server.witness for server in servers]):
         print_message(advice.text)
 

@@ -135,7 +135,8 @@ class Transport:
         }
         if not isinstance(token, (str, type(None))):
             raise InvalidRequest(f"token: expected text, found {type(token).__name__}")
-        if token := (token or "").strip():
+        # During a rotation, a token file has two lines, and the newer token comes first.
+        if token := (token or "").strip().partition("\n")[0].rstrip():
             if not (token.isascii() and token.isprintable()) or " " in token:
                 raise InvalidRequest("token: only visible ASCII characters are allowed")
             self._headers["authorization"] = f"Bearer {token}"

@@ -437,7 +437,7 @@ def test_documented_example_builds_and_runs(make_pool, commands, tmp_path):
     (tmp_path / "pool/vendor.pub").write_text(public_text(pool.vendor.public))
     block = re.search(r"compile and run::\n\n((?:   .*\n)+)", page)
     assert block is not None
-    where = f"export LICRAFT_SERVERS={pool.urls[name]} LICRAFT_TOKEN={pool.client}"
+    where = f"export LICRAFT_SERVERS={pool.urls[name]} LICRAFT_TOKEN='{pool.client}\nolder-token'"
     run = ["sh", "-ec", re.sub("export .*", where, block[1])]
     done = subprocess.run(run, cwd=tmp_path, **CAPTURE_TEXT)
     assert (done.stdout, done.stderr) == ("walls\nroof\ndoor\n", "")

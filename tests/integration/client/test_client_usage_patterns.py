@@ -31,7 +31,7 @@ from licraft.testing import FakeClient
 
 def test_servers_and_token_come_from_the_environment(pool, monkeypatch):
     monkeypatch.setenv("LICRAFT_SERVERS", ",".join(pool.urls))
-    monkeypatch.setenv("LICRAFT_TOKEN", "from-the-site\n")
+    monkeypatch.setenv("LICRAFT_TOKEN", "from-the-site\r\nthe-older-token\n")
     with Client() as client, client.checkout("cad") as seat:
         assert seat.valid
     heads = [body["_head"].lower() for server in pool.members for _, body in server.requests]

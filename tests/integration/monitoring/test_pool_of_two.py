@@ -29,6 +29,13 @@ def test_init_recommends_a_third_server(tmp_path, options, remedy):
     assert remedy in result.stderr
 
 
+@pytest.mark.parametrize("option", ["--servers=1", "--server=alpha=192.0.2.1:7700:7800"])
+def test_init_says_if_other_machines_cannot_reach_the_pool(tmp_path, option):
+    result = CliRunner().invoke(cli, ["init", str(tmp_path / "pool"), option])
+    assert result.exit_code == 0
+    assert ("Only this machine can reach" in result.stdout) == (option == "--servers=1")
+
+
 @pytest.mark.gate
 def test_only_adding_the_second_server_prints_the_advice(make_pool):
     pool = make_pool(servers=1)

@@ -242,7 +242,7 @@ async def test_the_system_probes_connections_that_are_silent(client):
     await client.close()
 
 
-@pytest.mark.parametrize("token", ["a b", "a\nb", "\u00e4"])
+@pytest.mark.parametrize("token", ["a b", "a\rb", "\u00e4"])
 def test_a_token_that_would_break_the_header_is_refused(token):
     with pytest.raises(InvalidRequest) as refused:
         Transport(token, None, 1.0, lambda: 0.0)
