@@ -61,7 +61,7 @@ class Editions:
         return reference == other or self.of(reference) == self.of(other)
 
     def can_succeed(self, new: _Terms, old: _Terms) -> bool:
-        """Return whether an application that started under `old` can go on under `new`."""
+        """Return whether an application that started under `old` can continue under `new`."""
         return self.are_same(new.options, old.options) and reach(new.version) >= reach(old.version)
 
     def list_closest(self, old: str, sold: Iterable[str]) -> list[str]:

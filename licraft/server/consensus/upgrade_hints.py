@@ -1,4 +1,4 @@
-"""Tells administrators which servers keep the pool at an older state version, and what to do."""
+"""Explains which servers keep the pool at an older state version, and what to do."""
 
 from __future__ import annotations
 

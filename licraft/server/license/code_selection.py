@@ -243,7 +243,7 @@ class CodeSelector:
             return tuple(sorted(successors, key=lambda group: group.terms.options != old.options))
         is_expired = old.expires < self._replicated.state.pool_day.isoformat()
         if code_filter.vendors is not None and not is_expired:
-            return ()  # The client could go on under its old code while counted under another.
+            return ()  # The client could keep its old code while counted under another.
         closest = editions.list_closest(old.options, (group.terms.options for group in fitting))
         return tuple(group for group in fitting if group.terms.options in closest) or fitting
 

@@ -114,7 +114,7 @@ class FeatureReport(Struct, omit_defaults=True):
     If the lease `may_have_ended`, a parent that has since been lost may have freed these seats.
 
     A contested feature has a `queue` instead of `first`. No holder needs the terms of the `spare`
-    seats, so the parent takes those back first. The seats that `trades` wish for are also in `more`
+    seats, so the parent takes those back first. The seats that `trades` request are also in `more`
     or `queue`.
     """
 

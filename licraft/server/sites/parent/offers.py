@@ -124,7 +124,7 @@ def upgrade_traded_seats(
 ) -> Offer:
     """Serve the trades that got no free seats, by moving their own seats to another class.
 
-    The site may miss the answer and go on using the old class, so the new one must be able to
+    The site may miss the answer and keep using the old class, so the new one must be able to
     succeed it. `unreserved` has the room that reservations leave in some sets of classes.
     """
     sold = list_sold_seats(offered_classes)
