@@ -306,7 +306,8 @@ def test_a_license_file_is_compared_before_it_is_installed(open_ui, pool):
     expect(page.get_by_text("are installed again")).to_be_visible()
     assert pool.get("beta", "/v1/license")["codes"] == before["codes"]
     foreign = make_code(pool.vendor, feature="cad", count=7, pool="other")
-    page.get_by_role("button", name="Install license").click()
+    # An alert about the removed feature may still offer a button of the same name.
+    page.locator("button.end", has_text="Install license").click()
     page.get_by_label("Paste a license file").fill(
         f"sequence: {2**41}\ncodes:\n- code: {foreign}\n"
     )
@@ -329,7 +330,7 @@ def test_axe_finds_no_serious_violation(open_ui, options, click):
     page = open_ui("#/feature/cad", at="beta", **options)
     expect(page.get_by_role("region", name="Holders of cad")).to_be_visible()
     if click:
-        page.get_by_role("button", name=click, exact=True).click()
+        page.get_by_role("button", name=click, exact=True).last.click()
     assert accessibility_problems(page) == []
 
 
