@@ -252,6 +252,8 @@ def _note_new_codes(before, state):
             )
             version = max(holding.assumed_version, was if now < was else 0)
             new = replace(holding, holders=holders, is_outdated=True, assumed_version=version)
+            if holding.codes & set(before.codes) - set(state.codes):
+                new = replace(new, neighbors=frozenset(before.seat_codes(holding.claim.counted)))
             state = state.swap(holding, new)
     for user in state.named_users:
         if user.feature in changed:

@@ -62,6 +62,8 @@ class Holding(Terse):
     lingers: bool = False
     is_outdated: bool = False
     """Whether the feature's valid codes have changed since the grant."""
+    neighbors: frozenset[Code] = frozenset()
+    """The codes that were valid before one of its own ended."""
     assumed_version: float = 0
     """The version that it counts against since a code for an older one was added (licenses.rst)."""
     may_have_moved: bool = False

@@ -135,6 +135,7 @@ def check_options(state, after, route):
     """No seat with an application option is granted while as many are held as the codes sell.
 
     This holds whichever codes the seats were granted under, and whatever else has changed since.
+    But a code that the vendor left alone keeps its seats when another one is renewed.
     """
     claim = route.claim
     held = state.holdings_of(claim.counted)
@@ -163,11 +164,28 @@ def _count_with_option(state, counted, name, given):
     possible = []
     for each in state.holdings_of(counted):
         values = {getattr(code, name) for code in each.codes}
-        if values == {given} and not (each.is_booking or each.claim.price):
+        is_renewed = any(_is_option_renewed(state, each, old, name) for old in each.codes)
+        if values == {given} and not (each.is_booking or each.claim.price or is_renewed):
             sure.append(each.claim)
         if given in values or each.is_booking or each.claim.price:
             possible.append(each.claim)
     return sold.charge(sure), sold.charge(possible + sites.list_lease_claims(state, counted))
+
+
+def _is_option_renewed(state, holding, old, name):
+    """Return whether a new code has changed only this option of `old`, and no other has grown."""
+    codes = state.seat_codes(holding.claim.counted)
+    if not holding.neighbors or any(c.options == old.options for c in codes):
+        return False
+
+    def count(among, code):
+        return sum(each.count for each in among if each.options == code.options)
+
+    new = [code for code in codes if count(codes, code) > count(holding.neighbors, code)]
+    (other,) = set(APPLICATION_OPTIONS) - {name}
+    return all(getattr(code, name) != getattr(old, name) for code in new) and any(
+        getattr(code, other) == getattr(old, other) != "" for code in new
+    )
 
 
 def claims_on_codes(state, new):

@@ -165,7 +165,7 @@ def list_free_terms(
     unused = None
     if claim.sold:
         held = other_claims.terms.get(claim.feature, {})
-        unused = count_free_seats(claim.sold, held, state.editions)
+        unused = count_free_seats(claim.feature, claim.sold, held, state.editions)
     else:
         claim = replace(claim, newer=(), newer_positions=())
     found = []

@@ -7,8 +7,9 @@ claims that they must fit beside.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from math import inf
 
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses import editions
@@ -51,7 +52,7 @@ def limit_to_terms(
     proved = other_claims.count_proved_terms(claim.feature, demand.foreign)
     return replace(
         claim,
-        terms=demand.limits(held, proved, state.editions),
+        terms=demand.limits(claim.feature, held, proved, state.editions),
         signer=demand.signer,
         foreign=demand.foreign,
         sold=demand.licensed if claim.newer and state.version >= editions.SINCE else (),
@@ -70,12 +71,40 @@ def derive_product_demand(
     if price.price.cap is not None and state.version >= editions.SINCE:
         sold = [price.key, *others]
         paid_with = {each.price.paid_with for each in (price, *prices)}
-        for units, keys in state.quotas.list_held_prices(claim.feature).items():
+        for units, held in state.quotas.list_held_prices(claim.feature).items():
             if units not in paid_with:
                 former_units.append(units)
-            for key in sorted(keys.difference(sold)):
-                if price.key not in (state.editions.list_closest(key, sold) or sold):
-                    others.append(key)
+            heirs = {
+                key: state.editions.list_closest(key, sold) or sold
+                for key in sorted(held.keys() - sold)
+            }
+            caps = {each.key: each.price.cap for each in prices if each.price.paid_with == units}
+            heirs |= _find_renewed_prices(state, claim.feature, heirs, held, caps)
+            others += [key for key, its in heirs.items() if price.key not in its]
     return ProductDemand(
         claim, cap=price.price.cap, other_terms=tuple(others), former_units=tuple(former_units)
     )
+
+
+def _find_renewed_prices(
+    state: PoolState,
+    product: str,
+    heirs: Mapping[str, list[str]],
+    held: Mapping[str, int],
+    caps: Mapping[str, int | None],
+) -> dict[str, list[str]]:
+    """Narrow the possible `heirs` of old prices to their renewals, if those have room for them.
+
+    The choice of a renewal does not depend on usage, so concurrent claims agree on it.
+    """
+    renewals = {}
+    charged = Counter(held)
+    for old, its in heirs.items():
+        alike = [key for key in its if key in caps]
+        renewals[old] = state.editions.history.list_renewed_prices(product, old, alike)
+        charged.update(dict.fromkeys(renewals[old], held[old]))
+    return {
+        old: its
+        for old, its in renewals.items()
+        if any(charged[key] <= (caps[key] or inf) for key in its)
+    }

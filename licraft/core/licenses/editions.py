@@ -13,12 +13,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from licraft.core.licenses.offer_history import MAX_PAST, Offer, OfferHistory
 from licraft.core.product_version import version_coverage_sort_key as reach
 
 SINCE = 6
 """The first state version that remembers editions."""
-MAX_PAST = 20_000
-"""How many references from earlier licenses are remembered. The oldest are forgotten first."""
 
 SHARE = "share"
 SHARE_LIMIT = "share_limit"
@@ -51,6 +50,7 @@ class Editions:
 
     known: dict[str, Edition] = field(default_factory=dict)
     """By `SeatTerms.options` or `LicensedPrice.key`, the most recently licensed last."""
+    history: OfferHistory = field(default_factory=OfferHistory)
 
     def of(self, reference: str) -> Edition:
         """Return the edition behind a reference."""
@@ -78,10 +78,10 @@ class Editions:
         closest = [each for each, count in shared.items() if count == most]
         return closest if len(closest) < len(shared) else []
 
-    def with_current(self, current: Mapping[str, Edition]) -> Editions:
-        """Return a copy that also has the editions of the installed license."""
+    def with_current(self, current: Mapping[str, Edition], offers: Mapping[str, Offer]) -> Editions:
+        """Return a copy that also has the editions and valid offers of the installed license."""
         past = [each for each in self.known.items() if each[0] not in current]
-        return Editions({**dict(past[-MAX_PAST:]), **current})
+        return Editions({**dict(past[-MAX_PAST:]), **current}, self.history.with_current(offers))
 
     def select(self, references: Iterable[str]) -> Editions:
         """Return a copy with only these references."""

@@ -88,13 +88,13 @@ def parse_terms(key: str) -> SeatTerms:
 
 
 def count_free_seats(
-    licensed: SeatsByTerms, held: Mapping[str, int], editions: Editions
+    feature: str, licensed: SeatsByTerms, held: Mapping[str, int], editions: Editions
 ) -> dict[str, int]:
     """Return how many seats are free under each of the `licensed` terms.
 
     Seats that are `held` beyond the licensed number, or under terms that are no longer licensed,
     are charged to other terms of the same edition: first to those that cover their version. If
-    their edition has no room, they still count toward each of its options.
+    their edition has no room, they still count toward each option that was not renewed.
     """
     sold = dict(licensed)
     free = {key: max(0, seats - held.get(key, 0)) for key, seats in licensed}
@@ -111,12 +111,14 @@ def count_free_seats(
         covering.sort(key=lambda key: parse_terms(key).options != terms.options)
         unplaced += _charge_seats(free, (*covering, *reversed(alike)), count)
     if unplaced:
-        for keys, room in _list_option_rooms(sold, held, editions):
+        for keys, room in _list_option_rooms(feature, sold, held, editions):
             _charge_seats(free, keys, max(0, sum(free[key] for key in keys) - room))
     return free
 
 
-def count_excess_seats(sold: Mapping[str, int], held: Mapping[str, int], editions: Editions) -> int:
+def count_excess_seats(
+    feature: str, sold: Mapping[str, int], held: Mapping[str, int], editions: Editions
+) -> int:
     """Return by how many seats the `held` ones exceed the editions or an option that are `sold`."""
     left = Counter[Edition]()
     for key, count in sold.items():
@@ -124,7 +126,9 @@ def count_excess_seats(sold: Mapping[str, int], held: Mapping[str, int], edition
     for key, count in held.items():
         if (edition := editions.of(parse_terms(key).options)) in left:
             left[edition] -= count
-    return max([(-left).total(), *(-room for _, room in _list_option_rooms(sold, held, editions))])
+    return max(
+        [(-left).total(), *(-room for _, room in _list_option_rooms(feature, sold, held, editions))]
+    )
 
 
 def _charge_seats(free: dict[str, int], keys: Sequence[str], count: int) -> int:
@@ -137,7 +141,7 @@ def _charge_seats(free: dict[str, int], keys: Sequence[str], count: int) -> int:
 
 
 def _list_option_rooms(
-    sold: Mapping[str, int], held: Mapping[str, int], editions: Editions
+    feature: str, sold: Mapping[str, int], held: Mapping[str, int], editions: Editions
 ) -> list[tuple[list[str], int]]:
     """Return the terms that have each application option, and its seats that are not held.
 
@@ -149,10 +153,36 @@ def _list_option_rooms(
         for option in editions.of(parse_terms(key).options):
             keys.setdefault(option, []).append(key)
             room[option] += count
+    unused = {key: max(0, count - held.get(key, 0)) for key, count in sold.items()}
     for key, count in held.items():
-        room.subtract(dict.fromkeys(editions.of(parse_terms(key).options), count))
+        old = parse_terms(key).options
+        room.subtract(dict.fromkeys(editions.of(old), count))
+        changed, renewals = _find_renewal(feature, old, keys, editions)
+        room.update(dict.fromkeys(changed, count - _charge_seats(unused, renewals, count)))
     found = [(its, room[option]) for option, its in keys.items() if len(its) < len(sold)]
     return sorted(found, key=lambda each: len(each[0]))
+
+
+def _find_renewal(
+    feature: str, old: str, selling: Mapping[str, list[str]], editions: Editions
+) -> tuple[list[str], list[str]]:
+    """Return the options of `old` that a renewal has changed, and the terms of that renewal.
+
+    `selling` lists the terms that have each option. An option has changed if only codes that were
+    sold beside `old` still have it, while a new code has another of its options, which they lack.
+    Those codes then keep their seats for their own users.
+    """
+    sellers = {option: selling.get(option, []) for option in editions.of(old)}
+    new = {
+        key
+        for keys in sellers.values()
+        for key in keys
+        if not editions.history.was_sold_beside(feature, old, parse_terms(key).options)
+    }
+    changed = [option for option, keys in sellers.items() if new.isdisjoint(keys)]
+    untouched = {key for option in changed for key in sellers[option]}
+    renewals = [key for keys in sellers.values() if untouched.isdisjoint(keys) for key in keys]
+    return changed, [key for key in renewals if key in new] if untouched else []
 
 
 def choose_terms(free: Sequence[tuple[str, int]], count: int, *, proved: bool) -> SeatsByTerms:
@@ -255,16 +285,16 @@ class TermsDemand:
     """How many of some terms' free seats it may take, if earlier requests wait for the rest."""
 
     def limits(
-        self, held: Mapping[str, int], proved: Mapping[str, int], editions: Editions
+        self, feature: str, held: Mapping[str, int], proved: Mapping[str, int], editions: Editions
     ) -> TermsLimits:
         """Return the eligible terms that have a free seat, and the limits of their counters.
 
         `held` and `proved` give the seats in use under each terms, in total and with a proof.
         """
-        free = count_free_seats(self.licensed, held, editions)
+        free = count_free_seats(feature, self.licensed, held, editions)
         for key, seats in self.at_most:
             free[key] = min(free.get(key, 0), seats)
-        free_proved = count_free_seats(self.provable, proved, editions)
+        free_proved = count_free_seats(feature, self.provable, proved, editions)
         found = (
             (key, held.get(key, 0) + free.get(key, 0), proved.get(key, 0) + free_proved.get(key, 0))
             for key in self.eligible

@@ -8,7 +8,7 @@ places. One who has not used a class yet has a single place, of whichever class 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import replace
 
 from licraft.core.licenses.editions import Editions
@@ -106,11 +106,27 @@ def take_places(names: NamedUserList, request: PlaceRequest) -> None:
 def set_classes(names: NamedUserList, classes: tuple[PlaceClass, ...], editions: Editions) -> None:
     """Give a list the classes of a license. Users keep their editions as far as it allows."""
     sold = dict.fromkeys(each.options for each in classes)
+    _remember_moves(names, sold, editions)
     used = {place.options for user in names.users.values() for place in user.used}
     closest = {old: editions.list_closest(old, sold) for old in sorted(used.difference(sold))}
     names.classes = classes
     names.successors = {old: tuple(new) for old, new in closest.items() if new}
     redistribute_places(names)
+
+
+def _remember_moves(names: NamedUserList, sold: Container[str], editions: Editions) -> None:
+    """Keep users in the class that has succeeded their own, if their old options are sold again."""
+    revived = {old for old in names.successors if old in sold}
+    for name, user in names.users.items() if revived else ():
+        held = [names.classes[each].options for each in user.classes]
+        moves = {
+            old: new
+            for old in revived
+            for new in held
+            if new in sold and editions.are_same(old, new)
+        }
+        used = (replace(each, options=moves.get(each.options, each.options)) for each in user.used)
+        names.users[name] = replace(user, used=tuple(dict.fromkeys(used)))
 
 
 def redistribute_places(names: NamedUserList) -> None:

@@ -40,6 +40,7 @@ from licraft.core.licenses.license import (
 )
 from licraft.core.licenses.license_terms import terms_of_code
 from licraft.core.licenses.licensed_prices import merge_price_codes
+from licraft.core.licenses.offer_history import Offer, offer_key
 from licraft.core.log.commands import InstallLicense, LicenseConflict
 from licraft.core.log.events import AllocationsChanged, Event, LicenseChanged
 from licraft.core.pool.state import PoolState
@@ -168,7 +169,29 @@ def _record_editions(state: PoolState) -> None:
         edition = editions.edition_of(code.program_options)
         current[terms_of_code(code).options] = edition
         current |= {price.key: edition for price in merge_price_codes([code])}
-    state.editions = state.editions.with_current(current)
+    state.editions = state.editions.with_current(current, _list_offers(state))
+
+
+def _list_offers(state: PoolState) -> dict[str, Offer]:
+    """Return today's prices, and today's seats with application options."""
+    statuses = license_code_statuses(
+        state.license, state.pool, state.pool_day, state.pool_key, state.version
+    )
+    seats = Counter[str]()
+    prices: dict[str, list[LicenseCode]] = {}
+    for code, status in zip(state.license.codes, statuses, strict=True):
+        if status is not CodeStatus.VALID:
+            continue
+        if code.price is not None:
+            prices.setdefault(code.feature, []).append(code)
+        elif editions.edition_of(code.program_options):
+            seats[offer_key(code.feature, terms_of_code(code).options)] += code.count
+    offers = {key: Offer(count) for key, count in seats.items()}
+    for product, codes in prices.items():
+        for each in merge_price_codes(codes):
+            version = each.code.version or ""
+            offers[offer_key(product, each.key)] = Offer(each.price.cap, version, each.price.order)
+    return offers
 
 
 def _distribute_changed_seats(

@@ -387,11 +387,11 @@ class QuotaState:
             if terms not in demand.other_terms
         )
 
-    def list_held_prices(self, product: str) -> dict[str, set[str]]:
-        """Return the keys of the prices at which a product is claimed, by the paying feature."""
+    def list_held_prices(self, product: str) -> dict[str, dict[str, int]]:
+        """Return a product's claimed seats, by the paying feature and the key of the price."""
         prefix = f"{product} "
         return {
-            name.removeprefix(prefix): set(held)
+            name.removeprefix(prefix): held
             for name, held in self.products.items()
             if name.startswith(prefix)
         }

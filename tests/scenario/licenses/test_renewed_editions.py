@@ -92,6 +92,53 @@ async def test_seats_at_an_old_price_count_against_the_cap_of_their_own_edition(
         assert await is_granted(site, "bob", PRO, count=3)
 
 
+@pytest.mark.parametrize("proof", [0, 3])
+@pytest.mark.parametrize("seed", range(3))
+async def test_renewing_one_edition_leaves_the_seats_of_the_other_alone(seed, proof):
+    choose = random.Random(seed).choice
+    async with open_site() as site:
+        basic, pro = sell(site, {"support": "2026"})
+        await site.install(basic, pro)
+        running = await site.start_all(proof=proof, options=PRO)
+        for _ in range(4):
+            await site.install(basic, sell(site, {"support": choose(["2027", "2028"])})[1])
+            await running.pop(choose(range(3))).stop()
+            await site.pool.advance(1.0)
+            running += await site.start_all(proof=proof, options=PRO)
+            others = await site.start_all(proof=proof, options=BASIC)
+            assert (len(running), len(others)) == (3, 4)
+            for each in others:
+                await each.stop()
+
+
+@pytest.mark.parametrize("sold_before", [{"seats": 1}, {"seats": 3, "feature": "sim"}], ids=str)
+async def test_a_new_edition_with_the_old_option_is_not_mistaken_for_the_renewal(sold_before):
+    async with open_site() as site:
+        basic, pro = sell(site, {"support": "2026"})
+        options = {"edition": "pro", "support": "2027"}
+        await site.install(pro, site.code(**sold_before, options=options))
+        assert await is_granted(site, "ann", ["support=2026"], count=3)
+        await site.install(basic, site.code(3, options=options))
+        assert not await is_granted(site, "bob", PRO)
+
+
+@pytest.mark.parametrize(
+    ("first_cap", "second_price", "most"), [(3, "5", 2), (3, "6", 2), (1, "5", 0)]
+)
+async def test_seats_at_an_old_price_count_only_against_its_renewal(first_cap, second_price, most):
+    async with open_site() as site:
+        units = site.code(100, feature="units")
+
+        def price(cap, text, order):
+            return site.code(cap, paid_with="units", price=text, order=order)
+
+        await site.install(units, price(3, "1", 1), price(2, "5", 2))
+        assert await is_granted(site, "ann", [], count=3)
+        await site.install(units, price(first_cap, "2", 1), price(2, second_price, 2))
+        rush = await asyncio.gather(*(is_granted(site, f"u{n}", []) for n in range(6)))
+        assert sum(rush) == most
+
+
 async def test_a_restored_pool_knows_the_edition_of_an_offline_seat():
     async with open_site() as site:
         await site.install(*sell(site, {"offline": "30d"}))

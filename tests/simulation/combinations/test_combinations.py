@@ -44,7 +44,11 @@ MUTANTS = [
     ),
     Mutant(
         "ignores-the-seats-of-each-code",
-        {(license_terms, "count_free_seats"): lambda licensed, held, editions: dict(licensed)},
+        {
+            (license_terms, "count_free_seats"): lambda feature, licensed, held, editions: dict(
+                licensed
+            )
+        },
         first_seed=26,
         killed_by="no code has room",
     ),

@@ -190,7 +190,7 @@ class QuotaDenials:
         """Return the unused seats that are not free, because held seats have their options."""
         state = self._context.state
         held = state.quotas.terms.get(feature, {})
-        free = count_free_seats(terms.licensed, held, state.editions)
+        free = count_free_seats(feature, terms.licensed, held, state.editions)
         unused = sum(seats for _, seats in terms.licensed) - sum(held.values())
         return max(0, unused - sum(free.values()))
 

@@ -211,7 +211,7 @@ class ClassMix:
         covering = {terms: max(count, kept[terms]) for terms, count in by_terms.items()}
         found = [
             sum(max(0, held.get(terms, 0) - count) for terms, count in by_terms.items()),
-            count_excess_seats(covering, held, self.state.editions),
+            count_excess_seats(name, covering, held, self.state.editions),
             quotas.proofs.get(name, 0) - bound if self.feature.classes else 0,
             count_uncovered_proofs(quotas, name, signed),
             self._count_excess_proofs(signed),
