@@ -8,7 +8,7 @@ from support.runner.mutants import Mutant, assert_killed
 from consistency import vocabulary as v
 from consistency.generator import Configuration
 from consistency.site_run import SiteRun
-from consistency.vocabulary import RESELLER, VENDOR, Code, Disagreement, replace
+from consistency.vocabulary import RESELLER, VENDOR, Code, replace
 from licraft.server.sites.parent import offers
 from licraft.server.sites.parent.reservations import ReservationGuard
 
@@ -312,15 +312,7 @@ def play(*operations):
     return SiteRun(Configuration(0, 1, operations, ends_empty=False, site_servers=(1, 1))).play()
 
 
-KNOWN_FAULT = "a lingering seat is of another edition, and the last free seat is reserved"
-
-
-def test_the_model_finds_that_a_site_cannot_change_an_edition_without_a_free_seat():
-    with pytest.raises(Disagreement, match="for no reason"):
-        play(*TRACES[KNOWN_FAULT])
-
-
-@pytest.mark.parametrize("name", [name for name in TRACES if name != KNOWN_FAULT])
+@pytest.mark.parametrize("name", TRACES)
 def test_a_trace_agrees_with_the_model(name):
     play(*TRACES[name])
 

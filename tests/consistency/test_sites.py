@@ -6,7 +6,6 @@ from support.runner.mutants import Mutant, assert_killed_by_a_seed
 
 from consistency.seeds import generate_with_sites
 from consistency.site_run import SiteRun
-from consistency.vocabulary import Disagreement
 from licraft.server.admin.views import company_lists
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher
 from licraft.server.checkout.eligibility.referrals import ParentReferrals
@@ -23,7 +22,7 @@ GATE_SEEDS = (
     *range(8, 14),
     *range(400_002, 400_020),
     *range(100_000, 100_008),
-    *(45394, 45420, 45757, 45863, 45955, 47171, 47847, 79728),
+    *(45394, 45420, 45757, 45863, 45955, 46376, 47171, 47847, 79728),
     *(151_073, 152_306, 154_091),
     *(79929, 400_020, 400_094, 153_280, 154_766, 400_207, 500_325, 500_757),
 )
@@ -35,19 +34,6 @@ GATE_SEEDS = (
 )
 def test_a_parent_and_its_sites_agree_with_the_model(seed):
     play(seed)
-
-
-KNOWN_FAULTS = {
-    "booked seats do not change their edition if all other seats are reserved": 46376,
-}
-
-
-@pytest.mark.gate
-@pytest.mark.parametrize("name", KNOWN_FAULTS)
-def test_the_model_finds_a_known_fault(name):
-    """When a fault is fixed, move its seed to `GATE_SEEDS`."""
-    with pytest.raises(Disagreement, match="for no reason"):
-        play(KNOWN_FAULTS[name])
 
 
 def list_requests_as_new(self, demand):

@@ -203,6 +203,8 @@ class OwnSeats:
     needed: int
     count: int
     claim_ids: tuple[str, ...]
+    are_idle: bool = False
+    """Whether they are booked or lingering, so that no program runs on them."""
 
 
 @dataclass(frozen=True, slots=True)

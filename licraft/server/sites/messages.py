@@ -87,6 +87,10 @@ class Trade(Struct, frozen=True):
 
     gives: _SeatsByClass
     wish: Wish
+    can_suspend: bool = False
+    """Whether no program runs on the seats, so that the site can do without them for a moment."""
+    is_suspended: bool = False
+    """Whether, in addition, the site cannot grant them unless a response offers them again."""
 
 
 class QueuedRequest(Struct, frozen=True, omit_defaults=True):

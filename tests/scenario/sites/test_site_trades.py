@@ -9,7 +9,7 @@ from support.virtual.site_steps import enqueue, license, set_policy
 from support.virtual.sites import Company, ask
 
 from licraft.schema.bookings import BookingRequest
-from licraft.schema.checkouts import Authorization, ClientInfo
+from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 
 BASIC = {"options": ["edition=basic"]}
 PRO = {"options": ["edition=pro"]}
@@ -42,6 +42,10 @@ async def book(site, count=1):
     status, answer = await site.server("alpha").book(request)
     assert status == 201, answer
     await site.advance(1.0)
+
+
+async def reserve_the_rest(company):
+    await set_policy(company, "reserve: cad, for: bob, seats: 7")
 
 
 @pytest.mark.parametrize(("codes", "asked"), [(versions, NEWER), (editions, PRO)])
@@ -92,6 +96,96 @@ async def test_a_step_waits_for_a_sold_out_code(codes, asked):
         assert not step.done()
         await holder.check_in()
         await asyncio.wait_for(step, 2.0)
+
+
+@pytest.mark.parametrize("rest", ["reserved", "awaited"])
+@pytest.mark.parametrize("limits", [{}, {"cap": 1, "servers": 2}])
+async def test_steps_change_their_edition_though_all_other_seats_are_reserved(rest, limits):
+    async with site_with(editions(), **limits) as (company, lyon):
+        await book(lyon)
+        await reserve_the_rest(company)
+        if rest == "awaited":
+            await enqueue(company, company.parent)
+        for asked in (PRO, BASIC):
+            step = await company.hold(lyon, booking="job", **asked)
+            assert company.leased() == 1
+            await step.check_in()
+            await lyon.advance(1.0)
+
+
+@pytest.mark.parametrize("lingers", [False, True])
+async def test_an_idle_seat_changes_its_edition_beside_a_running_program(lingers):
+    async with site_with(editions(linger="1h"), cap=2, servers=2) as (company, lyon):
+        await company.hold(lyon, user="cy", **BASIC)
+        if lingers:
+            await (await company.hold(lyon, **BASIC)).check_in()
+        else:
+            await book(lyon)
+        await set_policy(company, "reserve: cad, for: bob, seats: 6")
+        await company.hold(lyon, booking=None if lingers else "job", **PRO)
+        assert (await ask(company.parent, 5, user="bob", **BASIC)).code == "no_seats"
+        await company.hold(company.parent, 4, user="bob", **BASIC)
+
+
+@pytest.mark.parametrize("lingers", [False, True])
+@pytest.mark.parametrize("lost", ["suspension", "move"])
+async def test_a_lost_response_to_a_trade_costs_no_reserved_seat_and_no_edition(lost, lingers):
+    async with site_with(editions(linger="1h") if lingers else editions(), cap=1) as (
+        company,
+        lyon,
+    ):
+        own = {} if lingers else {"booking": "job"}
+        if lingers:
+            await (await company.hold(lyon, **BASIC)).check_in()
+        else:
+            await book(lyon)
+        await reserve_the_rest(company)
+        leases = company.parent.server("alpha").state.sites["lyon"].leases
+        (old,) = leases
+        lyon.parent_link.delay_s = 0.3
+        request = asyncio.ensure_future(ask(lyon, wait=10.0, **own, **PRO))
+        await lyon.until(lambda: old not in leases if lost == "move" else not leases[old].offered)
+        lyon.parent_link.is_cut = True
+        request.cancel()
+        await lyon.advance(2.0)
+        basic = 5 if lost == "move" else 4
+        await company.hold(company.parent, basic, user="bob", **BASIC)
+        await company.hold(company.parent, 7 - basic, user="bob", **PRO)
+        assert not isinstance(await ask(lyon, **own, **PRO), Authorization)
+        assert isinstance(await ask(lyon, **own, **BASIC), Authorization) == (lost == "suspension")
+        if lost == "move":
+            lyon.parent_link.is_cut = False
+            await lyon.advance(20.0)
+            assert not isinstance(await ask(lyon, **own, **BASIC), Authorization)
+            await company.hold(lyon, **own)
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+@pytest.mark.parametrize("limits", [{}, {"cap": 1}])
+async def test_a_booking_gets_its_seat_back_if_the_step_gives_up_during_a_trade(limits, is_moved):
+    async with site_with(editions(), **limits) as (company, lyon):
+        await book(lyon)
+        await reserve_the_rest(company)
+        leases = company.parent.server("alpha").state.sites["lyon"].leases
+        (old,) = leases
+        lyon.parent_link.delay_s = 0.3
+        step = asyncio.ensure_future(ask(lyon, booking="job", wait=10.0, **PRO))
+        await lyon.until(lambda: old not in leases if is_moved else not leases[old].offered)
+        step.cancel()
+        lyon.parent_link.delay_s = 0.0
+        await lyon.advance(5.0)
+        await company.hold(lyon, booking="job", **BASIC)
+        await company.hold(company.parent, 7, user="bob")
+
+
+@pytest.mark.parametrize("id", ["first", "lingering.first"])
+async def test_the_seat_of_a_running_program_is_not_suspended_for_a_trade(id):
+    async with site_with(editions(), cap=1) as (company, lyon):
+        request = CheckoutRequest("cad", id=id, client=ClientInfo("app", "ann", "ws1"), **BASIC)
+        _, old = await lyon.checkout("alpha", request)
+        await reserve_the_rest(company)
+        assert not isinstance(await ask(lyon, instead_of=old.token, **PRO), Authorization)
+        assert (await ask(company.parent, 5, user="bob", **BASIC)).code == "no_seats"
 
 
 async def test_a_trade_leaves_a_reserved_version_alone():

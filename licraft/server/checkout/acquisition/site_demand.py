@@ -83,6 +83,8 @@ class _Need:
     min_seats: int
     max_seats: int
     needs_proof: bool
+    replaces: bool
+    """Whether it replaces a checkout whose program may still be running."""
 
 
 _Needs = dict[tuple[QueueEntry, str, tuple[str, ...]], _Need]
@@ -383,7 +385,7 @@ class DemandPublisher:
                 need.waiter.condition.may_overtake,
                 int(1000 * need.waiter.entry.age_s(now)),
                 need.needs_proof,
-                _find_own_seats(need.waiter.condition, feature),
+                _find_own_seats(need, feature),
             )
             for need in needs[: MAX_LISTED_REQUESTS + len(self._turns.get(feature, ()))]
         )
@@ -397,7 +399,11 @@ class DemandPublisher:
             if waiter.wait_list is not None and 0 < waiter.condition.taken_over < waiter.count:
                 count -= self._count_reusable_seats(waiter.condition, classes)
             needs_proof = _needs_proof(attempt, count)
-            need = needs.setdefault(key, _Need(waiter, waiter.order, count, count, needs_proof))
+            options = attempt.acquire_request.options
+            replaces = bool(options.instead_of or options.former_checkout)
+            need = needs.setdefault(
+                key, _Need(waiter, waiter.order, count, count, needs_proof, replaces)
+            )
             need.min_seats, need.max_seats = min(need.min_seats, count), max(need.max_seats, count)
         listed = {key[:2] for key in needs}
         for (entry, feature, classes), need in self._needs.items():
@@ -443,10 +449,11 @@ class DemandPublisher:
         return tuple(dict.fromkeys(fitting))
 
 
-def _find_own_seats(condition: WaitCondition, feature: str) -> OwnSeats | None:
+def _find_own_seats(need: _Need, feature: str) -> OwnSeats | None:
+    condition = need.waiter.condition
     if not condition.taken_over or condition.feature != feature:
         return None
-    return OwnSeats(condition.count, condition.taken_over, condition.taken_ids)
+    return OwnSeats(condition.count, condition.taken_over, condition.taken_ids, not need.replaces)
 
 
 def _needs_proof(attempt: AcquireAttempt, count: int) -> bool:

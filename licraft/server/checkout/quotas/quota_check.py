@@ -241,7 +241,10 @@ class QuotaChecker:
         )
         for quota in short:
             is_wider = quota.kind in _WIDER_THAN_TERMS and short[-1].kind is QuotaKind.TERMS
-            yield self._block(part, short[-1] if is_wider else quota, _wait_reason(quota))
+            reason = _wait_reason(quota)
+            if quota.kind is QuotaKind.SEATS and self._may_lease_for_step(short):
+                reason = WaitReason.SEATS
+            yield self._block(part, short[-1] if is_wider else quota, reason)
         if self._quota_waiters.is_empty():
             return
         is_stalled = self._is_stalled(part, order)
@@ -258,6 +261,12 @@ class QuotaChecker:
                 # on its other quotas.
                 others = [each for each in part.quotas if each in awaited]
                 yield self._block(part, quota, WaitReason.SEATS, others)
+
+    def _may_lease_for_step(self, short: Sequence[Quota]) -> bool:
+        """Return whether a step needs only a larger lease, as when a trade suspends its seats."""
+        return self._replicated.state.uplink is not None and not any(
+            quota.kind in (QuotaKind.BOOKING, QuotaKind.BOOKED_UNITS) for quota in short
+        )
 
     def _block(
         self, part: _Part, quota: Quota, reason: WaitReason, others: Sequence[str] = ()

@@ -38,7 +38,7 @@ from licraft.server.sites.parent.catalog import CatalogCache, ParentCatalog
 from licraft.server.sites.parent.delegation import sign_delegation
 from licraft.server.sites.parent.gateway import SiteGateway, replay_error
 from licraft.server.sites.parent.gathering import SeatGatherer
-from licraft.server.sites.parent.offers import Offer, plan_offer, upgrade_traded_seats
+from licraft.server.sites.parent.offers import Offer, move_traded_seats, plan_offer
 from licraft.server.sites.parent.promises import add_promises
 from licraft.server.sites.parent.queueing import SiteQueue
 
@@ -100,7 +100,7 @@ class SiteLeasing:
             site = state.sites[name]
             adjusted, served = self._queue.collect_served(name, request, catalog)
             offers = self._plan_offers(site, adjusted, catalog)
-            self._upgrade_traded_seats(site, adjusted, catalog, offers)
+            self._move_traded_seats(site, adjusted, catalog, offers)
             response, seats = self._build_answer(site, request, offers, catalog, key)
             response.taken = self._taken_counter.count_for(name, catalog)
             response.contested, response.served = (
@@ -171,7 +171,7 @@ class SiteLeasing:
             if feature in held or feature in catalog.features
         }
 
-    def _upgrade_traded_seats(
+    def _move_traded_seats(
         self, site: Site, request: LeaseRequest, catalog: ParentCatalog, offers: dict[str, Offer]
     ) -> None:
         state = self._context.state
@@ -186,7 +186,7 @@ class SiteLeasing:
                 held = list_held_seats(state, site, request.instance).get(feature, {})
                 classes = catalog.features[feature].classes
                 unreserved = self._seat_gatherer.count_unreserved_versions(feature, classes)
-                offers[feature] = upgrade_traded_seats(
+                offers[feature] = move_traded_seats(
                     state, held, classes, report, offers[feature], unreserved
                 )
 

@@ -114,7 +114,7 @@ def _find_traded_seats(trades: Sequence[Trade], added: Counter[str]) -> Counter[
     return traded
 
 
-def upgrade_traded_seats(
+def move_traded_seats(
     state: PoolState,
     held_seats: HeldSeats,
     offered_classes: OfferedClasses,
@@ -125,7 +125,9 @@ def upgrade_traded_seats(
     """Serve the trades that got no free seats, by moving their own seats to another class.
 
     The site may miss the answer and keep using the old class, so the new one must be able to
-    succeed it. `unreserved` has the room that reservations leave in some sets of classes.
+    succeed it. Any other move takes two exchanges: the parent stops offering the seats, and moves
+    them once the site reports them as suspended. `unreserved` has the room that reservations leave
+    in some sets of classes.
     """
     sold = list_sold_seats(offered_classes)
     added = offer.offered - Counter(report.keeps)
@@ -141,17 +143,23 @@ def upgrade_traded_seats(
         given = +Counter(trade.gives)
         if not (given and given <= offer.offered and added.keys().isdisjoint(trade.wish.classes)):
             continue
+        has_room = False
         for id in (id for id in offered_classes if id in trade.wish.classes):
             new = Counter({id: given.total()})
             retained = offer.retained - given + new
-            is_successor = all(
+            if not fits(retained):
+                continue
+            has_room = True
+            if trade.is_suspended or all(
                 _can_succeed(state, offer.classes[id], offer.classes[old]) for old in given
-            )
-            if is_successor and fits(retained):
+            ):
                 offered = offer.offered - given + new
                 must_wait = offer.must_wait and report.first != trade.wish
                 offer = replace(offer, retained=retained, offered=offered, must_wait=must_wait)
                 break
+        else:
+            if has_room and trade.can_suspend:
+                offer = replace(offer, offered=offer.offered - given)
     return offer
 
 

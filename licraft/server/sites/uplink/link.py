@@ -42,6 +42,7 @@ from licraft.server.sites.messages import (
     LeaseRequest,
     SharedCatalog,
     SiteCall,
+    Trade,
     WatchAnswer,
     WatchRequest,
     Wish,
@@ -85,6 +86,7 @@ class ParentLink:
         self.start_calls: Callable[[list[SiteCall]], None] = unset_hook
         self._reported_use: dict[str, int] = {}
         self._reported_closed = False
+        self._reported_trades: list[Trade] = []
         self._due_serial = 0
         """A request is due until one with this serial number has been sent."""
         self._turns = TurnTracker(context)
@@ -175,6 +177,7 @@ class ParentLink:
         return (
             bool(plan.shrink_to)
             or self._queued != {name: each.first for name, each in reports.items() if each.first}
+            or any(trade not in self._reported_trades for trade in _list_trades(reports))
             or self._turns.has_new_requests(reports)
             or any(now >= self._refusals.get(name, (now, 0.0))[0] for name in wants)
             or any(
@@ -269,6 +272,7 @@ class ParentLink:
         self._answered, self._failures, self._error = serial, 0, ""
         self._renew_at_s, self._renew_s = sent_s + response.renew_s, response.renew_s
         self._reported_use, self._reported_closed = _list_use(reports), request.is_closed
+        self._reported_trades = _list_trades(reports)
         if response.catalog is not None and any(report.in_use for report in reports.values()):
             self._renew_at_s = 0.0  # The parent needs to know the holders' classes in this catalog.
         self._record_refusals(request, response)
@@ -420,6 +424,10 @@ def _convert_code(code: LicenseCode, pool_key: str | None) -> LicenseCode:
     """Bind a code to this pool. Its overdraft is part of what the parent has to lease."""
     options = tuple(pair for pair in code.options if pair[0] != OVERDRAFT or code.replaces is None)
     return replace(code, pool=None, pool_key=pool_key, options=options)
+
+
+def _list_trades(reports: dict[str, FeatureReport]) -> list[Trade]:
+    return [trade for report in reports.values() for trade in report.trades if trade.can_suspend]
 
 
 def _list_use(reports: dict[str, FeatureReport]) -> dict[str, int]:

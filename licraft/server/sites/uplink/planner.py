@@ -21,7 +21,7 @@ from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrowing import min_allocation_within_threshold
-from licraft.core.site_records.sites import MAX_LEASE_S, EffectiveLimits, SeatDemand
+from licraft.core.site_records.sites import MAX_LEASE_S, EffectiveLimits, OwnSeats, SeatDemand
 from licraft.core.site_records.uplink import FeatureLease
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher, name_code
 from licraft.server.context import ServerContext
@@ -40,6 +40,7 @@ from licraft.server.sites.uplink.class_mix import ClassMix
 from licraft.server.sites.uplink.stalled_requests import StallDetector, trim_stalled
 from licraft.server.sites.uplink.trades import (
     plan_reverse_trade,
+    plan_suspended_trades,
     plan_trades,
     plan_vacating_trade,
     request_trades,
@@ -81,6 +82,8 @@ class _Trend:
     """When the site last began to exchange seats that one license proof cannot combine."""
     before_trade: Counter[str] | None = None
     """The lease at the time of the last plan, if that asked for a trade."""
+    own_seats: dict[str, OwnSeats] = field(default_factory=dict)
+    """The seats that waiting requests had at the time of the last plan, by ticket."""
     stalls: StallDetector = field(default_factory=StallDetector)
 
 
@@ -261,14 +264,23 @@ class LeasePlanner:
         if self._context.now() < trend.grown_s + _ARRIVAL_S:
             return
         waiting = (each for row in _list_waiting_rows(demand) for each in row.requests)
-        own_seats = {each.ticket: each.own_seats for each in waiting if each.own_seats}
+        # Suspended seats are an excess, which a takeover no longer counts as its own.
+        known = trend.own_seats if class_mix.seats.excess_seats else {}
+        own_seats = {
+            each.ticket: own for each in waiting if (own := known.get(each.ticket, each.own_seats))
+        }
+        trend.own_seats = own_seats
+        kept = uplink.leases.get(name, _NO_LEASE).kept
         if own_seats:
             idle = max(0, class_mix.total - report.in_use)
-            if trades := plan_trades(class_mix, self._list_requests(demand), own_seats, idle):
+            requests = self._list_requests(demand)
+            unoffered = (Counter(kept) & Counter(report.holds)) - Counter(class_mix.leased)
+            trades = plan_suspended_trades(class_mix, requests, own_seats, unoffered, report.in_use)
+            if trades := trades or plan_trades(class_mix, requests, own_seats, idle):
                 request_trades(report, trades, takes_turns=name in uplink.turns)
                 trend.before_trade = Counter(class_mix.leased)
         elif class_mix.total == class_mix.feature.limits.cap and (
-            trade := plan_reverse_trade(class_mix, uplink.leases.get(name, _NO_LEASE).kept)
+            trade := plan_reverse_trade(class_mix, kept)
         ):
             report.trades = [trade]
             report.more = [trade.wish]

@@ -13,6 +13,7 @@ from dataclasses import replace
 from msgspec import structs
 
 from licraft.core.counting.admission import find_replaced_claim
+from licraft.core.counting.lease_admission import awaits_license_recount
 from licraft.core.site_records.sites import OwnSeats
 from licraft.server.sites.messages import (
     MAX_QUEUED,
@@ -46,6 +47,8 @@ def plan_trades(
         replaced.update(own.claim_ids)
         usable = _choose_spare(rest, min(own.needed, own.count + idle), request.classes)
         missing = own.needed - usable.total()
+        if request.needs_proof and not missing and _is_split(rest, own.needed, request.classes):
+            trades[request] = Trade(dict(usable), Wish(request.classes, own.needed))
         rest = replace(rest, leased=Counter(rest.leased) - usable)
         unfit = [id for id in rest.rank_by_rarity() if id not in request.classes]
         given = _choose_spare(rest, min(missing, own.count + idle - usable.total()), unfit)
@@ -53,6 +56,39 @@ def plan_trades(
             trades[request] = Trade(dict(given), Wish(request.classes, missing))
             rest = replace(rest, leased=Counter(rest.leased) - given)
             headroom -= missing - given.total()
+    remaining = Counter(class_mix.leased)
+    for request, trade in trades.items():
+        given = Counter(trade.gives)
+        if (
+            trade.wish.count == given.total()
+            and own_seats[request.ticket].are_idle
+            and _covers_programs(class_mix, remaining - given, own_seats)
+        ):
+            trades[request] = structs.replace(trade, can_suspend=True)
+            remaining -= given
+    return trades
+
+
+def plan_suspended_trades(
+    class_mix: ClassMix,
+    requests: Sequence[QueuedRequest],
+    own_seats: Mapping[str, OwnSeats],
+    unoffered: Counter[str],
+    in_use: int,
+) -> dict[QueuedRequest, Trade]:
+    """Return the trades of `unoffered` seats, which the parent keeps but the site cannot grant.
+
+    Every step and takeover is admitted against the lease, so no program can start on those seats.
+    """
+    if not (unoffered and _covers_programs(class_mix, class_mix.leased, own_seats)):
+        return {}
+    whole = replace(class_mix, leased=Counter(class_mix.leased) + unoffered)
+    idle = max(0, whole.total - in_use)
+    trades = {}
+    for request, trade in plan_trades(whole, requests, own_seats, idle).items():
+        if trade.can_suspend and Counter(trade.gives) <= unoffered:
+            trades[request] = structs.replace(trade, is_suspended=True)
+            unoffered = unoffered - Counter(trade.gives)
     return trades
 
 
@@ -81,6 +117,15 @@ def request_trades(
 ) -> None:
     """Add trades to a report, and ask for their seats even if the cap has no room for them."""
     report.trades = list(trades.values())
+    for trade in report.trades:
+        if trade.is_suspended:  # If the parent cannot move the seats, it offers them again.
+            report.keeps = dict(Counter(report.keeps) + Counter(trade.gives))
+            report.more = []
+            report.first = None
+    # The planner has already asked for free seats that would complete one class for a proof.
+    trades = {r: trade for r, trade in trades.items() if trade.gives.keys().isdisjoint(r.classes)}
+    if not trades:
+        return
     if takes_turns:
         queue = {(each.ticket, each.classes): each for each in report.queue}
         for request, trade in trades.items():
@@ -94,9 +139,27 @@ def request_trades(
     request, trade = next(iter(trades.items()))
     first = report.first
     if first is None or (first.classes == request.classes and first.count > trade.wish.count):
-        report.more = [each.wish for each in report.trades]
+        report.more = [each.wish for each in trades.values()]
         report.first = trade.wish
         report.waited_s = request.waited_s
+
+
+def _is_split(class_mix: ClassMix, count: int, ids: Sequence[str]) -> bool:
+    """Return whether none of these classes has `count` spare seats, which one proof may need."""
+    return all(_choose_spare(class_mix, count, [id]).total() < count for id in ids)
+
+
+def _covers_programs(
+    class_mix: ClassMix, leased: Mapping[str, int], own_seats: Mapping[str, OwnSeats]
+) -> bool:
+    """Return whether `leased` has the classes for all claims but those on idle `own_seats`."""
+    state = class_mix.state
+    other_claims = state.quotas.copy_counters(class_mix.seats.feature, (), "")
+    for id in {id for own in own_seats.values() if own.are_idle for id in own.claim_ids}:
+        if (claim := find_replaced_claim(state, id)) is not None:
+            other_claims.adjust_counters(claim, -1)
+    rest = replace(class_mix, state=replace(state, quotas=other_claims))
+    return rest.covers_holders(leased) and not awaits_license_recount(class_mix.seats)
 
 
 def _choose_spare(class_mix: ClassMix, count: int, order: Sequence[str]) -> Counter[str]:
