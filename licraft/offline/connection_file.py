@@ -1,0 +1,153 @@
+"""The connection file: a pool's addresses, access token and CA certificates as one text.
+
+The content is JSON, preceded by its CRC-32 and encoded as unpadded Base64 between two marker
+lines. Readers ignore all other characters, so the file survives quoting and rewrapping.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import re
+import textwrap
+import zlib
+
+import msgspec
+
+from licraft.errors import InvalidRequest
+from licraft.offline.license_files import MAX_FILE_BYTES, license_directories, read_regular_file
+from licraft.util.saved_email import decode_email_parts
+from licraft.util.value_parsing import NAME_PATTERN, parse_pool_url
+
+SUFFIX = ".licraft"
+VARIABLE = "LICRAFT_CONNECTION"
+"""Names the one connection file to use, instead of those in the license directories."""
+MAX_SERVERS = 16
+_SUFFIXES = (SUFFIX, f"{SUFFIX}.txt")
+_BEGIN = "BEGIN LICRAFT CONNECTION"
+_END = "END LICRAFT CONNECTION"
+_IGNORED = re.compile(rb"=[0-9A-F]{2}|[^A-Za-z0-9+/]")
+"""Everything but Base64, including the quoted-printable escapes of such characters."""
+_DAMAGED = "is incomplete or was changed: get a new copy from your license administrator"
+
+
+class PoolConnection(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Everything that a client needs to reach one pool."""
+
+    pool: str
+    servers: tuple[str, ...]
+    token: str = ""
+    ca: str = ""
+    """PEM certificates, which are trusted for these servers in addition to the system's."""
+    admin: bool = False
+    """Whether `token` is an administrator's. Applications never use such a file by themselves."""
+
+    def __repr__(self) -> str:
+        """Leave out the token."""
+        return f"PoolConnection({self.pool!r}, {self.servers!r})"
+
+
+def format_connection(connection: PoolConnection) -> str:
+    """Return the text of a connection file."""
+    content = msgspec.json.encode(connection)
+    encoded = base64.b64encode(b"%08x%s" % (zlib.crc32(content), content)).decode().rstrip("=")
+    if connection.admin:
+        advice = "It gives full control of the pool. Keep it private."
+    else:
+        advice = "It lets applications take seats. Keep it within your organization."
+    lines = [
+        f"This file connects a computer to the licraft pool {connection.pool}:",
+        *(f"    {url}" for url in connection.servers),
+        advice,
+        f"Install it with: licraft connect {connection.pool}{SUFFIX}",
+        "Only the block below is read. To change it, create a new file.",
+        "",
+        _BEGIN,
+        *textwrap.wrap(encoded, 64),
+        _END,
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def parse_connection(content: bytes, name: str) -> PoolConnection:
+    """Read a connection file, however it was saved. Raises InvalidRequest, which names it."""
+    begin, end = (marker.replace(" ", "").encode() for marker in (_BEGIN, _END))
+    found: list[PoolConnection | None] = []
+    for part in (content, *decode_email_parts(content)):
+        # Dropping the NULs decodes UTF-16 and UTF-32, with or without a byte order mark.
+        _, *blocks = _IGNORED.sub(b"", part.replace(b"\0", b"")).split(begin)
+        found += [_decode_block(block.partition(end)[0]) for block in blocks]
+    intact = {each for each in found if each is not None}
+    if len(intact) == 1:
+        return intact.pop()
+    if intact:
+        problem = "contains several connections: save each in a file of its own"
+    elif content.startswith(b"{\\rtf"):
+        problem = "was saved as rich text: save it as plain text"
+    else:
+        problem = _DAMAGED if found else f"has no line `{_BEGIN}`"
+    raise InvalidRequest(f"the connection file {name} {problem}")
+
+
+def _decode_block(block: bytes) -> PoolConnection | None:
+    try:
+        content = base64.b64decode(block + b"==")
+        if content[:8] != b"%08x" % zlib.crc32(content[8:]):
+            return None
+        connection = msgspec.json.decode(content[8:], type=PoolConnection)
+        servers = tuple(str(parse_pool_url(url)) for url in connection.servers)
+    except (ValueError, RecursionError, msgspec.MsgspecError):
+        return None
+    is_valid = (
+        NAME_PATTERN.fullmatch(connection.pool)
+        and 0 < len(servers) <= MAX_SERVERS
+        and re.fullmatch("[!-~]*", connection.token)
+    )
+    return msgspec.structs.replace(connection, servers=servers) if is_valid else None
+
+
+def read_connection(path: str) -> PoolConnection:
+    """Read the connection file at `path`. Raises InvalidRequest, which names it."""
+    try:
+        return parse_connection(read_regular_file(path, MAX_FILE_BYTES), path)
+    except OSError as error:
+        raise InvalidRequest(
+            f"the connection file {path} cannot be read: {error.strerror}"
+        ) from error
+
+
+def list_connection_files(directory: str) -> list[str]:
+    """Return the paths of the connection files in a directory, sorted by name."""
+    try:
+        names = sorted(os.listdir(directory))
+    except (OSError, ValueError):
+        return []
+    return [
+        os.path.join(directory, name)
+        for name in names
+        if name.lower().endswith(_SUFFIXES) and not name.startswith(".")
+    ]
+
+
+def find_connections() -> tuple[dict[str, PoolConnection], list[str]]:
+    """Return the connections that applications use, by path, and a message for each bad file.
+
+    The user's files come before the machine's.
+    """
+    named = os.environ.get(VARIABLE, "").strip().strip('"')
+    installed = (path for each in license_directories() for path in list_connection_files(each))
+    found: dict[str, PoolConnection] = {}
+    problems = []
+    for path in [named] if named else installed:
+        try:
+            connection = read_connection(path)
+        except InvalidRequest as error:
+            problems.append(str(error))
+            continue
+        if connection.admin and not named:
+            problems.append(
+                f"the connection file {path} has an administrator's token: remove it from there"
+            )
+        elif connection not in found.values():
+            found[path] = connection
+    return found, problems
