@@ -64,7 +64,8 @@ class CompletableNameParam(click.types.StringParamType):
         signal.setitimer(signal.ITIMER_REAL, LOOKUP_TIMEOUT_S)
         names: list[str] = []
         with contextlib.suppress(Exception):
-            given = {name: ctx.params.get(name) for name in ("token", "token_file", "ca")}
+            options = ("token", "token_file", "ca", "connection", "pool_directory")
+            given = {name: ctx.params.get(name) for name in options}
             pool = _build_pool_options(
                 servers=ctx.params.get("servers") or (), as_json=False, **given
             )

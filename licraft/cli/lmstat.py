@@ -18,7 +18,10 @@ from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import connect_to_each_pool
 from licraft.cli.flexnet import formatting, report
 from licraft.cli.flexnet.output import report_flexnet_error, write_lines
-from licraft.cli.flexnet.server_option import license_path_option, resolve_flexnet_servers
+from licraft.cli.flexnet.server_option import (
+    license_path_option,
+    list_flexnet_pools,
+)
 from licraft.cli.flexnet.snapshot import LmstatSnapshot, build_license_lines, build_server_system
 from licraft.errors import LicraftError
 from licraft.schema.pool import PoolView
@@ -111,8 +114,7 @@ def lmstat(
         )
     now, what = datetime.now(), LmstatSelection(**wanted)
     try:
-        pools = connect_to_each_pool(resolve_flexnet_servers(pool_options, places), timeout_s)
-        sections = [_build_pool_report(client, view, what) for client, view in pools]
+        sections = _build_pool_reports(list_flexnet_pools(pool_options, places), timeout_s, what)
     except LicraftError as error:
         line, status = report_flexnet_error(error)
         write_lines([*report.format_report_header(now), line])
@@ -123,6 +125,25 @@ def lmstat(
         else report.format_report_header(now)
     )
     return write_lines(chain(head, report.join_pool_sections(sections)))
+
+
+def _build_pool_reports(
+    pools: list[PoolOptions], timeout_s: float, selection: LmstatSelection
+) -> list[Iterable[str]]:
+    """Return the report of each pool that responds. If none does, raise the first error."""
+    reports = []
+    errors = []
+    for each in pools:
+        try:
+            connected = connect_to_each_pool(each, timeout_s)
+            reports += [_build_pool_report(client, view, selection) for client, view in connected]
+        except LicraftError as error:
+            errors.append(error)
+    if errors and not reports:
+        raise errors[0]
+    for failure in errors:
+        print_message(str(failure))
+    return reports
 
 
 def _build_pool_report(client: Client, view: PoolView, selection: LmstatSelection) -> Iterable[str]:

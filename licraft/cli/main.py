@@ -37,6 +37,7 @@ HELP_SECTIONS = {
         "audit": "Show and verify the audit log of administrative changes.",
     },
     "Use seats": {
+        "connect": "Connect this machine to a pool, and test the connection.",
         "exec": "Check out seats, run a command, check them in.",
         "checkout": "Check out seats and hold them until Ctrl-C.",
         "offline": "Check out seats for offline use.",
@@ -223,8 +224,8 @@ def cli() -> None:
     licraft status --server http://alpha:7700
     licraft exec cad --wait 60 -- simulate model.inp
 
-    Commands locate the pool with --server or LICRAFT_SERVERS, and read the access token from
-    --token-file or LICRAFT_TOKEN.
+    Commands use the pool that `licraft connect` has installed. To name another, use --dir or
+    --connection, or --server and --token-file, or LICRAFT_SERVERS and LICRAFT_TOKEN.
 
     Exit status: 0 success, 1 denied, 2 usage or configuration error, 3 no server responded, 4
     license invalid or not newer, 5 access token missing or wrong, 130 interrupted.

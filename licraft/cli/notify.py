@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from http.client import HTTPException
@@ -79,13 +79,13 @@ def notify(pool_options: PoolOptions, config: Path | None) -> int:
 def _send_test_via_pool(pool_options: PoolOptions) -> NoticeList:
     """Send a test notification through the first server that responds."""
     server, _ = _find_responding_server(
-        pool_options.urls, [pool_options.token or ""], [pool_options.ca]
+        pool_options.urls, [pool_options.token or ""], [pool_options.ca, *pool_options.pool_cas]
     )
     return server.send_test()
 
 
 def _find_responding_server(
-    urls: Iterable[str], access_tokens: list[str], trusted: list[Path | None]
+    urls: Iterable[str], access_tokens: list[str], trusted: Sequence[Path | str | None]
 ) -> tuple[_NotificationApiClient, NoticeList]:
     """Return a client for the first URL that responds, and the channels that it lists."""
     reasons = []
@@ -118,7 +118,7 @@ def _send_test_via_configured_server(config: Path, pool_options: PoolOptions) ->
     urls = settings.list_urls_of(settings.server, settings.own_server_entry.api)
     try:
         server, running = _find_responding_server(
-            urls, _list_admin_tokens_to_try(settings, pool_options.token), trusted
+            urls, _list_admin_tokens_to_try(settings, pool_options.for_urls(*urls).token), trusted
         )
     except PoolUnavailable as error:
         reason = f"is not running or cannot be reached ({error})"
@@ -163,14 +163,18 @@ class _NotificationApiClient:
     out.
     """
 
-    def __init__(self, url: str, access_tokens: list[str], trusted: list[Path | None]) -> None:
+    def __init__(
+        self, url: str, access_tokens: list[str], trusted: Sequence[Path | str | None]
+    ) -> None:
         self._url = url
         self._tokens = access_tokens
         self._token = ""
         self._context = create_outgoing_context(system_cas=True)
-        for path in filter(None, trusted):
+        for ca in filter(None, trusted):
             with suppress(TextError, ValueError, ssl.SSLError):
-                self._context.load_verify_locations(cadata=read_pem(path))
+                self._context.load_verify_locations(
+                    cadata=ca if isinstance(ca, str) else read_pem(ca)
+                )
 
     def list_channels(self) -> NoticeList:
         """Fetch the server's notification channels, such as email and webhooks.

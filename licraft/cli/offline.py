@@ -444,7 +444,9 @@ async def _refresh_local_seats(pool_options: PoolOptions) -> list[SeatFileStatus
     from licraft.client import AsyncClient
     from licraft.client.offline import OfflineSeatManager
 
-    async with AsyncClient(pool_options.urls, pool_options.token, verify=pool_options.ca) as client:
+    async with AsyncClient(
+        pool_options.urls, pool_options.token, verify=pool_options.verify
+    ) as client:
         return await OfflineSeatManager(client, boottime, None).list_seats()
 
 

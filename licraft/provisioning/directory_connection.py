@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from licraft.offline.connection_file import PoolConnection
 from licraft.provisioning.certificate_renewal import CA_FILE, COMBINED_CA_FILE
 from licraft.provisioning.pool_directory import read_servers
-from licraft.util.text_input import read_pem
+from licraft.util.text_input import parse_access_tokens, read_pem, read_text
 
 
 def read_directory_connection(directory: Path, *, admin: bool) -> PoolConnection:
@@ -17,9 +18,24 @@ def read_directory_connection(directory: Path, *, admin: bool) -> PoolConnection
     """
     servers = read_servers(directory)
     settings = servers[0].settings
-    witnesses = {each.name for each in servers if each.settings.witness}
-    urls = [each.api for each in settings.servers if each.name not in witnesses]
-    tokens = servers[0].read_tokens("admin" if admin else "client")
-    files = (directory / COMBINED_CA_FILE, directory / CA_FILE)
-    ca = next((read_pem(path) for path in files if path.exists()), "")
-    return PoolConnection(settings.pool, tuple(urls), "".join(tokens[:1]), ca, admin)
+    urls = [each.settings.own_server_entry.api for each in servers if not each.settings.witness]
+    if settings.effective_public_url:
+        urls = [settings.effective_public_url]
+    elif not urls:
+        urls = [each.api for each in settings.servers]
+    token = ""
+    if settings.tokens is not None:
+        path = settings.tokens.admin if admin else settings.tokens.client
+        if path is not None:
+            path = servers[0].locate_file(path)
+            token = "".join(parse_access_tokens(read_text(path), str(path))[:1])
+    files = (directory / CA_FILE, directory / COMBINED_CA_FILE)
+    uses_tls = any(url.startswith("https:") for url in urls)
+    ca = extract_certificates(*(read_pem(path) for path in files if uses_tls and path.exists()))
+    return PoolConnection(settings.pool, tuple(dict.fromkeys(urls)), token, ca, admin)
+
+
+def extract_certificates(*pems: str) -> str:
+    """Return each certificate in these PEM texts once, and never a private key."""
+    found = re.findall("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", "".join(pems))
+    return "".join(f"{each}\n" for each in dict.fromkeys(found))

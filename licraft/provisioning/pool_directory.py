@@ -103,14 +103,21 @@ def _walk_path_settings(key: str, value: object) -> Iterator[tuple[str, Path]]:
             yield from _walk_path_settings(f"{key}.{index}", item)
 
 
+def list_configuration_files(directory: Path) -> list[Path]:
+    """Return the YAML files in a directory, except policies, licenses and the like."""
+
+    def may_configure_server(path: Path) -> bool:
+        with suppress(TextError):
+            return bool(re.search(r"""^["']?(servers|data_dir)["']? *:""", read_text(path), re.M))
+        return True
+
+    return list(filter(may_configure_server, sorted(directory.glob("*.yaml"))))
+
+
 def read_servers(directory: Path) -> list[ConfiguredServer]:
     """Load the servers of a pool directory in order of leader priority. Raises SettingsError."""
     found: dict[str, ConfiguredServer] = {}
-    for path in sorted(directory.glob("*.yaml")):
-        # Skip other YAML files in the directory, such as a policy or a license.
-        with suppress(TextError):
-            if not re.search(r"""^["']?(servers|data_dir)["']? *:""", read_text(path), re.M):
-                continue
+    for path in list_configuration_files(directory):
         server = ConfiguredServer(path, load_settings(path, {}))
         for other in found.values():
             if other.name == server.name or other.settings.pool != server.settings.pool:

@@ -31,7 +31,7 @@ _STATES_WITH_QUORUM = ("serving", "draining", "recovering", "removing", "witness
 
 def with_machine_token(pool_options: PoolOptions) -> PoolOptions:
     """Return the options with the machine-wide access token filled in if no token was given."""
-    for path in MACHINE_TOKEN_FILES if pool_options.token is None else ():
+    for path in MACHINE_TOKEN_FILES if not (pool_options.token or pool_options.known) else ():
         if os.access(path, os.R_OK):
             return PoolOptions(
                 pool_options.urls, pool_options.as_json, pool_options.ca, read_token(path)
@@ -74,7 +74,7 @@ def connect_with_leader(
         return Client(
             urls,
             pool_options.token,
-            verify=pool_options.ca,
+            verify=pool_options.verify,
             connect_timeout_s=min(1.0, timeout_s),
             read_timeout_s=timeout_s,
         )

@@ -18,6 +18,9 @@ import click
 import msgspec
 
 from licraft.cli.common.connection.plain_http import PlainHttp
+from licraft.cli.common.parameters.options import (
+    find_pool_directory,
+)
 from licraft.client.faults import describe_connection_error
 from licraft.config.settings import MAX_SERVERS
 from licraft.errors import PoolUnavailable, TextError
@@ -52,8 +55,8 @@ def pool_directory_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "--dir",
         "directory",
         type=click.Path(path_type=Path, file_okay=False),
-        default=Path(),
-        help="The pool directory created by `licraft init`; default: the current directory.",
+        default=find_pool_directory,
+        help="The pool directory; default: the current or the connected one.",
     )(command)
 
 

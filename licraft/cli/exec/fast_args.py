@@ -38,9 +38,10 @@ def try_fast_exec(args: Sequence[str]) -> None:
         return
     tolerate_unencodable_output()
     try:
-        status = run_with_seats(
-            PoolOptions(resolve_server_urls(()), False, None, resolve_token(None)), **job
-        )
+        pool_options = PoolOptions(resolve_server_urls(()), False, None, resolve_token(None))
+        pool_options.features = (*job["requested_seats"], *job.get("alternatives", ()))
+        pool_options.takes_seats = True
+        status = run_with_seats(pool_options, **job)
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # Bugs are re-raised.
         from licraft.cli.common.terminal.errors import exit_with_error
 

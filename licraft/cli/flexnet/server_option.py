@@ -11,6 +11,7 @@ import click
 from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.unattended_connections import with_machine_token
 from licraft.errors import LicraftError, TextError
+from licraft.offline.connection_file import SUFFIX
 from licraft.util.text_input import read_text
 
 DEFAULT_PORT = 7700
@@ -22,7 +23,7 @@ license_path_option = click.option(
     multiple=True,
     help=(
         "The servers, as port@host[,...], or a file with SERVER lines. Default: --server, then "
-        "LM_LICENSE_FILE, then LICRAFT_SERVERS."
+        "LM_LICENSE_FILE, then LICRAFT_SERVERS, then the installed connections."
     ),
 )
 
@@ -44,12 +45,34 @@ def resolve_flexnet_servers(pool_options: PoolOptions, given: tuple[str, ...]) -
     The servers are named by `-c`, by LM_LICENSE_FILE, or by licraft's own settings. Raise
     LicensePathError or InvalidRequest if the servers cannot be determined.
     """
+    return with_machine_token(_apply_license_path(pool_options, given))
+
+
+def list_flexnet_pools(pool_options: PoolOptions, given: tuple[str, ...]) -> list[PoolOptions]:
+    """Like `resolve_flexnet_servers`, but with all installed pools if no servers are named."""
+    named = _apply_license_path(pool_options, given)
+    named.takes_seats = True  # A report changes nothing, so any pool with the feature will do.
+    return [
+        with_machine_token(each) for each in ([named] if named.features else named.list_pools())
+    ]
+
+
+def _apply_license_path(pool_options: PoolOptions, given: tuple[str, ...]) -> PoolOptions:
     from licraft.client import server_urls
 
-    explicit = click.get_current_context().params.get("servers")
+    if len(given) == 1 and given[0].endswith(SUFFIX):
+        pool_options.source = given[0]
+        return pool_options.for_urls()
+    explicit = pool_options.source or click.get_current_context().params.get("servers")
     text = ",".join(given) or ("" if explicit else os.environ.get("LM_LICENSE_FILE", ""))
-    urls = server_urls(",".join(_parse_license_path(text))) if text.strip() else pool_options.urls
-    return with_machine_token(pool_options).with_urls(*urls)
+    if not text.strip():
+        return pool_options
+    urls = server_urls(",".join(_parse_license_path(text)))
+    # `port@host` cannot say https, but an installed connection can.
+    secure = pool_options.for_urls(*(url.replace("http:", "https:", 1) for url in urls))
+    if secure.known and secure.urls[0] in secure.known.connection.servers:
+        return secure
+    return pool_options.for_urls(*urls)
 
 
 def _parse_license_path(text: str) -> list[str]:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import click
 
 from licraft.cli.pool.allow_empty import allow_empty
+from licraft.cli.pool.connection import connection
 from licraft.cli.pool.restore import restore
 from licraft.cli.pool.save import save
 from licraft.cli.pool.settings import set_pool
 
 
-@click.group(commands=[save, set_pool, restore, allow_empty])
+@click.group(commands=[connection, save, set_pool, restore, allow_empty])
 def pool() -> None:
     """Configure, back up and restore a pool."""

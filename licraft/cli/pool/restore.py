@@ -18,7 +18,10 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from licraft.cli.common.connection.connection_settings import CA_FILE_NAMES
-from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    with_connection_options,
+)
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.next_steps import (
@@ -283,7 +286,7 @@ _T = TypeVar("_T")
     help="Do not wait for old seats to expire. Safe only if all old servers have been off for"
     " longer than their ttl.",
 )
-@with_pool_options
+@with_connection_options
 def restore(
     pool_options: PoolOptions,
     file: Path,
@@ -318,6 +321,7 @@ def restore(
         restore_directory(backup, file, directory, directory_backup, surviving, ttl_s)
         return
     _use_backup_credentials(pool_options, directory_backup)
+    pool_options.directory = surviving
     with pool_options.create_client() as client:
         pool_view, index = _wait_for_servers(pool_options, client), 0
         if not pool_view.license.sequence:
@@ -417,7 +421,7 @@ def _use_backup_credentials(pool_options: PoolOptions, backup: DirectoryBackup) 
     named = [keys.get("tokens.admin", "") for keys in backup.named.values()]
     for name in filter(backup.get_content, ["admin.token", *named]):
         data = backup.get_content(name)
-        pool_options.token = pool_options.token or next(
+        pool_options.given_token = pool_options.given_token or next(
             iter(parse_access_tokens(decode_text(data, name, len(data)), name)), None
         )
     for name in filter(backup.get_content, CA_FILE_NAMES):

@@ -10,7 +10,11 @@ from pathlib import Path
 import click
 from msgspec import json
 
-from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    find_pool_directory,
+    with_connection_options,
+)
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.pool.backup_contents import (
@@ -43,15 +47,15 @@ from licraft.system.server_process_names import parse_machine_name
     "--dir",
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    default=Path(),
-    help="The directory created by `licraft init`; default: the current directory.",
+    default=find_pool_directory,
+    help="The pool directory; default: the current or the connected one.",
 )
 @click.option(
     "--force",
     is_flag=True,
     help="Replace FILE even if it is not an earlier backup of this pool.",
 )
-@with_pool_options
+@with_connection_options
 def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) -> None:
     """Back up everything that is needed to restore the pool (administrator).
 

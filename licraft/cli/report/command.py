@@ -13,7 +13,10 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    with_connection_options,
+)
 from licraft.cli.common.parameters.time_options import DateOrTimeParam, DayParam, PartialDateTime
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import (
@@ -76,7 +79,8 @@ _dir_option = click.option(
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     multiple=True,
     help=(
-        "Read a copy of a server's `usage` directory instead of querying the pool; may be repeated."
+        "Read a copy of a server's `usage` directory instead of querying the pool; may be "
+        "repeated. Or the pool directory of the pool to query."
     ),
 )
 _site_option = click.option(
@@ -86,6 +90,14 @@ _site_option = click.option(
     help="At a parent pool: only this site, or with `-` only the parent's own checkouts.",
 )
 _csv_option = click.option("--csv", "as_csv", is_flag=True, help="Print CSV, for spreadsheets.")
+
+
+def _select_logs(pool_options: PoolOptions, folders: tuple[Path, ...]) -> tuple[Path, ...]:
+    """Return the directories of usage logs. A pool directory selects the pool to query instead."""
+    if len(folders) == 1 and (folders[0] / "admin.token").exists():
+        pool_options.load_defaults_from_directory(folders[0])
+        return ()
+    return folders
 
 
 @click.group()
@@ -123,7 +135,7 @@ report.add_command(statement)
 @_dir_option
 @_csv_option
 @click.option("--html", "as_html", is_flag=True, help="Print an HTML page for viewing or printing.")
-@with_pool_options
+@with_connection_options
 def usage(
     pool_options: PoolOptions,
     first: date | None,
@@ -170,7 +182,14 @@ def usage(
     members = UserGroups(groups, fetch_ldap_members) if groups else None
     names = _grouping_key(by, members)
     usage_report = _build_usage_report(
-        pool_options, folders, first, last, feature or "", by or "", names, site
+        pool_options,
+        _select_logs(pool_options, folders),
+        first,
+        last,
+        feature or "",
+        by or "",
+        names,
+        site,
     )
     if (
         names
@@ -234,7 +253,7 @@ def usage(
 @_site_option
 @_dir_option
 @_csv_option
-@with_pool_options
+@with_connection_options
 def checkouts(
     pool_options: PoolOptions,
     at: PartialDateTime | None,
@@ -264,7 +283,9 @@ def checkouts(
     if at and (first or last):
         raise click.UsageError("--at cannot be combined with --from or --to")
     found = list_checkouts(
-        pool_options, folders, CheckoutSelection(at, first, last, feature or "", user or "", site)
+        pool_options,
+        _select_logs(pool_options, folders),
+        CheckoutSelection(at, first, last, feature or "", user or "", site),
     )
     if pool_options.as_json:
         checkout_output.print_checkout_json(found)

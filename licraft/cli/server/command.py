@@ -17,7 +17,13 @@ import click
 from msgspec import structs
 
 from licraft.alerts.pool_alerts import advise_on_pool_size, list_voting_servers
-from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    find_pool_directory,
+    find_remembered_directory,
+    with_connection_options,
+    with_pool_options,
+)
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
 from licraft.cli.common.terminal.errors import DENIED, CommandError
@@ -80,11 +86,11 @@ def server() -> None:
     "--dir",
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    default=Path(),
-    help="The pool directory from `licraft init`, with ca.key; default: the current directory.",
+    default=find_pool_directory,
+    help="The pool directory, with ca.key; default: the current or the connected one.",
 )
 @click.option("--witness", is_flag=True, help="The server only votes, and holds no seats.")
-@with_pool_options
+@with_connection_options
 def add(pool_options: PoolOptions, name: str, address: str, directory: Path, witness: bool) -> None:
     """Add the server NAME to the running pool (administrator).
 
@@ -171,8 +177,8 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
     "--dir",
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    default=Path(),
-    help="The pool directory from `licraft init`, with ca.key; default: the current directory.",
+    default=find_pool_directory,
+    help="The pool directory, with ca.key; default: the current or the connected one.",
 )
 def certificate(name: str, directory: Path) -> None:
     """Create an HTTPS certificate for the server NAME.
@@ -201,13 +207,14 @@ def certificate(name: str, directory: Path) -> None:
     "--dir",
     "directory",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
+    default=find_remembered_directory,
     help=(
         "The pool directory from `licraft init`. The server's files are moved to its "
         "`removed` subdirectory."
     ),
 )
 @yes_option
-@with_pool_options
+@with_connection_options
 def remove(
     pool_options: PoolOptions, name: str, wait: bool, directory: Path | None, yes: bool
 ) -> None:

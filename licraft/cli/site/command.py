@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import stat
-import sys
-from contextlib import suppress
 from urllib.parse import urlsplit
 
 import click
@@ -24,6 +20,7 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import (
     format_seats,
     join_names,
+    make_output_private,
     print_message,
     wrap_to_terminal,
 )
@@ -97,7 +94,7 @@ _name_argument = click.argument("name", callback=_validate_name)
 def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
     """Add a site, and print the file with which it joins (administrator).
 
-    The file has the site's credential, this pool's addresses, and the CA certificates from --ca.
+    The file has the site's credential, this pool's addresses, and its CA certificates.
     It cannot be printed again. For a revoked site, this creates a new credential.
 
     A limit without a feature is the default for each feature. Repeat an option for more features.
@@ -108,7 +105,8 @@ def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
     licraft site add lyon --lease 72h > lyon.site
     licraft site add lyon --floor cad=10 --cap cad=50 --cap 5 > lyon.site
     """
-    ca = "" if pool_options.ca is None else read_ca_certificates(pool_options.ca)
+    given = pool_options.ca
+    ca = read_ca_certificates(given) if given else "".join(pool_options.pool_cas)
     with pool_options.create_client() as client:
         features = client.features()
         before = next((_limits_of(each) for each in client.sites().sites if each.name == name), {})
@@ -116,7 +114,7 @@ def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
         limits = before | settings.features | ({"": settings.defaults} if settings.defaults else {})
         exceptions = list_site_exceptions(client, name, limits)
         file = replace(client.add_site(name, settings), ca=ca)
-    _make_output_private()
+    make_output_private()
     pool_options.print_result(file, format_site_file(file))
     for warning in (*find_ineffective_limits(changes, limits, features), *exceptions):
         print_message(warning)
@@ -126,13 +124,6 @@ def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
     )
     if all(is_loopback(urlsplit(url).hostname or "") for url in file.urls):
         print_message(f"{file.urls[0]} is a local address: on other machines, add --parent URL")
-
-
-def _make_output_private() -> None:
-    """Let only the owner read a file to which the shell has redirected standard output."""
-    with suppress(OSError, ValueError, AttributeError):  # No descriptor, not ours, or Windows
-        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
-            os.fchmod(sys.stdout.fileno(), 0o600)
 
 
 def _limits_of(site_view: SiteView) -> dict[str, SiteLimitsBody]:

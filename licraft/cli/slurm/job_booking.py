@@ -172,7 +172,7 @@ def _create_short_timeout_client(pool_options: PoolOptions) -> Client:
     return Client(
         pool_options.urls,
         pool_options.token,
-        verify=pool_options.ca,
+        verify=pool_options.verify,
         connect_timeout_s=1.0,
         read_timeout_s=2.0,
     )

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from contextlib import suppress
+from functools import cached_property
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
     import ssl
     from pathlib import Path
 
+    from licraft.cli.common.connection.pool_choice import KnownPool
     from licraft.client import Client
     from licraft.schema.pool import PoolView
 
@@ -25,22 +28,100 @@ _CANONICAL_URL = re.compile(r"http://[a-z0-9.-]*[a-z0-9]:([1-9][0-9]{1,3}|[1-5][
 
 
 class PoolOptions:
-    """The connection settings for a pool and the output format, as given on the command line."""
+    """The connection settings for a pool and the output format.
+
+    What the command line and the environment give wins, and a connection file or pool directory
+    supplies the rest. That is looked up on first use, since some commands rarely need a pool.
+    """
 
     def __init__(
         self, urls: tuple[str, ...], as_json: bool, ca: Path | None, token: str | None = None
     ) -> None:
-        self.urls = urls
+        self.given_urls = urls
+        self.given_token = token
         self.as_json = as_json
         self.ca = ca
-        self.token = token
-        self.verify: ssl.SSLContext | Path | None = ca
+        self.source: str | None = None
+        """The connection file, pool directory or pool that an option names."""
+        self.directory: Path | None = None
+        """The pool directory that the command works on."""
+        self.features: tuple[str, ...] = ()
+        """Of several installed pools, the command prefers one with any of these features."""
+        self.takes_seats = False
+        self._added_cas: list[str] = []
+
+    @cached_property
+    def known(self) -> KnownPool | None:
+        """The connection file or pool directory in use, if any."""
+        if not (self.source or self.directory or _may_have_connections()):
+            return None
+        from licraft.cli.common.connection.pool_choice import PoolFinder
+
+        return PoolFinder(self).find()
+
+    @cached_property
+    def urls(self) -> tuple[str, ...]:
+        """The servers to try, in order."""
+        if self.given_urls or self.known is None:
+            return self.given_urls or (DEFAULT_URL,)
+        urls = self.known.connection.servers
+        if self.directory and not self.source and urls[0].startswith("http:"):
+            # Earlier releases used only this address, which may be a tunnel.
+            return tuple(dict.fromkeys((*urls, DEFAULT_URL)))
+        return urls
+
+    @property
+    def token(self) -> str | None:
+        """The access token, if there is one."""
+        return self.given_token or (self.known and self.known.connection.token) or None
+
+    @property
+    def pool_cas(self) -> list[str]:
+        """The PEM certificates that are trusted beside the system's, unless --ca was given."""
+        own = self.known.connection.ca if self.known else ""
+        return [*self._added_cas, *filter(None, [own])]
+
+    @cached_property
+    def verify(self) -> ssl.SSLContext | Path | None:
+        """The argument `verify` for a client."""
+        if self.ca is not None or not self.pool_cas:
+            return self.ca
+        import ssl
+
+        from licraft.util.outgoing_tls import create_outgoing_context
+
+        context = create_outgoing_context(system_cas=True)
+        for pem in self.pool_cas:
+            with suppress(ValueError, TypeError, ssl.SSLError):
+                context.load_verify_locations(cadata=pem)
+        return context
 
     def with_urls(self, *urls: str) -> PoolOptions:
-        """Return a copy of these options with different server URLs."""
-        other = PoolOptions(urls, self.as_json, self.ca, self.token)
+        """Return a copy of these options with other URLs of the same pool."""
+        other = PoolOptions(urls, self.as_json, self.ca, self.given_token)
+        other.urls = urls
+        other.known = self.known
         other.verify = self.verify
         return other
+
+    def for_urls(self, *urls: str) -> PoolOptions:
+        """Return options for URLs that may be another pool's, which gets no installed token."""
+        other = PoolOptions(urls, self.as_json, self.ca, self.given_token)
+        other.source = self.source
+        return other
+
+    def for_pool(self, known: KnownPool) -> PoolOptions:
+        """Return options that use this connection."""
+        other = self.for_urls()
+        other.known = known
+        return other
+
+    def list_pools(self) -> list[PoolOptions]:
+        """Return options for each installed pool, or these options if they name a pool."""
+        from licraft.cli.common.connection.pool_choice import PoolFinder, list_distinct_pools
+
+        known = [] if self.given_urls or self.source else PoolFinder(self).list_candidates()
+        return [self.for_pool(each) for each in list_distinct_pools(known)] or [self]
 
     def for_server(self, view: PoolView, name: str) -> PoolOptions:
         """Return options that reach only the server `name` of the pool that `view` describes.
@@ -70,28 +151,23 @@ class PoolOptions:
         return self.with_urls(*urls)
 
     def load_defaults_from_directory(self, directory: Path) -> None:
-        """Use the admin token and CA certificates in a pool directory as defaults.
+        """Use the servers, admin token and CA certificates in a pool directory as defaults.
 
         Values given on the command line take precedence.
         """
-        if self.token is None and (directory / "admin.token").exists():
-            self.token = read_token(directory / "admin.token")
+        if self.source:
+            return
+        self.directory = directory
+        if self.given_token is None and (directory / "admin.token").exists():
+            self.given_token = read_token(directory / "admin.token")
         for name in CA_FILE_NAMES:
             with suppress(OSError):
                 self.trust_ca((directory / name).read_bytes())
 
     def trust_ca(self, pem: bytes) -> None:
         """Trust a CA certificate in addition to the system's, unless --ca was given."""
-        import ssl
-
-        from licraft.util.outgoing_tls import create_outgoing_context
-
-        if self.ca is not None:
-            return
-        if not isinstance(self.verify, ssl.SSLContext):
-            self.verify = create_outgoing_context(system_cas=True)
-        with suppress(ValueError, ssl.SSLError):
-            self.verify.load_verify_locations(cadata=pem.decode("ascii", "ignore"))
+        self._added_cas.append(pem.decode("ascii", "ignore"))
+        vars(self).pop("verify", None)
 
     def create_client(self) -> Client:
         """Create a client for the pool. Use the client as a context manager."""
@@ -111,14 +187,27 @@ class PoolOptions:
             click.echo(text)
 
 
+def _may_have_connections() -> bool:
+    """Rule out installed connections on Linux, without the imports that reading them takes."""
+    user = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    places = ("/etc/licraft/licenses", f"{user}/licraft")
+    return (
+        sys.platform != "linux"
+        or "LICRAFT_CONNECTION" in os.environ
+        or any(map(os.path.exists, places))
+    )
+
+
 def _is_load_balancer(url: str, view: PoolView) -> bool:
     """Return whether `url` may reach any server of a pool that has a public URL."""
     return bool(view.public_url) and [server.url for server in view.servers].count(url) != 1
 
 
 def resolve_server_urls(servers: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the URLs of `servers`, or else of LICRAFT_SERVERS, or else the default URL."""
-    text = ",".join(servers) or os.environ.get("LICRAFT_SERVERS", "") or DEFAULT_URL
+    """Return the URLs of `servers`, or else of LICRAFT_SERVERS, if any."""
+    text = ",".join(servers) or os.environ.get("LICRAFT_SERVERS", "")
+    if not text:
+        return ()
     parts = text.split(",")
     if all(map(_CANONICAL_URL.fullmatch, parts)):
         return tuple(dict.fromkeys(parts))

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import functools
+import os
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
@@ -25,14 +27,24 @@ display_option = click.option(
     help="Query for this display; default: your display, unless --host is another machine.",
 )
 
+_SEAT_COMMANDS = ("exec", "checkout", "take", "make", "why", "free")
+"""The functions of the commands that choose among several pools as an application does."""
+
 _POOL_OPTIONS = (
     click.option(
         "--server",
         "servers",
         metavar="URL",
         multiple=True,
+        is_eager=True,  # `find_pool_directory` depends on it.
         help="A license server of the pool, as URL or port@host; repeat for more. Default:"
-        f" LICRAFT_SERVERS, or {DEFAULT_URL}.",
+        f" LICRAFT_SERVERS, the installed connection, or {DEFAULT_URL}.",
+    ),
+    click.option(
+        "--connection",
+        metavar="FILE|POOL",
+        is_eager=True,
+        help="A connection file, or the name of a pool that `licraft connect` has installed.",
     ),
     click.option(
         "--token",
@@ -57,12 +69,25 @@ _POOL_OPTIONS = (
     as_json_option,
 )
 
+_dir_option = click.option(
+    "--dir",
+    "pool_directory",
+    metavar="POOL_DIR",
+    type=click.Path(exists=True, file_okay=False),
+    help="Take the servers, the administrator token and the CA from this pool directory.",
+)
+
 
 def with_pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[..., R]:
     """Add the pool connection options to a click command.
 
     The command receives them as a `PoolOptions` in its first argument.
     """
+    return _dir_option(with_connection_options(command))
+
+
+def with_connection_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[..., R]:
+    """Like `with_pool_options`, for a command that defines --dir itself."""
 
     @functools.wraps(command)
     def with_pool(
@@ -72,19 +97,59 @@ def with_pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Call
         token_file: Path | None,
         ca: Path | None,
         as_json: bool,
+        connection: str | None = None,
+        pool_directory: str | None = None,
         **options: Any,
     ) -> R:
         if token is not None and token_file is not None:
             raise click.UsageError("--token and --token-file cannot be used together")
-        pool_options = PoolOptions(
-            resolve_server_urls(servers), as_json, ca, token or resolve_token(token_file)
-        )
+        if connection and pool_directory:
+            raise click.UsageError("--connection and --dir cannot be used together")
+        # The variables may be left over from another pool, so these options override all of them.
+        source = connection or pool_directory
+        if source and str(ca) == str(Path(os.environ.get("LICRAFT_CA", ""))):
+            ca = None
+        if not token and (token_file or not source):
+            token = resolve_token(token_file)
+        urls = resolve_server_urls(servers) if servers or not source else ()
+        pool_options = PoolOptions(urls, as_json, ca, token or None)
+        pool_options.source = source
+        pool_options.features = _list_named_features(options)
+        pool_options.takes_seats = command.__name__ in _SEAT_COMMANDS
         return command(pool_options, *args, **options)
 
     wrapped: Callable[..., R] = with_pool
     for option in reversed(_POOL_OPTIONS):
         wrapped = option(wrapped)
     return wrapped
+
+
+def _list_named_features(options: dict[str, Any]) -> tuple[str, ...]:
+    """Return the features among a command's parameters, which may have the form FEATURE=N."""
+    named = (options.get("feature"), *options.get("features", ()), *options.get("alternatives", ()))
+    return tuple(re.sub(r"=\d+$", "", each) for each in named if each and isinstance(each, str))
+
+
+def find_remembered_directory() -> Path | None:
+    """Return the pool directory from `licraft connect`, unless anything points to another pool."""
+    from licraft.cli.common.connection.installed import list_admin_sources
+
+    context = click.get_current_context(silent=True)
+    params = context.params if context else {}
+    if (
+        any(isinstance(params.get(n), str | tuple) and params[n] for n in ("servers", "connection"))
+        or any(map(os.environ.get, ("LICRAFT_SERVERS", "LICRAFT_CONNECTION")))
+        or len(sources := list_admin_sources()) != 1
+    ):
+        return None
+    from licraft.provisioning.pool_directory import list_configuration_files
+
+    return sources[0] if sources[0].is_dir() and not list_configuration_files(Path()) else None
+
+
+def find_pool_directory() -> Path:
+    """Return the default of --dir for a command that works on the pool directory."""
+    return find_remembered_directory() or Path()
 
 
 def _parse_license_options(

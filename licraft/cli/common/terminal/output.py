@@ -5,9 +5,12 @@ Results go to standard output; all other messages go to standard error.
 
 from __future__ import annotations
 
+import os
 import re
+import stat
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from itertools import repeat
 from operator import attrgetter
 from typing import Literal, NamedTuple, TypeVar
@@ -226,3 +229,10 @@ def _print_table_on_terminal(columns: Sequence[TableColumn], optional: Sequence[
         print_message(
             f"the terminal is too narrow for {', '.join(left_out)}: widen it, or pipe to `less -S`"
         )
+
+
+def make_output_private() -> None:
+    """Let only the owner read a file to which the shell has redirected standard output."""
+    with suppress(OSError, ValueError, AttributeError):  # No descriptor, not ours, or Windows
+        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+            os.fchmod(sys.stdout.fileno(), 0o600)

@@ -1,0 +1,105 @@
+"""The connections that are installed on this machine, for applications and for administrators."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+from pathlib import Path
+
+from licraft.errors import InvalidRequest, LicraftError
+from licraft.offline.connection_file import (
+    SUFFIX,
+    PoolConnection,
+    format_connection,
+    list_connection_files,
+    read_connection,
+)
+from licraft.offline.license_files import license_directories
+from licraft.util.atomic_files import PRIVATE, write_atomically
+
+
+def admin_directory() -> Path:
+    """Return where this user keeps administrator's connection files and links to directories."""
+    return Path(license_directories()[0]).with_name("admin")
+
+
+def is_same_pool(one: PoolConnection, other: PoolConnection) -> bool:
+    """Return whether two connections share a server. Names do not tell, as many are `pool`."""
+    return not set(one.servers).isdisjoint(other.servers)
+
+
+def read_source(path: Path) -> PoolConnection:
+    """Read a connection file, or the administrator's connection from a pool directory."""
+    if not os.path.isdir(path):
+        return read_connection(str(path))
+    from licraft.provisioning.directory_connection import read_directory_connection
+
+    return read_directory_connection(path, admin=True)
+
+
+def list_admin_sources() -> list[Path]:
+    """Return the pool directories that this user has remembered, and then the private files."""
+    files = map(Path, list_connection_files(str(admin_directory())))
+    return [*(link.readlink() for link in _list_links()), *files]
+
+
+def _list_links() -> list[Path]:
+    try:
+        entries = sorted(admin_directory().iterdir())
+    except OSError:
+        return []
+    return [each for each in entries if each.is_symlink() and each.suffix != SUFFIX]
+
+
+def install_connection(connection: PoolConnection, *, all_users: bool = False) -> Path:
+    """Save a connection in place of earlier files for the same pool, and return its path."""
+    if connection.admin and all_users:
+        raise InvalidRequest("an administrator's connection cannot be installed for all users")
+    directory = admin_directory() if connection.admin else Path(license_directories()[all_users])
+    with _writing_to(directory, is_public=all_users):
+        files = [Path(each) for each in list_connection_files(str(directory))]
+        earlier = [each for each in files if _is_replaced_by(each, connection)]
+        path = _choose_path(directory, connection.pool, SUFFIX, earlier)
+        content = format_connection(connection).encode()
+        write_atomically(path, content, 0o644 if all_users else PRIVATE)
+        for each in set(earlier) - {path}:
+            each.unlink()
+    return path
+
+
+def remember_pool_directory(directory: Path) -> Path:
+    """Make this user's commands use a pool directory, and return the link to it."""
+    connection = read_source(directory)
+    with _writing_to(admin_directory(), is_public=False):
+        for link in _list_links():
+            if _is_replaced_by(link, connection):
+                link.unlink()
+        link = _choose_path(admin_directory(), connection.pool, "", [])
+        link.symlink_to(directory.resolve(), target_is_directory=True)
+    return link
+
+
+def _is_replaced_by(path: Path, connection: PoolConnection) -> bool:
+    with suppress(LicraftError):
+        return is_same_pool(read_source(path), connection)
+    return path.name.removesuffix(SUFFIX) == connection.pool
+
+
+def _choose_path(directory: Path, pool: str, suffix: str, reusable: list[Path]) -> Path:
+    paths = (directory / f"{pool}{f'-{n}' if n > 1 else ''}{suffix}" for n in count(1))
+    return next(each for each in paths if each in reusable or not os.path.lexists(each))
+
+
+@contextmanager
+def _writing_to(directory: Path, *, is_public: bool) -> Iterator[None]:
+    """Create `directory`, with permissions that do not depend on the caller's umask."""
+    before = os.umask(0o022 if is_public else 0o077)
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        yield
+    except OSError as error:
+        raise InvalidRequest(f"{directory} cannot be written: {error.strerror}") from None
+    finally:
+        os.umask(before)

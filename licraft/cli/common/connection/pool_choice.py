@@ -1,0 +1,152 @@
+"""Which of the installed connections a command uses."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from licraft.cli.common.connection.installed import is_same_pool, list_admin_sources, read_source
+from licraft.cli.common.terminal.messages import print_message
+from licraft.errors import InvalidRequest, LicraftError, NotAuthorized, UnknownFeature
+from licraft.offline.connection_file import VARIABLE, PoolConnection, find_connections
+
+if TYPE_CHECKING:
+    from licraft.cli.common.connection.connection_settings import PoolOptions
+    from licraft.client import Client
+
+_NO_FEATURE, _REJECTED, _NOT_LICENSED, _UNREACHABLE, _LICENSED = range(5)
+"""How well a pool suits a command, worst first."""
+
+
+@dataclass(frozen=True, slots=True)
+class KnownPool:
+    """A connection, and the file or pool directory that it comes from."""
+
+    source: Path
+    connection: PoolConnection
+
+
+@dataclass(frozen=True, slots=True)
+class PoolFinder:
+    """Finds the connection for a command that was `given` these settings."""
+
+    given: PoolOptions
+
+    def find(self) -> KnownPool | None:
+        """Return the connection to use, if any. Raises InvalidRequest if that is ambiguous."""
+        given = self.given
+        if given.source is not None:
+            return _find_named_pool(given.source, admin_first=not given.takes_seats)
+        if urls := set(given.given_urls):
+            known, _ = _list_known_pools(admin_first=not given.takes_seats)
+            return next((each for each in known if urls <= set(each.connection.servers)), None)
+        if given.directory is not None:
+            with suppress(LicraftError):  # A container's files may need its variables.
+                return KnownPool(given.directory, read_source(given.directory))
+            return None
+        known = self.list_candidates()
+        return _choose_pool(known, self._rate, takes_seats=given.takes_seats) if known else None
+
+    def list_candidates(self) -> list[KnownPool]:
+        """Return the installed connections that the command may use, and report damaged ones."""
+        known, problems = _list_known_pools(admin_first=not self.given.takes_seats)
+        if problems and not known:
+            raise InvalidRequest("; ".join(problems))
+        for problem in () if self.given.as_json else problems:
+            print_message(problem)
+        return _select_by_token(known, self.given.given_token)
+
+    def _rate(self, known: KnownPool) -> int:
+        if not self.given.features:
+            return _LICENSED
+        try:
+            with self.given.for_pool(known).create_client() as client:
+                return max(_rate_feature(client, name) for name in self.given.features)
+        except NotAuthorized:
+            rating = _REJECTED
+        except LicraftError:
+            rating = _UNREACHABLE
+        # An outage must not redirect a change to another pool.
+        return _LICENSED if known.connection.admin and not self.given.takes_seats else rating
+
+
+def _rate_feature(client: Client, feature: str) -> int:
+    try:
+        reason = client.check(feature).reason
+    except UnknownFeature:
+        return _NO_FEATURE
+    return {"unknown_feature": _NO_FEATURE, "not_licensed": _NOT_LICENSED}.get(reason, _LICENSED)
+
+
+def _list_known_pools(*, admin_first: bool) -> tuple[list[KnownPool], list[str]]:
+    """Return the installed connections, best first, and a message for each unusable one."""
+    files, problems = find_connections()
+    clients = [KnownPool(Path(path), connection) for path, connection in files.items()]
+    admins = []
+    for source in () if os.environ.get(VARIABLE) else list_admin_sources():
+        try:
+            admins.append(KnownPool(source, read_source(source)))
+        except LicraftError as error:
+            problems.append(str(error))
+    return (admins + clients if admin_first else clients + admins), problems
+
+
+def _find_named_pool(name: str, *, admin_first: bool) -> KnownPool:
+    """Return the connection at the path `name`, or else the installed one of the pool `name`."""
+    if not os.path.exists(name):
+        known, _ = _list_known_pools(admin_first=admin_first)
+        if named := [each for each in known if each.connection.pool == name]:
+            return _require_one_pool(named)
+    return KnownPool(Path(name), read_source(Path(name)))
+
+
+def list_distinct_pools(known: Sequence[KnownPool]) -> list[KnownPool]:
+    """Return the first connection for each pool."""
+    return [
+        each
+        for at, each in enumerate(known)
+        if not any(is_same_pool(each.connection, other.connection) for other in known[:at])
+    ]
+
+
+def _select_by_token(known: list[KnownPool], token: str | None) -> list[KnownPool]:
+    """Return the connections to which an explicit token may be sent."""
+    if token is None or not known:
+        return known
+    return [_require_one_pool([each for each in known if each.connection.token == token] or known)]
+
+
+def _choose_pool(
+    known: Sequence[KnownPool], rate: Callable[[KnownPool], int], *, takes_seats: bool
+) -> KnownPool:
+    """Return the connection that `rate` gives the most points.
+
+    On a tie, a checkout takes the first. Any other command might change the wrong pool, so it
+    fails, unless the user administers only one of them.
+    """
+    first = known[0]
+    if len(known) == 1 or (first.connection.admin and len(list_distinct_pools(known)) == 1):
+        return first
+    from concurrent.futures import ThreadPoolExecutor
+
+    with ThreadPoolExecutor() as threads:
+        points = list(threads.map(rate, known))
+    best = [each for each, its in zip(known, points, strict=True) if its == max(points)]
+    if takes_seats:
+        return best[0]
+    return _require_one_pool([each for each in best if each.connection.admin] or best)
+
+
+def _require_one_pool(known: Sequence[KnownPool]) -> KnownPool:
+    first, *others = pools = list_distinct_pools(known)
+    if others:
+        choices = ", ".join(f"{each.connection.pool} ({each.source})" for each in pools)
+        raise InvalidRequest(
+            f"this machine is connected to several pools: {choices}. Choose one with "
+            f"--connection NAME or {VARIABLE}=FILE"
+        )
+    return first
