@@ -22,6 +22,8 @@ import click
 from pydantic.fields import FieldInfo
 
 from licraft.alerts.codes import CODES
+from licraft.api.connection_file import build_connection_route
+from licraft.api.credentials import CredentialsInUse
 from licraft.api.metrics import disk_metrics, site_metrics
 from licraft.api.metrics import server_metrics as metrics
 from licraft.api.openapi.document import build_openapi_document
@@ -240,6 +242,9 @@ def describe_endpoints() -> Iterator[str]:
         for module, title in _ROUTE_SECTIONS.items()
         for route in sys.modules[f"licraft.api.routes.{module}"].ROUTES
     }
+    connection = build_connection_route(CredentialsInUse())
+    routes[connection.name] = connection
+    titles[connection.name] = _ROUTE_SECTIONS["pool"]
     for path, operations in build_openapi_document()["paths"].items():
         for method, operation in operations.items():
             name = operation["operationId"]

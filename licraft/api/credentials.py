@@ -97,11 +97,18 @@ class CredentialsInUse:
         self.server = ""
         self.certificates: dict[str, str] = {}
         """The fingerprint of each certificate file, by configuration key."""
+        self.https_pem = ""
+        self.peer_ca_pem = ""
         self._reloads = self._refused_restarts = 0
         self._last_refusal = ""
         self._last_reload: list[ReloadStep] = []
         self._tokens: SharedTokens | None = None
         self._old: dict[bytes, _OldTokenTracker] = {}
+
+    @property
+    def newest_client_token(self) -> str:
+        """The client token that is not being rotated out, or "" in a pool without tokens."""
+        return min(self._tokens.client - self._tokens.old, default="") if self._tokens else ""
 
     def set_tokens(self, tokens: SharedTokens | None) -> None:
         """Replace the access tokens.

@@ -147,6 +147,8 @@ class Endpoint:
     async def _await_response(self, result: Awaitable[Any]) -> Response:
         try:
             done = await result
+            if type(done) is Response:
+                return done
             return (
                 build_response(*done)
                 if type(done) is tuple

@@ -21,12 +21,13 @@ from licraft.server.license_server import LicenseServer
 _Body = TypeVar("_Body")
 
 _POSTS_FOR_READERS = ("preview_license", "preview_policy", "ask", "verify_statement")
-_GETS_NOT_FOR_READERS = ("saved", "server_log")
+_GETS_NOT_FOR_READERS = ("saved", "server_log", "connection_file")
 
 RouteHandler = Callable[[LicenseServer, Any, Mapping[str, str]], Any]
 """A function that handles a request, given the server, the decoded body and the parameters.
 
-It returns the response body, a (status, body) pair, or an awaitable of either.
+It returns the response body, a (status, body) pair, or an awaitable of either. An awaitable may
+also return a complete `Response`.
 """
 
 

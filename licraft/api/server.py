@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import cast
 
 from licraft.api.access import AccessControl, SharedTokens
+from licraft.api.connection_file import build_connection_route
 from licraft.api.credentials import CredentialsInUse
 from licraft.api.endpoint import Endpoint
 from licraft.api.http.accept_queue import AcceptQueues
@@ -103,7 +104,8 @@ class ApiServer:
         self.credentials.set_tokens(tokens)
         make = partial(Endpoint, server=server, access=self._access)
         openapi = build_openapi_route(lambda: self._shared.router.path_prefix)
-        endpoints = [make(route) for route in (*ROUTES, self.credentials.build_route(), openapi)]
+        own_routes = self.credentials.build_route(), build_connection_route(self.credentials)
+        endpoints = [make(route) for route in (*ROUTES, *own_routes, openapi)]
         web_ui = WebUi(lambda: _list_pool_urls(server))
         self._loopback_guard = LoopbackGuard(urls, proxies) if tokens is None else None
         router = Router(
@@ -198,6 +200,7 @@ class ApiServer:
         text = read_pem("api.tls", "cert", certificate)
         self.certificate_expiry_s = latest_expiry_s(parse_certificate_chain(text)[:1])
         self.credentials.certificates["api.tls.cert"] = fingerprint(text)
+        self.credentials.https_pem = text
         return context
 
     async def _restart_listeners(self) -> None:

@@ -79,7 +79,7 @@ from licraft.schema.policies import (
     PolicyRequest,
     RuleList,
 )
-from licraft.schema.pool import PoolSettings, PoolView, SavedPool, SavedUsage, Topic
+from licraft.schema.pool import ConnectionFile, PoolSettings, PoolView, SavedPool, SavedUsage, Topic
 from licraft.schema.queue import QueueList
 from licraft.schema.release_own_seats import OwnSeat as OwnSeat  # Re-exported for `get_type_hints`.
 from licraft.schema.release_requests import Ask, AskList, AskRequest
@@ -407,6 +407,10 @@ class AsyncAdminMethods(ABC):
         return await self._send_mutating_request(
             "POST", "/v1/policy/groups/sync", LdapGroupList, request, reads_ldap=True
         )
+
+    async def connection_file(self) -> ConnectionFile:
+        """Return the file that connects a desktop to this pool. It includes the client token."""
+        return await self._send_request("GET", "/v1/connection", ConnectionFile)
 
     async def saved(self) -> SavedPool:
         """Return a backup of the pool's state. The license file and the policy are not included.
@@ -875,6 +879,7 @@ class AdminMethods(ABC):
     ldap_groups = make_blocking(AsyncAdminMethods.ldap_groups)
     ldap_members = make_blocking(AsyncAdminMethods.ldap_members)
     sync_ldap_groups = make_blocking(AsyncAdminMethods.sync_ldap_groups)
+    connection_file = make_blocking(AsyncAdminMethods.connection_file)
     saved = make_blocking(AsyncAdminMethods.saved)
     restore = make_blocking(AsyncAdminMethods.restore)
     restore_usage = make_blocking(AsyncAdminMethods.restore_usage)

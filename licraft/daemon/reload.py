@@ -469,6 +469,7 @@ class FileReloader:
         )
         self._api.credentials.certificates["peer_tls.cert"] = fingerprint(loaded.cert_pem)
         self._api.credentials.certificates["peer_tls.ca"] = fingerprint(loaded.ca_pem)
+        self._api.credentials.peer_ca_pem = loaded.ca_pem
 
     async def set_marker_alerts(self, alerts: list[Concern]) -> None:
         """Replace the alerts about the marker that guards against a start without data."""

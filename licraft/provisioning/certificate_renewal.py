@@ -124,9 +124,17 @@ class CertificateRenewer:
         ]
         if signers:
             self._write_ca_bundle(COMBINED_CA_FILE, [*new, *dict.fromkeys(signers)])
+            self._append_issuers_to_https_certificates()
         self._write_ca_bundle(CA_FILE, [*new, *self._read_ca_bundle(CA_FILE)])
         replace_file(self._directory / "ca.key", issuing_ca.key, PRIVATE_MODE)
         (self._directory / OLD_CA_FILE).unlink(missing_ok=True)
+
+    def _append_issuers_to_https_certificates(self) -> None:
+        """Keep the old CA on the servers, which need it for connection files but not for peers."""
+        for server, own in self._load_https_certificates():
+            if own and (issuers := self._find_issuers(own, COMBINED_CA_FILE)):
+                path = server.referenced_files()["api.tls.cert"]
+                replace_file(path, as_pem(own) + as_pem(issuers[0]))
 
     def remove_old_cas(self) -> None:
         """Remove all but the current signing CA from the servers' trusted CAs."""

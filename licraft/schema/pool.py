@@ -200,6 +200,19 @@ class PoolView(Struct):
     """How many seconds `licraft exec` keeps a command suspended without seats, by default."""
 
 
+class ConnectionFile(Struct):
+    """`GET /v1/connection`: the pool's addresses, client token and CA certificates as one file."""
+
+    file_name: str
+    """The name under which to save the file."""
+    text: str
+    """The contents of the file."""
+
+    def __repr__(self) -> str:
+        """Leave out the text, which contains the token."""
+        return f"ConnectionFile({self.file_name!r})"
+
+
 class SavedPool(Struct, forbid_unknown_fields=True):
     """`GET /v1/saved`: a backup of the settings, named users, sites, and offline and booked seats.
 

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from licraft import __version__
-from licraft.api import credentials, routes
+from licraft.api import connection_file, credentials, routes
 from licraft.api.access import AccessLevel
 from licraft.api.http.response import PROBLEM_TITLES
 from licraft.api.openapi.schemas import (
@@ -244,6 +244,7 @@ EXAMPLES: dict[str, Any] = {
     "Health": {"alive": True},
     **routes.EXAMPLES,
     **credentials.EXAMPLES,
+    **connection_file.EXAMPLES,
     "Readiness": {"ready": True, "state": "serving", "detail": ""},
 }
 
@@ -251,7 +252,9 @@ EXAMPLES: dict[str, Any] = {
 def build_openapi_document() -> dict[str, Any]:
     """Return the OpenAPI 3.1 document for the whole API."""
     kinds = [Problem, Health]
-    all_routes = (*ROUTES, credentials.CredentialsInUse().build_route(), OPENAPI_ROUTE)
+    in_use = credentials.CredentialsInUse()
+    connection_route = connection_file.build_connection_route(in_use)
+    all_routes = (*ROUTES, in_use.build_route(), connection_route, OPENAPI_ROUTE)
     for route in all_routes:
         kinds += [
             kind for kind in (route.request, *route.responses.values()) if _is_msgspec_struct(kind)

@@ -16,6 +16,7 @@ from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
 from licraft.client import Client
 from licraft.errors import NotAuthorized, PoolUnavailable
+from licraft.offline.connection_file import parse_connection
 from licraft.provisioning.certificate_authority import (
     HTTPS_VALIDITY,
     VALIDITY,
@@ -37,6 +38,10 @@ def run(pool, *words, status=0):
 
 def text(pool, name):
     return (pool.directory / name).read_text()
+
+
+def downloaded_ca(pool):
+    return parse_connection(pool.ask("beta", "GET", "/v1/connection")["text"].encode(), "it").ca
 
 
 def wait_for_log(pool, name, pattern):
@@ -207,11 +212,13 @@ def test_lost_ca_is_replaced_while_clients_hold_seats(old_pool, tmp_path):
         assert old["ca.crt"] not in text(pool, "ca.crt")
         assert "clients without ca-both.crt will lose their seats" in run(pool, "renew", status=1)
         trust(pool, "ca-both.crt")
+        assert downloaded_ca(pool) == text(pool, "ca-both.crt")
         client_copy(pool, "ca-both.crt", tmp_path)
         run(pool, "renew", "--yes")
         trust(pool, "ca.crt")
         pool.wait_ready()
     assert not (pool.directory / "ca-both.crt").exists()
+    assert downloaded_ca(pool) == text(pool, "ca.crt")
 
     pool.stop("gamma")
     for name, content in old.items():
