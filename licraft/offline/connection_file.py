@@ -151,3 +151,26 @@ def find_connections() -> tuple[dict[str, PoolConnection], list[str]]:
         elif connection not in found.values():
             found[path] = connection
     return found, problems
+
+
+def select_for_token(
+    connections: dict[str, PoolConnection], token: str | None
+) -> dict[str, PoolConnection]:
+    """Return the connections to which a token from an argument or LICRAFT_TOKEN may be sent.
+
+    Raises InvalidRequest if they are for several pools, and the token is in none of them.
+    """
+    token = (token or "").strip().partition("\n")[0].rstrip()
+    if not token or _is_one_pool(list(connections.values())):
+        return connections
+    if matching := {path: each for path, each in connections.items() if each.token == token}:
+        return matching
+    raise InvalidRequest(
+        "an access token is given, but this computer has connection files for several pools: "
+        f"remove the token, or set {VARIABLE} to one of {', '.join(connections)}"
+    )
+
+
+def _is_one_pool(connections: list[PoolConnection]) -> bool:
+    """Return whether the server lists overlap. Names do not tell, as pools often share one."""
+    return all({*one.servers} & {*other.servers} for one in connections for other in connections)
