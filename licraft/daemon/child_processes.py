@@ -16,6 +16,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from licraft.util.python_process import python_command
+
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
 _MAX_TAIL_BYTES = 16 * 1024
 
@@ -37,7 +39,7 @@ class ChildServer:
 
 def build_run_command(config: Path) -> list[str]:
     """Return the command line that runs `licraft run` with the current Python interpreter."""
-    return [sys.executable, "-m", "licraft", "run", "--config", str(config)]
+    return [*python_command("licraft"), "run", "--config", str(config)]
 
 
 def start_child_server(

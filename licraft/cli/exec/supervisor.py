@@ -27,6 +27,7 @@ import time
 from contextlib import suppress
 
 from licraft.cli.common.terminal.messages import print_message
+from licraft.cli.exec.caller_state import read_caller_environment, restore_caller_signals
 from licraft.cli.exec.process_tree import (
     PROCESS_POLL_INTERVAL_S,
     ProcessTree,
@@ -169,6 +170,7 @@ class _SignalClassifier:
 
 def _await_start_and_supervise(command: Sequence[str], control_fd: int, mask: Iterable[int]) -> int:
     """Wait for the start message, run the command, and return its exit status."""
+    variables = read_caller_environment()
     message = b""
     while not message.endswith(b"\n"):  # Read byte by byte: control bytes may follow the message.
         if not (byte := os.read(control_fd, 1)):
@@ -186,12 +188,16 @@ def _await_start_and_supervise(command: Sequence[str], control_fd: int, mask: It
                 os.unlink(record)
         if os.getppid() != holder_pid:
             return 1  # The lock may have come too late.
-    os.environ.update(environment)
-    return supervise_command(command, TerminationPolicy(**task), control_fd, mask)
+    variables.update({os.fsencode(name): os.fsencode(value) for name, value in environment.items()})
+    return supervise_command(command, TerminationPolicy(**task), control_fd, mask, variables)
 
 
 def supervise_command(
-    command: Sequence[str], policy: TerminationPolicy, control_fd: int, mask: Iterable[int]
+    command: Sequence[str],
+    policy: TerminationPolicy,
+    control_fd: int,
+    mask: Iterable[int],
+    variables: Mapping[bytes, bytes],
 ) -> int:
     """Run `command` until it and all its descendants have exited.
 
@@ -202,7 +208,7 @@ def supervise_command(
     os.set_blocking(control_fd, False)
     _set_parent_death_signal(signal.SIGCONT)
     process_tree, signals = ProcessTree(), _SignalClassifier()
-    process_tree.root = os.fork() or _exec_in_child(command, mask)
+    process_tree.root = os.fork() or _exec_in_child(command, mask, variables)
     for number in signal.sigpending() & FORWARDED_SIGNALS:
         # The process group was signaled before the command existed.
         process_tree.signal_command(number)
@@ -283,15 +289,15 @@ def _forward_signal(number: int, to_group: bool, process_tree: ProcessTree) -> N
         process_tree.signal_all(number, skip_own_group=to_group)
 
 
-def _exec_in_child(command: Sequence[str], mask: Iterable[int]) -> NoReturn:
+def _exec_in_child(
+    command: Sequence[str], mask: Iterable[int], variables: Mapping[bytes, bytes]
+) -> NoReturn:
     """Replace the forked child with `command`; exit with status 126 or 127 if that fails."""
     name, status = command[0], NOT_EXECUTABLE
     try:
         _set_parent_death_signal(signal.SIGKILL)
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):
-            signal.signal(number, signal.SIG_DFL)  # Python ignores them.
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        _execvp_with_sh_fallback(command)
+        restore_caller_signals(mask)
+        _execvp_with_sh_fallback(command, variables)
     except FileNotFoundError:
         quoted = len(command) == 1 and " " in name
         step = "; give the command and its arguments without quotes around them" if quoted else ""
@@ -306,16 +312,18 @@ def _exec_in_child(command: Sequence[str], mask: Iterable[int]) -> NoReturn:
         os._exit(status)
 
 
-def _execvp_with_sh_fallback(command: Sequence[str]) -> None:
+def _execvp_with_sh_fallback(command: Sequence[str], variables: Mapping[bytes, bytes]) -> None:
     """Execute `command` like execvp(3), which runs a script without a `#!` line through sh."""
     try:
-        os.execvp(command[0], [*command])
+        os.execvpe(command[0], [*command], variables)
     except OSError as error:
         if error.errno != errno.ENOEXEC:
             raise
         import shutil
 
-        os.execv("/bin/sh", ["sh", shutil.which(command[0]) or command[0], *command[1:]])
+        os.execve(
+            "/bin/sh", ["sh", shutil.which(command[0]) or command[0], *command[1:]], variables
+        )
 
 
 def _set_parent_death_signal(number: int) -> None:

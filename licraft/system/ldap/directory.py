@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import hmac
 import ssl
-import sys
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -15,9 +14,10 @@ import msgspec
 from licraft.errors import SettingsError, TextError
 from licraft.system.ldap.messages import READ_TIMEOUT_S, DirectoryReading, GroupQuery
 from licraft.util.outgoing_tls import create_outgoing_context
+from licraft.util.python_process import python_command
 from licraft.util.text_input import read_pem, read_text
 
-_WORKER = (sys.executable, "-P", "-m", "licraft.system.ldap.worker")
+_WORKER = python_command("licraft.system.ldap.worker", "-P")
 _DIGEST_BYTES = 3
 """Enough to notice a new password, and too little to confirm a guess of the old one."""
 

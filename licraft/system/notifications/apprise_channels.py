@@ -23,13 +23,14 @@ from licraft.system.notifications.network_helpers import (
     WebhookEndpoint,
     read_secret,
 )
+from licraft.util.python_process import python_command
 
 PAGERDUTY_URL = "https://events.pagerduty.com/v2/enqueue"
 _MIN_APPRISE = (2, 4)
 """Keep this in step with setup.cfg. Much older versions cannot resolve PagerDuty incidents."""
 _MAX_CHAT_TEXT = 3000
 _MAX_SUMMARY = 1024
-_WORKER = (sys.executable, "-P", "-m", "licraft.system.notifications.apprise_worker")
+_WORKER = python_command("licraft.system.notifications.apprise_worker", "-P")
 _WORKER_TIMEOUT_S = 3 * TIMEOUT_S
 _APPRISE_TYPES = {"critical": "failure", "warning": "warning", "info": "info"}
 """Apprise's notification type for each severity."""

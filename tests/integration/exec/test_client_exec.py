@@ -220,7 +220,7 @@ signal.pthread_sigmask(signal.SIG_BLOCK, supervisor.WATCHED_SIGNALS)
 os.kill(os.getpid(), signal.SIGTERM)
 control, keep = os.pipe()
 policy = supervisor.TerminationPolicy(1, 1, False)
-raise SystemExit(supervisor.supervise_command(["sleep", "60"], policy, control, ()))
+raise SystemExit(supervisor.supervise_command(["sleep", "60"], policy, control, (), {}))
 """
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, timeout=ENDS_WITHIN_S)
     assert done.returncode == 128 + signal.SIGTERM

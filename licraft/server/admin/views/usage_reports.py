@@ -11,7 +11,6 @@ import asyncio
 import logging
 import os
 import subprocess
-import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
@@ -66,6 +65,7 @@ from licraft.server.usage.summary_files import (
 )
 from licraft.server.usage.usage_log import UsageLog
 from licraft.util.clock import format_timestamp
+from licraft.util.python_process import python_command
 
 log = logging.getLogger(__name__)
 
@@ -77,7 +77,7 @@ REPORT_TIMEOUT_S = 900.0
 MOST_OPEN, MOST_KEPT = 4, 8
 KEPT_S, KEPT_TIMES = 30.0, 30
 """A report is cached for 30 times as long as it took to compute, so repeat requests are cheap."""
-COMMAND = (sys.executable, "-m", "licraft.server.usage.report_worker")
+COMMAND = python_command("licraft.server.usage.report_worker")
 FIRST_SUMMARY_CHECK_S, SUMMARY_CHECK_S, SUMMARY_RETRY_S = 5.0, 60.0, 3600.0
 MIN_BACKLOG_BYTES, MIN_BACKLOG_FILES = 1 << 20, 8
 """A report reads a smaller backlog of files without summaries faster than a process can start."""
