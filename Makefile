@@ -29,7 +29,7 @@ test: .venv/dev.stamp
 	@$(PYTEST) -m "not (gate or mutant or soak)" $(ARGS)
 
 # What .ci/run adds to `make test` and `make test-compiled`. Property tests get more examples.
-test-gate: .venv/dev.stamp
+test-gate: .venv/dev.stamp .venv/bin/uv
 	@HYPOTHESIS_PROFILE=ci $(PYTEST) -m "(gate or mutant or hypothesis) and not (compiled or soak)" $(ARGS)
 
 # The tests in virtual time, against the compiled modules of a wheel (see setup.py).
@@ -40,7 +40,7 @@ test-compiled: build/compiled.stamp
 	@cd build/compiled && HYPOTHESIS_PROFILE=ci $(PYTEST) -m "compiled and not soak" $(COMPILED_TESTS) $(ARGS)
 
 # Everything that is too slow or too random for .ci/run; ARGS="chaos seeds" runs some parts.
-soak: .venv/dev.stamp
+soak: .venv/dev.stamp .venv/bin/uv
 	@.ci/soak $(ARGS)
 
 # Branch coverage of the tests of .ci/run, without the mutants.
@@ -72,11 +72,11 @@ check: .venv/dev.stamp docs
 collect: .venv/dev.stamp
 	@$(BIN)/python -m pytest --collect-only -qq >/dev/null || true
 
-# Pin the newest versions that setup.cfg allows.
-constraints: .venv/dev.stamp
-	@$(PIP) uv
+# Pin the newest versions that setup.cfg allows, and those of the archive's runtime.
+constraints: .venv/dev.stamp .venv/bin/uv
 	@$(BIN)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-annotate \
 	  --extra dev --extra docs --custom-compile-command "make constraints" -o $(PINS) setup.cfg
+	@$(BIN)/python packaging/archive --update-pins
 
 # The pages of docs/ as HTML, in build/docs: every warning is an error.
 docs: .venv/docs.stamp
@@ -133,6 +133,15 @@ wheels:
 	@rm -r build/python
 	@echo "pip install --no-index --find-links $(WHEELS) licraft"
 
+# licraft with its own Python, in dist/: docs/operate/installation.rst. Needs micromamba and gcc.
+# make archive ARCH=aarch64 VENDOR_KEYS=vendor.pub
+.PHONY: archive rpm
+ARCH = $(shell uname -m)
+
+archive rpm: .venv/run.stamp .venv/bin/uv
+	@$(BIN)/python packaging/archive --arch $(ARCH) $(addprefix --vendor-key ,$(VENDOR_KEYS)) \
+	  $(if $(filter rpm,$@),--rpm) $(ARGS)
+
 # The C client for five systems, in a package for each language: docs/sell/languages.rst.
 .PHONY: packages conformance
 
@@ -154,6 +163,9 @@ clean:
 	@echo "setting up .venv" >&2
 	@$(PYTHON) -m venv .venv || { rm -rf .venv; \
 	  echo "licraft needs Python's venv module (Debian: apt-get install python3-venv)" >&2; exit 2; }
+
+.venv/bin/uv: | .venv/bin/python
+	@$(PIP) uv==0.13.15
 
 .venv/run.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
 	@echo "installing licraft into .venv" >&2

@@ -1,0 +1,232 @@
+"""Build the self-contained archive, and optionally an RPM. See docs/operate/installation.rst."""
+
+import argparse
+import hashlib
+import json
+import os
+import platform
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+import licenses
+import runtime
+from tools import HERE, ROOT, BuildError, install_wheels, name_gnu_tool, run
+
+from licraft import __version__
+from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.errors import LicraftError
+from licraft.licensing.keys import load_public_keys, public_text
+from licraft.provisioning.archive import CHECKSUM_FILE, RELEASE_FILE, VENDOR_KEY_DIR
+
+SOURCES = "licraft packaging LICENSE README.rst pyproject.toml setup.cfg setup.py"
+SITE_PACKAGES = f"runtime/{runtime.STDLIB}/site-packages"
+RARELY_IMPORTED = "/(apprise|pygments|ldap3|oauthlib|markdown|pyasn1|pycparser|f2py|pydantic/v1)/"
+VENDOR_KEY_README = """\
+Vendors: put your public key here, as NAME.pub. Pools that are set up from this archive trust it.
+"""
+
+
+def parse_arguments() -> argparse.Namespace:
+    """Parse the command line."""
+    parser = argparse.ArgumentParser(prog="packaging/archive", description=__doc__)
+    add = parser.add_argument
+    add("--arch", choices=runtime.CONDA_PLATFORMS, default=platform.machine())
+    add("--vendor-key", type=Path, action="append", default=[], help="a public key to include")
+    add("--out", type=Path, default=ROOT / "dist")
+    add("--rpm", action="store_true", help="also build an RPM")
+    add("--compiled", type=Path, help="take the compiled modules from this source tree")
+    add("--fast", action="store_true", help="for tests: less compression and less bytecode")
+    add("--update-pins", action="store_true", help="only pin the newest conda-forge packages")
+    return parser.parse_args()
+
+
+def add_vendor_keys(directory: Path, keys: list[Path]) -> None:
+    """Copy the vendors' public keys, which may all have the same file name."""
+    directory.mkdir(parents=True)
+    (directory / "README.txt").write_text(VENDOR_KEY_README)
+    for number, key in enumerate(keys, start=1):
+        target = directory / f"{key.stem.lstrip('.')}.pub"
+        if target.exists():
+            target = target.with_stem(f"{target.stem}-{number}")
+        target.write_text("".join(map(public_text, load_public_keys(key))), "utf-8")
+
+
+def copy_sources(source: Path) -> None:
+    """Copy licraft's sources, so that the build neither reads nor leaves stale files."""
+    for name in SOURCES.split():
+        if (ROOT / name).is_dir():
+            ignored = shutil.ignore_patterns("__pycache__", "*.so")
+            shutil.copytree(ROOT / name, source / name, ignore=ignored)
+        else:
+            shutil.copy(ROOT / name, source)
+
+
+def compile_modules(source: Path, python: Path, headers: Path, architecture: str) -> None:
+    """Compile the modules that setup.py lists, in place."""
+    compiler = name_gnu_tool("gcc", architecture)
+    run(compiler, "--version")
+    environment = source.with_name("mypyc")
+    run(python, "-m", "venv", "--without-pip", environment)
+    site = environment / runtime.STDLIB / "site-packages"
+    install_wheels(python, site, "mypy", "setuptools", "msgspec", "httptools")
+    run(
+        *(environment / "bin/python", "setup.py", "build_ext", "--inplace", f"-I{headers}"),
+        cwd=source,
+        LICRAFT_COMPILE="1",
+        CC=compiler,
+        LDSHARED=f"{compiler} -shared",
+        CFLAGS=f"-DNDEBUG -fwrapv {os.environ.get('CFLAGS', '')}",
+        SETUPTOOLS_EXT_SUFFIX=format_extension_suffix(architecture),
+    )
+
+
+def format_extension_suffix(architecture: str) -> str:
+    """Return how the names of the runtime's extension modules end."""
+    return f".cpython-{runtime.PYTHON_VERSION.replace('.', '')}-{architecture}-linux-gnu.so"
+
+
+def copy_compiled_modules(tree: Path, site: Path, architecture: str) -> None:
+    """Copy the compiled modules of a source tree, which must have the same sources."""
+    suffix = format_extension_suffix(architecture)
+    modules = [file.relative_to(tree) for file in tree.glob(f"licraft/**/*{suffix}")]
+    if not modules:
+        raise BuildError(f"{tree} has no modules named *{suffix}")
+    for module in modules:
+        source = str(module).removesuffix(suffix) + ".py"
+        if (tree / source).read_bytes() != (site / source).read_bytes():
+            raise BuildError(f"{tree / module} was compiled from other source code")
+        shutil.copy(tree / module, site / module)
+    for library in tree.glob(f"*{suffix}"):
+        shutil.copy(library, site)
+
+
+def remove_unused_files(site: Path) -> None:
+    """Remove tests, and the installer's scripts and records, which have paths of this machine."""
+    for directory in (site / "bin", *site.glob("numpy/**/tests")):
+        shutil.rmtree(directory)
+    for pattern in (".lock", "*.dist-info/direct_url.json", "*.dist-info/uv_*.json"):
+        for file in site.glob(pattern):
+            file.unlink()
+
+
+def write_launchers(directory: Path) -> None:
+    """Write the commands, which start the archive's own Python."""
+    directory.mkdir()
+    setting = "\n_licraft_python="
+    before, after = (ROOT / "packaging/bin/licraft").read_text().split(f"{setting}\n")
+    for name in ("licraft", "lmutil"):
+        (directory / name).write_text(f"{before}{setting}../runtime/bin/python3\n{after}")
+        (directory / name).chmod(0o755)
+
+
+def write_release_files(top: Path, architecture: str) -> None:
+    """Describe the release, normalize the files' modes, and write their checksums."""
+    release = {
+        "version": __version__,
+        "architecture": architecture,
+        "state_version": LATEST_STATE_VERSION,
+    }
+    (top / RELEASE_FILE).write_text(json.dumps(release) + "\n")
+    lines = []
+    for path in sorted(top.rglob("*")):
+        path.chmod(0o755 if path.stat().st_mode & 0o100 else 0o644)
+        if path.is_file() and path.parent.name != VENDOR_KEY_DIR:
+            digest = hashlib.sha256(path.read_bytes()).hexdigest()
+            lines.append(f"{digest}  {path.relative_to(top)}\n")
+    (top / CHECKSUM_FILE).write_text("".join(lines), "utf-8")
+
+
+def build_tree(top: Path, scratch: Path, options: argparse.Namespace) -> None:
+    """Create the archive's contents in the directory `top`."""
+    architecture = options.arch
+    add_vendor_keys(top / VENDOR_KEY_DIR, options.vendor_key)
+    write_launchers(top / "bin")
+    readme = ROOT / "docs/start/one-server.rst"
+    shutil.copy(readme if readme.exists() else ROOT / "README.rst", top / "README")
+
+    prefix = scratch / architecture
+    packages = runtime.create_environment(prefix, architecture)
+    if architecture != platform.machine():
+        runtime.create_environment(scratch / platform.machine(), platform.machine())
+    python = scratch / platform.machine() / runtime.PYTHON
+    runtime.copy_runtime(prefix, top / "runtime")
+
+    source = scratch / "source"
+    site = top / SITE_PACKAGES
+    copy_sources(source)
+    # Without the platform, a newer build machine would get wheels that need a newer glibc.
+    target = f"--python-platform={architecture}-manylinux_2_{runtime.GLIBC_MINOR}"
+    install_wheels(python, site, target, f"licraft[ldap,notify] @ {source.as_uri()}")
+    components = [*licenses.list_conda_components(packages, site)]
+    licenses.write_licenses(top / "licenses", [*components, *licenses.list_wheel_components(site)])
+    remove_unused_files(site)
+    runtime.strip_binaries(top / "runtime", architecture)
+
+    if options.compiled:
+        copy_compiled_modules(options.compiled, site, architecture)
+    elif os.environ.get("LICRAFT_COMPILE", "1") == "1":
+        headers = prefix / f"include/python{runtime.PYTHON_VERSION}"
+        compile_modules(source, python, headers, architecture)
+        copy_compiled_modules(source, site, architecture)
+    runtime.check_glibc_versions(top / "runtime")
+    # This bytecode stays valid when a copy changes the files' times, so Python never rewrites it.
+    run(
+        *(python, "-m", "compileall", "-q", "--invalidation-mode=unchecked-hash", "-s", top),
+        *(("-x", RARELY_IMPORTED) if options.fast else ()),
+        top / "runtime" / runtime.STDLIB,
+    )
+    write_release_files(top, architecture)
+
+
+def pack_archive(top: Path, options: argparse.Namespace) -> Path:
+    """Pack the tree, and return the path of the archive next to it."""
+    archive = top.with_name(f"{top.name}-linux-{options.arch}.tar.gz")
+    run(
+        *("tar", "--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"),
+        f"--use-compress-program=gzip -n -{1 if options.fast else 6}",
+        *("--file", archive, "--directory", top.parent, top.name),
+    )
+    return archive
+
+
+def pack_rpm(top: Path, options: argparse.Namespace) -> Path:
+    """Wrap the tree as an RPM, and return its path."""
+    macros = {
+        "_topdir": top.with_name("rpm"),
+        "_binary_payload": f"w{1 if options.fast else 6}.gzdio",
+        "tree": top,
+        "repository": ROOT,
+        "glibc_version": f"2.{runtime.GLIBC_MINOR}",
+        "licraft_version": __version__.replace(".dev", "~dev"),  # A tilde sorts before the release.
+    }
+    defines = [f"--define={name} {value}" for name, value in macros.items()]
+    run("rpmbuild", "-bb", f"--target={options.arch}-linux", *defines, HERE / "licraft.spec")
+    return next(top.parent.glob("rpm/RPMS/*/*.rpm"))
+
+
+def main() -> None:
+    """Build the packages, and print their paths."""
+    options = parse_arguments()
+    os.umask(0o022)
+    with tempfile.TemporaryDirectory(prefix="licraft-archive-") as directory:
+        scratch = Path(directory)
+        if options.update_pins:
+            runtime.update_pins(scratch / "unused")
+            return
+        if options.rpm:
+            run("rpmbuild", "--version")
+        top = scratch / f"licraft-{__version__}"
+        build_tree(top, scratch, options)
+        options.out.mkdir(parents=True, exist_ok=True)
+        for pack in (pack_archive, pack_rpm) if options.rpm else (pack_archive,):
+            package = pack(top, options)
+            print(shutil.move(package, options.out / package.name))
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (BuildError, LicraftError) as error:
+        sys.exit(f"cannot build the archive: {error}")

@@ -1,0 +1,71 @@
+"""The archive's `licenses` directory: a list of all components, and their license texts."""
+
+import re
+import shutil
+from collections.abc import Iterator
+from importlib.metadata import distributions
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from tools import BuildError
+
+_INTRODUCTION = """\
+This archive contains the software below. Each one's license texts are in the directory of its name.
+
+The components under the LGPL are unmodified, separate files below runtime/, which you may replace.
+The source code of each component is available from its origin, under the name and version shown.
+
+"""
+_LICENSE_NAME = re.compile(r"LICEN[SC]E|COPYING|NOTICE", re.IGNORECASE)
+
+
+class Component(NamedTuple):
+    """A package in the archive."""
+
+    name: str
+    version: str
+    origin: str
+    license: str
+    texts: list[Path]
+
+
+def list_conda_components(packages: list[dict[str, Any]], site: Path) -> Iterator[Component]:
+    """Describe conda packages. Their texts are only in the package cache."""
+    for package in packages:
+        cached = Path(package["extracted_package_dir"])
+        texts = [file for file in sorted(cached.glob("*/licenses/**/*")) if file.is_file()]
+        if package["license"].startswith("GPL-3.0"):
+            # GCC's libraries come with their exception, but without the GPL that it modifies.
+            texts += site.glob("ldap3-*/**/COPYING.txt")
+        yield Component(
+            package["name"], package["version"], "conda-forge", package["license"], texts
+        )
+
+
+def list_wheel_components(site: Path) -> Iterator[Component]:
+    """Describe the Python packages in `site`, including licraft with its web libraries."""
+    for wheel in distributions(path=[str(site)]):
+        classifiers = wheel.metadata.get_all("Classifier", [])
+        declared = (
+            wheel.metadata.get("License-Expression")
+            or ", ".join(each.split(" :: ")[-1] for each in classifiers if "License ::" in each)
+            or wheel.metadata.get("License", "see its texts").splitlines()[0]
+        )
+        files = [site / file for file in wheel.files or [] if _LICENSE_NAME.search(file.name)]
+        texts = [file for file in files if file.suffix not in (".py", ".js")]
+        origin = "-" if wheel.name == "licraft" else "PyPI"
+        yield Component(wheel.name.lower(), wheel.version, origin, declared, texts)
+
+
+def write_licenses(directory: Path, components: list[Component]) -> None:
+    """Write the list and copy the texts. Raise BuildError if a component has no text."""
+    rows = []
+    for name, version, origin, declared, texts in sorted(components):
+        if not texts:
+            raise BuildError(f"{name} {version} comes without a license text")
+        (directory / name).mkdir(parents=True)
+        for number, text in enumerate(texts):
+            target = directory / name / text.name
+            shutil.copy(text, f"{target}.{number}" if target.exists() else target)
+        rows.append(f"{name:<20}{version:<13}{origin:<13}{declared}\n")
+    (directory / "README.txt").write_text(_INTRODUCTION + "".join(rows), "utf-8")

@@ -1,0 +1,110 @@
+"""The archive's Python runtime, from pinned conda-forge packages."""
+
+import json
+import re
+import shutil
+from pathlib import Path
+from typing import Any
+
+from tools import HERE, BuildError, name_gnu_tool, run
+
+PYTHON_VERSION = "3.11"
+"""The version that the gate tests, and whose compiled modules it reuses for the archive."""
+GLIBC_MINOR = 28
+CONDA_PLATFORMS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
+STDLIB = f"lib/python{PYTHON_VERSION}"
+PYTHON = f"bin/python{PYTHON_VERSION}"
+
+_LIBRARIES = {
+    "bzip2": ["libbz2.so.1.0"],
+    "libexpat": ["libexpat.so.1"],
+    "libffi": ["libffi.so.8"],
+    "libgcc": ["libgcc_s.so.1"],
+    "liblzma": ["liblzma.so.5"],
+    "libstdcxx": ["libstdc++.so.6"],
+    "libuuid": ["libuuid.so.1"],
+    "libzlib": ["libz.so.1"],
+    "openssl": ["libcrypto.so.3", "libssl.so.3"],
+    "python": [],
+}
+"""The packages in the archive, and their shared libraries."""
+_UNUSED_MODULES = """
+    __pycache__ site-packages config-* *.orig ensurepip idlelib lib2to3 pydoc_data test venv
+    distutils tkinter turtle* curses sqlite3 _tkinter.* _curses* _sqlite3.* readline.* nis.*
+    _crypt.* _test* _xx* xx*
+"""
+_BUILT_IN_PREFIX = "/nonexistent"
+"""OpenSSL loads CAs, its configuration and plugins from below the prefix that conda writes into it.
+
+By default, that is the build directory, which any user might be able to create on a server.
+"""
+
+
+def _run_micromamba(prefix: Path, architecture: str, *arguments: str) -> str:
+    return run(
+        *("micromamba", "create", "--yes", "--override-channels", "--channel", "conda-forge"),
+        *("--prefix", prefix, "--platform", CONDA_PLATFORMS[architecture], *arguments),
+        CONDA_OVERRIDE_GLIBC=f"2.{GLIBC_MINOR}",
+    )
+
+
+def _find_pin_file(architecture: str) -> Path:
+    return HERE / f"conda-{architecture}.txt"
+
+
+def _format_pin(package: dict[str, Any]) -> str:
+    return "{name}={version}={build} {sha256}".format_map(package)
+
+
+def update_pins(scratch: Path) -> None:
+    """Pin the newest packages for each architecture."""
+    for architecture in CONDA_PLATFORMS:
+        wanted = (f"python={PYTHON_VERSION}", "libstdcxx")
+        plan = json.loads(_run_micromamba(scratch, architecture, "--dry-run", "--json", *wanted))
+        pins = [_format_pin(each) for each in plan["actions"]["LINK"] if each["name"] in _LIBRARIES]
+        file = _find_pin_file(architecture)
+        comment = file.read_text().splitlines()[0]
+        file.write_text("\n".join([comment, *sorted(pins), ""]))
+
+
+def create_environment(prefix: Path, architecture: str) -> list[dict[str, Any]]:
+    """Install the pinned packages in `prefix`, and return conda's record of each."""
+    pins = _find_pin_file(architecture).read_text().splitlines()[1:]
+    options = ("--no-deps", "--no-pyc", "--relocate-prefix", _BUILT_IN_PREFIX)
+    _run_micromamba(prefix, architecture, *options, *(pin.split()[0] for pin in pins))
+    records = [json.loads(file.read_text()) for file in sorted(prefix.glob("conda-meta/*.json"))]
+    packages = [record for record in records if record["name"] in _LIBRARIES]
+    if differing := {*pins} ^ {*map(_format_pin, packages)}:
+        raise BuildError(f"packages do not match their pinned checksums: {sorted(differing)}")
+    return packages
+
+
+def copy_runtime(prefix: Path, runtime: Path) -> None:
+    """Copy the parts of a conda environment that licraft needs, without symbolic links."""
+    unused = shutil.ignore_patterns(*_UNUSED_MODULES.split())
+    shutil.copytree(prefix / STDLIB, runtime / STDLIB, ignore=unused)
+    for names in _LIBRARIES.values():
+        for name in names:
+            shutil.copy(prefix / "lib" / name, runtime / "lib")
+    (runtime / "bin").mkdir()
+    shutil.copy(prefix / PYTHON, runtime / "bin/python3")
+    # The system's time zones get updates. The tzdata wheel remains as the fallback.
+    zones = "share/zoneinfo"
+    for file in (runtime / STDLIB).glob("_sysconfigdata*.py"):
+        file.write_text(file.read_text().replace(f"{_BUILT_IN_PREFIX}/{zones}", f"/usr/{zones}"))
+
+
+def strip_binaries(runtime: Path, architecture: str) -> None:
+    """Remove the debug information from the files that have much of it."""
+    patterns = ["bin/python3", "lib/libstdc++*", f"{STDLIB}/lib-dynload/*.so"]
+    patterns += [f"{STDLIB}/site-packages/{name}/*.so" for name in ("uvloop", "yaml")]
+    files = [file for pattern in patterns for file in runtime.glob(pattern)]
+    run(name_gnu_tool("strip", architecture), "--strip-debug", *files)
+
+
+def check_glibc_versions(runtime: Path) -> None:
+    """Raise BuildError if a binary needs a newer glibc than the archive promises."""
+    for file in (runtime / "bin/python3", *runtime.rglob("*.so"), *runtime.rglob("*.so.*")):
+        minor = max(map(int, re.findall(rb"GLIBC_2\.(\d+)", file.read_bytes())), default=0)
+        if minor > GLIBC_MINOR:
+            raise BuildError(f"{file.name} needs glibc 2.{minor}: build the archive on Debian 12")
