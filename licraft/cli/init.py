@@ -21,7 +21,10 @@ from licraft.cli.common.terminal.next_steps import (
 from licraft.cli.common.terminal.output import print_message
 from licraft.config.addresses import is_loopback
 from licraft.config.settings import MAX_SERVERS, validate_public_url
+from licraft.licensing.keys import load_trusted_keys
+from licraft.provisioning.archive import list_vendor_keys
 from licraft.provisioning.pool_files import (
+    DEFAULT_API_PORT,
     PEER_PORT_OFFSET,
     PlannedPool,
     PlannedServer,
@@ -70,14 +73,15 @@ def _parse_public_url(context: click.Context, parameter: click.Parameter, url: s
     "--server",
     "servers",
     multiple=True,
-    metavar="NAME=HOST:APIPORT:PEERPORT",
+    metavar="NAME=HOST[:APIPORT:PEERPORT]",
     callback=_parse_server_options,
-    help="A server and its address. Repeat for each server, with the preferred leader first.",
+    help="A server and its address; default ports: 7700 and 7800. Repeat for each server, with the "
+    "preferred leader first.",
 )
 @click.option(
     "--port",
     type=CountParam(1, LAST_PORT),
-    default=7700,
+    default=DEFAULT_API_PORT,
     show_default=True,
     help=f"Without --server: the first API port; peer ports are {PEER_PORT_OFFSET} higher.",
 )
@@ -126,12 +130,13 @@ def init(
     DIR. It then prints the next steps as commands that you can paste.
 
     Existing files are never overwritten. With --https, clients or the load balancer need the pool's
-    ca.crt. With --site, the configuration names no license file and no vendor key.
+    ca.crt. With --site, the configuration names no license file and no vendor key. Otherwise,
+    the pool trusts the keys in the vendor-keys directory of the archive that this command runs
+    from.
 
     \b
     licraft init pool
-    licraft init pool --server alpha=10.0.0.1:7700:7800 --server beta=10.0.0.2:7700:7800 \\
-        --server gamma=10.0.0.3:7700:7800
+    licraft init pool --server alpha=10.0.0.1 --server beta=10.0.0.2 --server gamma=10.0.0.3
     """
     if count and servers:
         raise click.UsageError("--servers and --server: give one of them")
@@ -141,12 +146,18 @@ def init(
         )
     servers = _mark_witnesses(servers or plan_local_servers(count or 3, port), witnesses)
     servers = tuple(replace(each, https=https) for each in servers)
-    plan = PlannedPool(pool, servers, units=systemd, public_url=public_url, is_site=site)
+    key_files = () if site else tuple(list_vendor_keys())
+    keys, _ = load_trusted_keys(key_files)
+    plan = PlannedPool(
+        pool, servers, units=systemd, public_url=public_url, is_site=site, vendor_keys=key_files
+    )
     files = write_new_pool_files(directory, plan, datetime.now(UTC))
     click.echo(
         f"wrote the pool `{pool}` into {directory}: {len(plan.servers)}"
         f" server{'s' * (len(plan.servers) != 1)}, {len(files)} files"
     )
+    for key in keys:
+        click.echo(f"it trusts the vendor key {key.fingerprint}, which came with the archive")
     print_next_steps(_build_setup_steps(directory, plan))
     click.echo(
         f"\nApplications need {directory / 'client.token'}. Give {directory / 'admin.token'} to "
@@ -187,7 +198,7 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
     licraft = licraft_shell_command()
     urls = [server.api_url for server in plan.servers if not server.witness]
     ca = [f"export LICRAFT_CA={quote_path(directory.absolute(), 'ca.crt')}"]
-    if not plan.is_site:
+    if not (plan.is_site or plan.vendor_keys):
         yield (
             f"Copy the vendor's public key to {directory / 'vendor.pub'}. If you have none, create "
             "one:",
@@ -219,6 +230,13 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
             f"Have the parent's administrator run `licraft site add {plan.pool} > {file}`.\n   "
             "Join the parent with that file, and check the result:",
             [f"{licraft} site join {file}", f"{licraft} status"],
+        )
+        return
+    if plan.vendor_keys:
+        yield "Send a license request to the vendor:", [f"{licraft} license request > request.txt"]
+        yield (
+            "Install the license file that the vendor sends back, and check the result:",
+            [f"{licraft} license install FILE", f"{licraft} status"],
         )
         return
     yield (

@@ -47,6 +47,7 @@ DEFAULT_SERVER_NAMES = (
     "theta",
     "iota",
 )
+DEFAULT_API_PORT = 7700
 PEER_PORT_OFFSET = 100
 TOKEN_BYTES = 32
 SECRET_BYTES = 32
@@ -126,6 +127,8 @@ class PlannedPool:
     public_url: str = ""
     is_site: bool = False
     """Whether the pool will lease its seats, and so needs no license file and no vendor keys."""
+    vendor_keys: tuple[Path, ...] = ()
+    """Files with vendors' public keys, which are combined into the pool's vendor.pub."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,20 +152,22 @@ def plan_local_servers(count: int, port: int) -> tuple[PlannedServer, ...]:
 
 
 def parse_server(text: str) -> PlannedServer:
-    """Parse `NAME=HOST:APIPORT:PEERPORT`. Raise ValueError with the reason if it is invalid."""
+    """Parse `NAME=HOST[:APIPORT:PEERPORT]`. Raise ValueError with the reason if it is invalid."""
     name, equals, address = text.partition("=")
     if not equals:
-        raise ValueError(f"{text!r} is not NAME=HOST:APIPORT:PEERPORT")
+        raise ValueError(f"{text!r} is not NAME=HOST or NAME=HOST:APIPORT:PEERPORT")
     if not NAME_PATTERN.fullmatch(name):
         raise ValueError(f"{name!r} is not a name: letters, digits and . _ -, at most 64")
     if name in RESERVED_SERVER_NAMES:
         raise ValueError(f"{name!r} cannot be a server's name: another file is called {name}.crt")
-    api, _, peer_port = address.rpartition(":")
+    has_ports = ":" in address.rpartition("]")[2]
+    ports = "" if has_ports else f":{DEFAULT_API_PORT}:{DEFAULT_API_PORT + PEER_PORT_OFFSET}"
+    api, _, peer_port = (address + ports).rpartition(":")
     try:
         host, api_number = parse_address(api)
         peer_number = parse_address(f"x:{peer_port}").port
     except ValueError:
-        raise ValueError(f"{address!r} is not HOST:APIPORT:PEERPORT") from None
+        raise ValueError(f"{address!r} is not HOST or HOST:APIPORT:PEERPORT") from None
     if api_number == peer_number:
         raise ValueError(
             f"{name} uses port {api_number} twice; the API port and the peer port must differ"
@@ -401,6 +406,8 @@ def _generate_pool_files(plan: PlannedPool, now: datetime) -> Iterator[PoolFile]
         for role in ("admin", "client"):
             yield PoolFile(f"{role}.token", secrets.token_urlsafe(TOKEN_BYTES) + "\n", 0o600)
     yield PoolFile("pool.secret", secrets.token_hex(SECRET_BYTES) + "\n", 0o600)
+    if plan.vendor_keys:
+        yield PoolFile("vendor.pub", "\n".join(map(read_text, plan.vendor_keys)))
     if plan.units:
         yield from map(_generate_unit_file, plan.servers)
     listed = [server.server_list_entry for server in plan.servers]

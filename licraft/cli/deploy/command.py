@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
+from shlex import quote
 
 import click
 
 from licraft.cli.common.terminal.output import join_names
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
+from licraft.cli.deploy.release import unpack_archive
 from licraft.cli.deploy.targets import DeployError
 from licraft.provisioning.pool_directory import SSH_LOGIN_FILE
 from licraft.provisioning.pool_files import replace_file
@@ -36,12 +38,24 @@ def _validate_ssh_login(context: click.Context, parameter: click.Parameter, logi
 @click.option(
     "--restart", is_flag=True, help="Restart the servers even if a reload would be enough."
 )
+@click.option(
+    "--upgrade",
+    is_flag=True,
+    help="Upgrade the servers to the archive that this command runs from.",
+)
+@click.option(
+    "--archive",
+    type=click.Path(path_type=Path, exists=True),
+    help="Install this archive, packed or unpacked, in place of the servers' current release.",
+)
 @click.option("--dry-run", is_flag=True, help="Show what would be done without changing anything.")
 @pool_directory_options
 def deploy(
     names: tuple[str, ...],
     login: str,
     restart: bool,
+    upgrade: bool,
+    archive: Path | None,
     dry_run: bool,
     directory: Path,
     ca: Path | None,
@@ -59,6 +73,9 @@ def deploy(
     quorum. A local server that reads from the pool directory needs no copies, and is only reloaded
     or restarted.
 
+    If this command runs from the licraft archive, it installs that in /opt/licraft on each machine
+    that has no licraft. A server on this machine needs no ssh.
+
     If a machine is unreachable, the others are still reloaded, but they are restarted only if you
     named them. The exit status is 3 if a machine is unreachable, a server does not come back, or a
     step of a reload fails.
@@ -70,8 +87,12 @@ def deploy(
     \b
     licraft deploy --dir pool --ssh 'admin@{host}'
     licraft deploy delta --dir pool
+    licraft deploy --dir pool --upgrade
     """
-    deployment = Deployment(ManagedPool(directory, ca), names, login)
+    root = click.get_current_context().with_resource(unpack_archive(archive)) if archive else None
+    deployment = Deployment(ManagedPool(directory, ca), names, login, root, upgrade or bool(root))
+    if archive:
+        deployment.retry_options = ["--archive", quote(str(archive))]
     if login and not dry_run:
         deployment.inspect_machines()  # Do not save a login that reaches no machine.
         replace_file(directory / SSH_LOGIN_FILE, f"{login}\n")

@@ -9,12 +9,14 @@ import ssl
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 
 import click
 
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.next_steps import licraft_shell_command, quote_path
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
+from licraft.cli.deploy.installation import PROGRAM
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.targets import (
     DeployAction,
@@ -27,12 +29,14 @@ from licraft.cli.deploy.targets import (
 )
 from licraft.config.addresses import is_loopback
 from licraft.errors import PoolUnavailable, SettingsError
+from licraft.provisioning.archive import find_own_archive
 from licraft.provisioning.external_certificates import has_external_certificate
 from licraft.provisioning.pool_directory import ROLES, SSH_LOGIN_FILE, ConfiguredServer
 from licraft.replication.peer_credentials import PeerCredentials
 from licraft.schema.config_reload import ReloadStep, failed_steps
 from licraft.schema.credentials import Credentials, fingerprint
 from licraft.system.certificates import load_certificate_and_key
+from licraft.system.own_addresses import is_own_host
 from licraft.system.server_process_names import parse_machine_name
 from licraft.util.text_input import find_heading_lines, read_pem, read_text
 
@@ -47,11 +51,26 @@ _CERTIFICATE_KEYS = ("peer_tls.ca", "peer_tls.cert", "api.tls.cert")
 class Deployment:
     """A deployment of configuration, certificates and tokens to a pool's servers."""
 
-    def __init__(self, pool: ManagedPool, names: Sequence[str] = (), login: str = "") -> None:
+    def __init__(
+        self,
+        pool: ManagedPool,
+        names: Sequence[str] = (),
+        login: str = "",
+        archive: Path | None = None,
+        upgrade: bool = False,
+    ) -> None:
         """Prepare a deployment to the servers in `names`, or to all servers if it is empty.
 
-        `login` is a pattern for each server's ssh destination, such as `admin@{host}`.
+        `login` is a pattern for each server's ssh destination, such as `admin@{host}`. The
+        unpacked `archive`, by default this process's own, is installed on the machines that have no
+        licraft, and with `upgrade` on all.
         """
+        self._archive = archive or find_own_archive()
+        self._upgrade = upgrade
+        if upgrade and not self._archive:
+            raise CommandError("this licraft does not run from an archive: use --archive FILE")
+        self.retry_options = ["--upgrade"] if upgrade else []
+        """The options that a command needs to continue this deployment."""
         self._pool = pool
         kept = pool.directory / SSH_LOGIN_FILE
         self._login = login or (read_text(kept).strip() if kept.exists() else "")
@@ -149,6 +168,7 @@ class Deployment:
         plan = {
             machine: self._choose_deploy_action(machine, start, restart) for machine in machines
         }
+        self._prepare_installations(machines, upload=not dry_run)
         if dry_run:
             for machine, action in plan.items():
                 _print_outcome(machine, f"{action.value} (dry run)")
@@ -187,6 +207,27 @@ class Deployment:
             f"to deploy the remaining files, run {self._format_retry_command(*self._skipped)}"
         )
 
+    def _prepare_installations(self, machines: list[DeployTarget], *, upload: bool) -> None:
+        """Check and upload the archive for all machines, before any server is stopped."""
+        versions = [server.version for server in self._pool.view.servers] if self._pool.view else []
+        try:
+            for machine in machines:
+                if self._upgrade and not machine.is_upgradable:
+                    raise DeployError(
+                        f"it is not a systemd service that runs {PROGRAM}: upgrade it in the way "
+                        "that it was installed"
+                    )
+                if machine.installation:
+                    machine.installation.check_suitable(versions)
+            for machine in machines:
+                if machine.installation and upload:
+                    print_message(f"{machine.server.name}: copying the archive")
+                    machine.installation.upload()
+        except DeployError as error:
+            prefix = f"{machine.server.name}: "
+            reason = error.message.removeprefix(prefix)
+            raise DeployError(f"{prefix}{reason}; no server was changed") from None
+
     def _begin_deploy_action(self, target: DeployTarget, action: DeployAction) -> None:
         """Copy a server's files to its machine and begin `action`, such as a reload or restart.
 
@@ -219,6 +260,7 @@ class Deployment:
             licraft_shell_command(),
             "deploy",
             *names,
+            *self.retry_options,
             "--dir",
             quote_path(self._pool.directory, ""),
         )
@@ -231,19 +273,22 @@ class Deployment:
             return local
         others = [other for other in self._pool.servers if other is not server]
         shared = any(o.host == server.host or self._ssh_destination(o) == login for o in others)
+        if login not in self._shells:
+            self._shells[login] = _open_root_shell(server.host, login)
         return InstalledTarget(
-            server, self._shells.setdefault(login, RootShell(login)), shared=shared
+            server, self._shells[login], shared=shared, archive=self._archive, upgrade=self._upgrade
         )
 
     def _ssh_destination(self, server: ConfiguredServer) -> str:
-        """Return the ssh destination for `server`, or "" if it is on this machine."""
+        """Return the ssh destination for `server`, or "" if it needs none, being on loopback."""
         pattern = self._login or ("" if is_loopback(server.host) else "{host}")
         return pattern.replace("{name}", server.name).replace("{host}", server.host)
 
     @staticmethod
     def _choose_deploy_action(target: DeployTarget, start: bool, restart: bool) -> DeployAction:
         if target.state is ProcessState.RUNNING:
-            return DeployAction.RESTART if restart or target.needs_restart else DeployAction.RELOAD
+            restarts = restart or target.needs_restart or target.installation
+            return DeployAction.RESTART if restarts else DeployAction.RELOAD
         # systemd cannot reload a server that is still waiting for its pool.
         waits = target.state is ProcessState.STARTING
         return (
@@ -274,6 +319,8 @@ class Deployment:
                 view = self._pool.fetch_pool_status(target.server)
                 if view is not None and view.pool_key:
                     target.install_marker()
+            if target.installation:
+                target.installation.remove_old_releases()
             _print_outcome(target, f"only partly {action.value}" if failed else action.value)
             for step in failed:
                 print_message(f"{target.server.name}: {step}")
@@ -322,6 +369,9 @@ class Deployment:
             time.sleep(_API_POLL_INTERVAL_S)
         for line in target.read_log_tail().splitlines():
             print_message(f"{target.server.name}: {line}")
+        if target.installation and self._upgrade:
+            back = f"{licraft_shell_command()} deploy {target.server.name} --archive OLD_ARCHIVE"
+            print_message(f"to roll back, run `{back}` (docs/operate/upgrading.rst)")
         failed = "has not loaded its new files" if reloads else "is not serving"
         raise DeployError(
             f"{target.server.name} {failed}: {reason}. No more servers will be restarted: fix "
@@ -359,8 +409,28 @@ class Deployment:
         return "" if state in _SERVING_STATES else f"its state is {state}", []
 
 
+def _open_root_shell(host: str, login: str) -> RootShell:
+    """Return a shell on a server's machine, without ssh if that is this machine.
+
+    A loopback address says nothing about the machine: with a login, it is that of the login.
+    """
+    if is_loopback(host) or not is_own_host(host):
+        return RootShell(login)
+    errors = []
+    for shell in (RootShell(""), RootShell(login)):  # A user without sudo may have root's ssh key.
+        try:
+            shell.run(":")
+        except DeployError as error:
+            errors.append(error)
+        else:
+            return shell
+    raise errors[0]
+
+
 def _print_outcome(target: DeployTarget, outcome: str) -> None:
     given = f"updated {join_names(target.changed_files, 4)}; " if target.changed_files else ""
+    if target.installation:
+        given = f"installed licraft {target.installation.release.info.version}; {given}"
     click.echo(sanitize_for_terminal(f"{target.server.name}: {given}{outcome}"))
 
 

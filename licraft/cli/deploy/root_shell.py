@@ -7,14 +7,17 @@ marker. As a result, the password is never sent when sudo does not ask for it.
 
 from __future__ import annotations
 
+import io
 import os
 import select
 import subprocess
 import sys
 import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from shlex import quote
-from typing import NamedTuple
+from typing import IO, NamedTuple, cast
 
 import click
 
@@ -35,6 +38,8 @@ _LOGIN_TIMEOUT_S = 300.0
 """The time allowed for reaching the root shell. ssh may be prompting the user for a passphrase."""
 _SCRIPT_TIMEOUT_S = 1800.0
 """The time allowed for a script, which may have to build a container image."""
+
+InputWriter = Callable[[IO[bytes]], None]
 
 
 class DeployError(click.ClickException):
@@ -59,14 +64,17 @@ class RootShell:
         self._name = login or "this machine"
         self._password = ""
 
-    def run(self, script: str) -> str:
-        """Run a script at most once and return its output; raise DeployError if it fails."""
-        result = self._run_script_once(script)
+    def run(self, script: str, write_input: InputWriter | None = None) -> str:
+        """Run a script at most once and return its output; raise DeployError if it fails.
+
+        `write_input` writes the script's standard input, which may be large.
+        """
+        result = self._run_script_once(script, write_input)
         refused = not result.started and result.status == 1 and "sudo" in result.errors
         if refused and not self._password and sys.stdin.isatty() and is_stderr_terminal():
             question = f"sudo password for {self._name}"
             self._password = click.prompt(question, hide_input=True, err=True)
-            result = self._run_script_once(script)
+            result = self._run_script_once(script, write_input)
         if result.status:
             lines = [line for line in result.errors.splitlines() if line.strip()]
             reason = "; ".join(lines[-3:]) or f"status {result.status}"
@@ -75,28 +83,34 @@ class RootShell:
             raise DeployError(f"{self._name}: {reason}")
         return result.output
 
-    def _run_script_once(self, script: str) -> _ScriptResult:
+    def _run_script_once(self, script: str, write_input: InputWriter | None) -> _ScriptResult:
         as_root = _WITH_PASSWORD if self._password else _WITHOUT_PASSWORD
         local = ["sh", "-c", as_root]
-        command = [*_SSH, "--", self.login, f"sh -c {quote(as_root)}"] if self.login else local
+        ssh = [*_SSH, "-C"] if write_input else _SSH
+        call = "all; exit" if write_input else "all </dev/null"
+        command = [*ssh, "--", self.login, f"sh -c {quote(as_root)}"] if self.login else local
         # Wrapping the script in a function makes the shell read all of it before running any. The
         # trap keeps it running if the connection drops.
         text = (
             f"\n#script\nall() {{\necho {_READY.decode().strip()} >&2\n"
-            f"set -eu\ntrap '' HUP\ncd /\n{script}\n}}\nall </dev/null\n"
+            f"set -eu\ntrap '' HUP\ncd /\n{script}\n}}\n{call}\n"
         )
         pipe = subprocess.PIPE
         try:
             with subprocess.Popen(command, 0, stdin=pipe, stdout=pipe, stderr=pipe) as process:
                 try:
-                    early = self._answer_sudo_prompt(process) if self._password else b""
+                    early = _wait_until_ready(process, self._password) if self._password else b""
                     given = text.encode() if _READY in early or not self._password else b""
-                    output, errors = process.communicate(given, _SCRIPT_TIMEOUT_S)
+                    if write_input and given:
+                        output, errors = _run_with_input(process, given, write_input)
+                    else:
+                        output, errors = process.communicate(given, _SCRIPT_TIMEOUT_S)
                 finally:
                     process.kill()
         except (OSError, subprocess.TimeoutExpired) as error:
             reason = error.strerror if isinstance(error, OSError) else "timed out"
-            raise DeployError(f"{self._name}: {command[0]}: {reason}") from None
+            subject = getattr(error, "filename", None) or command[0]
+            raise DeployError(f"{self._name}: {subject}: {reason}") from None
         errors = early + errors
         started = _READY in errors
         if not started and errors.count(_PROMPT) > 1:
@@ -107,25 +121,54 @@ class RootShell:
         shown = errors.rpartition(_READY)[2].replace(_PROMPT, b"").decode(errors="replace")
         return _ScriptResult(process.returncode, output.decode(errors="replace"), shown, started)
 
-    def _answer_sudo_prompt(self, process: subprocess.Popen[bytes]) -> bytes:
-        """Send the password at sudo's first prompt, and return the standard error read so far.
 
-        The method returns when the root shell is ready, when sudo prompts again, or when the
-        process exits.
-        """
-        assert process.stdin is not None
-        assert process.stderr is not None
-        errors, answered = b"", False
-        deadline_s = time.monotonic() + _LOGIN_TIMEOUT_S
-        while _READY not in errors and errors.count(_PROMPT) < 2:
-            if _PROMPT in errors and not answered:
-                answered = True
-                with suppress(BrokenPipeError):
-                    process.stdin.write(os.fsencode(self._password) + b"\n")
-            left_s = deadline_s - time.monotonic()
-            if left_s <= 0 or not select.select([process.stderr], [], [], left_s)[0]:
-                raise subprocess.TimeoutExpired(process.args, _LOGIN_TIMEOUT_S)
-            if not (part := process.stderr.read(65536)):
-                break
-            errors += part
-        return errors
+def _run_with_input(
+    process: subprocess.Popen[bytes], script: bytes, write_input: InputWriter
+) -> tuple[bytes, bytes]:
+    """Send a script and then its input. Return the standard output and the standard error."""
+    stdin = cast("io.FileIO", process.stdin)
+
+    def send_input() -> None:
+        with suppress(BrokenPipeError), io.BufferedWriter(stdin) as buffered:
+            write_input(buffered)
+
+    with suppress(BrokenPipeError):
+        stdin.write(script)
+    # A shell reads ahead, so it would swallow input that arrived before the script had started.
+    early = _wait_until_ready(process)
+    with ThreadPoolExecutor(1) as threads:
+        sending = None
+        if _READY in early:
+            process.stdin = None  # Otherwise, communicate() closes it.
+            sending = threads.submit(send_input)
+        try:
+            output, errors = process.communicate(timeout=_SCRIPT_TIMEOUT_S)
+        finally:
+            process.kill()
+    if sending:
+        sending.result()
+    return output, early + errors
+
+
+def _wait_until_ready(process: subprocess.Popen[bytes], password: str = "") -> bytes:
+    """Send the password at sudo's first prompt, and return the standard error read so far.
+
+    The function returns when the root shell is ready, when sudo prompts again, or when the
+    process exits.
+    """
+    assert process.stdin is not None
+    assert process.stderr is not None
+    errors, answered = b"", False
+    deadline_s = time.monotonic() + _LOGIN_TIMEOUT_S
+    while _READY not in errors and errors.count(_PROMPT) < 2:
+        if password and _PROMPT in errors and not answered:
+            answered = True
+            with suppress(BrokenPipeError):
+                process.stdin.write(os.fsencode(password) + b"\n")
+        left_s = deadline_s - time.monotonic()
+        if left_s <= 0 or not select.select([process.stderr], [], [], left_s)[0]:
+            raise subprocess.TimeoutExpired(process.args, _LOGIN_TIMEOUT_S)
+        if not (part := process.stderr.read(65536)):
+            break
+        errors += part
+    return errors

@@ -22,6 +22,9 @@ from enum import Enum
 from pathlib import Path
 from shlex import quote
 
+from licraft.cli.deploy import installation
+from licraft.cli.deploy.installation import PROGRAM, Installation
+from licraft.cli.deploy.release import Release
 from licraft.cli.deploy.root_shell import DeployError as DeployError
 from licraft.cli.deploy.root_shell import RootShell as RootShell
 from licraft.config.loading import parse_settings
@@ -33,6 +36,7 @@ from licraft.provisioning.formed_marker import (
     format_marker_name,
     is_permit_valid,
 )
+from licraft.provisioning.machine_directory import OPEN_DIRECTORY_SCRIPT
 from licraft.provisioning.pool_directory import INSTALL_DIR, ConfiguredServer
 from licraft.provisioning.systemd_unit import render_unit
 from licraft.replication.data_directory import LOCK_NAME
@@ -42,9 +46,10 @@ _RESTART_TIMEOUT_S = 60.0
 _POLL_S = 0.05
 _MAX_BYTES = 16 * 1024 * 1024
 _SYSTEMD_UNIT_DIR = Path("/etc/systemd/system")
-_COMPOSE_DIR = "/opt/licraft"
+_COMPOSE_DIR = installation.PREFIX
 _CONTAINER_GROUP = "7700"
 _LOG_TAIL_LINES = 8
+_PROGRAM_PATTERN = r"^ExecStart=[-@+!]*(\S+)"
 
 
 class ProcessState(Enum):
@@ -80,6 +85,10 @@ class DeployTarget(ABC):
     """The names of the files that are missing on the machine or have different contents there."""
     needs_restart: bool
     """Whether a changed file takes effect only when the server starts."""
+    installation: Installation | None = None
+    """The pending installation of another release of licraft."""
+    is_upgradable = False
+    """Whether the server runs the program that an archive installs."""
 
     def __init__(self, server: ConfiguredServer) -> None:
         self.server = server
@@ -180,7 +189,8 @@ def _has_signal_handler(pid: int, number: int) -> bool:
 
 _INSPECT_SCRIPT = """\
 emit() {{ printf '\\nlicraft %s ' "$1"; base64 | tr -d '\\n'; echo; }}
-for unit in licraft {own_unit}; do
+units='licraft {own_unit}'
+for unit in $units; do
     systemctl cat "$unit" 2>/dev/null | emit "unit:$unit"
     systemctl is-active "$unit" 2>/dev/null | emit "state:$unit"
 done
@@ -202,15 +212,30 @@ _CREATE_USER_COMMAND = (
     "id licraft >/dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/licraft"
     " --shell /usr/sbin/nologin licraft"
 )
+_CREATE_DIRECTORY_SCRIPT = """\
+mode=2750
+case $(stat -L -c %a "$directory" 2>/dev/null) in *1) mode=2751 ;; esac
+install -d -g "$group" -m $mode "$directory"
+"""
+"""Never locks users out of a directory that `OPEN_DIRECTORY_SCRIPT` has opened before."""
 
 
 class InstalledTarget(DeployTarget):
     """A server with its files in /etc/licraft, run by systemd or in a container."""
 
-    def __init__(self, server: ConfiguredServer, shell: RootShell, *, shared: bool) -> None:
+    def __init__(
+        self,
+        server: ConfiguredServer,
+        shell: RootShell,
+        *,
+        shared: bool,
+        archive: Path | None = None,
+        upgrade: bool = False,
+    ) -> None:
         """Inspect the server's machine by running a script through `shell`.
 
-        `shared` is true if another license server runs on the same machine.
+        `shared` is true if another license server runs on the same machine. The unpacked `archive`
+        is installed if the machine has no licraft, or if `upgrade` is true.
         """
         super().__init__(server)
         self._shell = shell
@@ -229,7 +254,7 @@ class InstalledTarget(DeployTarget):
         self._executables = {at for at, path in named.items() if path == command}
         unit = read_text(server.unit_path) if server.unit_path.exists() else ""
         own_unit = f"licraft-{server.name}"
-        program = _find_unit_setting(unit or render_unit("server"), r"^ExecStart=[-@+!]*(\S+)")
+        program = _find_unit_setting(unit or render_unit("server"), _PROGRAM_PATTERN)
         configs = [INSTALL_DIR / "server.yaml", INSTALL_DIR / f"{server.name}.yaml"]
         units = [_SYSTEMD_UNIT_DIR / "licraft.service", _SYSTEMD_UNIT_DIR / f"{own_unit}.service"]
         self._inspection = self._run_inspection(
@@ -241,6 +266,7 @@ class InstalledTarget(DeployTarget):
                 source=_COMPOSE_DIR,
                 running=_CONTAINER_STATUS_ARGS,
             )
+            + (installation.INSPECT_SCRIPT if archive else "")
         )
         has = self._inspection["has"].split()
         self._unit = self._engine = ""
@@ -248,8 +274,12 @@ class InstalledTarget(DeployTarget):
             program in has
             or self._inspection["unit:licraft"]
             or self._inspection[f"unit:{own_unit}"]
+            or (archive and program == PROGRAM and not has)
         ):
             config = self._choose_systemd_unit(unit, own_unit, shared=shared)
+            if archive and self.is_upgradable and (upgrade or program not in has):
+                pending = Installation(Release(archive), shell, self._inspection)
+                self.installation = None if pending.is_complete(self._unit) else pending
         elif has and self._inspection["engines"] and not shared:
             self._engine = "docker" if "/docker\n" in self._inspection["engines"] else "podman"
             config = configs[0]
@@ -260,7 +290,8 @@ class InstalledTarget(DeployTarget):
         else:
             raise DeployError(
                 f"{shell.login or 'this machine'} has neither {program} nor "
-                f"{_COMPOSE_DIR}/compose.yaml (for a single container): install licraft there"
+                f"{_COMPOSE_DIR}/compose.yaml (for a single container): install licraft there, "
+                "or use `licraft deploy --archive FILE`"
             )
         self._files[config] = read_bytes(server.config, _MAX_BYTES)
         sums = {line[66:]: line[:64] for line in self._inspection["sums"].splitlines()}
@@ -308,6 +339,7 @@ class InstalledTarget(DeployTarget):
         if text or not present:
             text = text or render_unit(name if beside else "server")
             self._files[_SYSTEMD_UNIT_DIR / f"{self._unit}.service"] = text.encode()
+        self.is_upgradable = _find_unit_setting(text or present, _PROGRAM_PATTERN) == PROGRAM
         return _config_path_of_unit(text or present)
 
     def _check_no_other_server(self, config: Path, state: ProcessState, name: str) -> None:
@@ -342,9 +374,9 @@ class InstalledTarget(DeployTarget):
         group = _CONTAINER_GROUP if self._engine else "licraft"
         lines = [] if self._engine else [_CREATE_USER_COMMAND]
         lines.append("umask 077")
-        directories = {at.parent for at in self._files if at.parent != _SYSTEMD_UNIT_DIR} | {
-            INSTALL_DIR
-        }
+        lines += [f"directory={INSTALL_DIR}", f"group={group}", _CREATE_DIRECTORY_SCRIPT]
+        lines.append(OPEN_DIRECTORY_SCRIPT)
+        directories = {at.parent for at in self._files} - {_SYSTEMD_UNIT_DIR, INSTALL_DIR}
         lines += [f"install -d -g {group} -m 2750 {quote(str(at))}" for at in sorted(directories)]
         moves = []
         for at, data in self._files.items():
@@ -359,6 +391,10 @@ class InstalledTarget(DeployTarget):
                 mode = 750 if at in self._executables else 640
                 lines += [f"chown 0:{group} {aside}", f"chmod {mode} {aside}"]
         stop, then = self._build_service_commands(action)
+        if moves:  # After a power failure, a renamed file could otherwise be empty.
+            lines.append(f"sync {' '.join(quote(f'{at}.new') for at in self._differing)} || sync")
+        if self.installation:  # First, so that the server keeps running if the switch fails.
+            lines.append(self.installation.build_switch_script())
         self._shell.run("\n".join([*lines, *stop, *moves, *then]))
 
     def install_marker(self) -> None:

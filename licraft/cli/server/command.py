@@ -96,7 +96,7 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
 
     This writes the new server's files to the pool directory, registers the server with the pool,
     and prints the next steps. The server counts toward the quorum once it is running and has caught
-    up with the pool's log. It is safe to repeat this command.
+    up with the pool's log. It is safe to repeat this command. HOST alone means HOST:7700:7800.
 
     NAME may be the name of a removed server. The new server then needs an empty data directory. If
     the removal is still in progress, the command waits for it.

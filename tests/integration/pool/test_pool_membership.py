@@ -290,7 +290,7 @@ def test_a_single_server_becomes_a_pool(make_pool):
 
 def test_membership_commands_report_errors(make_pool, tmp_path):
     pool = make_pool(servers=1)
-    malformed = pool.licraft("server", "add", "beta", "nowhere", at="alpha")
+    malformed = pool.licraft("server", "add", "beta", "nowhere:1", at="alpha")
     assert malformed.returncode == 2
     assert "HOST:APIPORT:PEERPORT" in malformed.stderr
     elsewhere = pool.licraft(

@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from licraft.config.addresses import is_loopback
+from licraft.provisioning.archive import find_own_archive
 from licraft.provisioning.pool_directory import SSH_LOGIN_FILE
 from licraft.provisioning.pool_files import PlannedServer
 
@@ -32,13 +33,16 @@ def licraft_shell_command() -> str:
 
     This is the executable's name if it is on PATH, and otherwise its path.
     """
-    if shutil.which("licraft"):
+    archive = find_own_archive()
+    script = (archive / "bin" if archive else Path(sys.executable).parent) / "licraft"
+    on_path = shutil.which("licraft")
+    # During an upgrade, the command on PATH is another release.
+    if on_path and (not archive or script.samefile(on_path)):
         return "licraft"
-    script = Path(sys.executable).parent / "licraft"
     if not script.exists():
         return f"{shlex.quote(sys.executable)} -m licraft"
     here = Path.cwd()
-    shown = script.relative_to(here) if script.is_relative_to(here) else script
+    shown = script.relative_to(here) if here in script.parent.parents else script
     return shlex.quote(str(shown))
 
 
@@ -71,7 +75,9 @@ def steps_to_start_servers(
         hosts = ", ".join(dict.fromkeys(server.host for server in others))
         names = "".join(f" {server.name}" for server in others if named or local)
         yield (
-            f"Install licraft on {hosts} (docs/operate/installation.rst).\n"
+            f"Install licraft on {hosts}, and start each server. This requires root or sudo there:"
+            if find_own_archive()
+            else f"Install licraft on {hosts} (docs/operate/installation.rst).\n"
             "   Then deploy and start each server. This requires root or sudo on its machine:",
             [f"{licraft_shell_command()} deploy{names} --dir {quote_path(directory, '')}"],
         )
