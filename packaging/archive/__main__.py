@@ -1,6 +1,7 @@
 """Build the self-contained archive, and optionally an RPM. See docs/operate/installation.rst."""
 
 import argparse
+import filecmp
 import hashlib
 import json
 import os
@@ -36,7 +37,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--vendor-key", type=Path, action="append", default=[], help="a public key to include")
     add("--out", type=Path, default=ROOT / "dist")
     add("--rpm", action="store_true", help="also build an RPM")
-    add("--compiled", type=Path, help="take the compiled modules from this source tree")
+    add("--rpm-release", type=int, default=1, help="increase it when you rebuild a version")
+    add("--compiled", type=Path, help="reuse the compiled modules of this tree, if they fit")
     add("--fast", action="store_true", help="for tests: less compression and less bytecode")
     add("--update-pins", action="store_true", help="only pin the newest conda-forge packages")
     return parser.parse_args()
@@ -87,19 +89,20 @@ def format_extension_suffix(architecture: str) -> str:
     return f".cpython-{runtime.PYTHON_VERSION.replace('.', '')}-{architecture}-linux-gnu.so"
 
 
-def copy_compiled_modules(tree: Path, site: Path, architecture: str) -> None:
-    """Copy the compiled modules of a source tree, which must have the same sources."""
+def has_same_sources(tree: Path, source: Path) -> bool:
+    """Return whether `tree` has all of licraft's Python files as they are in `source`."""
+    names = [file.relative_to(source) for file in source.glob("licraft/**/*.py")]
+    _, different, missing = filecmp.cmpfiles(tree, source, ["setup.py", *names], shallow=False)
+    return not (different or missing)
+
+
+def copy_compiled_modules(tree: Path, site: Path, architecture: str) -> bool:
+    """Copy the compiled modules of a source tree, and return whether it has any."""
     suffix = format_extension_suffix(architecture)
-    modules = [file.relative_to(tree) for file in tree.glob(f"licraft/**/*{suffix}")]
-    if not modules:
-        raise BuildError(f"{tree} has no modules named *{suffix}")
+    modules = [*tree.glob(f"*{suffix}"), *tree.glob(f"licraft/**/*{suffix}")]
     for module in modules:
-        source = str(module).removesuffix(suffix) + ".py"
-        if (tree / source).read_bytes() != (site / source).read_bytes():
-            raise BuildError(f"{tree / module} was compiled from other source code")
-        shutil.copy(tree / module, site / module)
-    for library in tree.glob(f"*{suffix}"):
-        shutil.copy(library, site)
+        shutil.copy(module, site / module.relative_to(tree))
+    return bool(modules)
 
 
 def remove_unused_files(site: Path) -> None:
@@ -164,12 +167,13 @@ def build_tree(top: Path, scratch: Path, options: argparse.Namespace) -> None:
     remove_unused_files(site)
     runtime.strip_binaries(top / "runtime", architecture)
 
-    if options.compiled:
-        copy_compiled_modules(options.compiled, site, architecture)
-    elif os.environ.get("LICRAFT_COMPILE", "1") == "1":
+    is_current = options.compiled and has_same_sources(options.compiled, source)
+    is_reused = is_current and copy_compiled_modules(options.compiled, site, architecture)
+    if not is_reused and os.environ.get("LICRAFT_COMPILE", "1") == "1":
         headers = prefix / f"include/python{runtime.PYTHON_VERSION}"
         compile_modules(source, python, headers, architecture)
-        copy_compiled_modules(source, site, architecture)
+        if not copy_compiled_modules(source, site, architecture):
+            raise BuildError(f"setup.py has compiled no modules for {architecture}")
     runtime.check_glibc_versions(top / "runtime")
     # This bytecode stays valid when a copy changes the files' times, so Python never rewrites it.
     run(
@@ -197,7 +201,7 @@ def pack_rpm(top: Path, options: argparse.Namespace) -> Path:
         "_topdir": top.with_name("rpm"),
         "_binary_payload": f"w{1 if options.fast else 6}.gzdio",
         "tree": top,
-        "repository": ROOT,
+        "licraft_release": options.rpm_release,
         "glibc_version": f"2.{runtime.GLIBC_MINOR}",
         "licraft_version": __version__.replace(".dev", "~dev"),  # A tilde sorts before the release.
     }

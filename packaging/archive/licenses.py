@@ -67,5 +67,5 @@ def write_licenses(directory: Path, components: list[Component]) -> None:
         for number, text in enumerate(texts):
             target = directory / name / text.name
             shutil.copy(text, f"{target}.{number}" if target.exists() else target)
-        rows.append(f"{name:<20}{version:<13}{origin:<13}{declared}\n")
+        rows.append(f"{name:<19} {version:<17} {origin:<13}{declared}\n")
     (directory / "README.txt").write_text(_INTRODUCTION + "".join(rows), "utf-8")

@@ -1,0 +1,128 @@
+"""Tests installations and upgrades from an archive, on the fake machines of `hosts`."""
+
+from __future__ import annotations
+
+import json
+import platform
+import shlex
+import sys
+
+import pytest
+from support.external.archives import build_archive, run
+
+from docs.page import Command
+from docs.reader import Reader
+from licraft import __version__
+
+LEFT_ALONE = "no server was changed"
+
+
+def follow(tmp_path, *steps):
+    """Type commands, each with its output and perhaps its exit status."""
+    (tmp_path / "notes").mkdir()
+    with Reader("archive", tmp_path, tmp_path / "notes") as reader:
+        reader.follow([Command(number, *step) for number, step in enumerate(steps)])
+
+
+def write_small_archive(top, before="", **changes):
+    """Write an unpacked archive whose commands run this checkout, after the line `before`."""
+    (top / "bin").mkdir(parents=True)
+    script = f'#!/bin/sh\n{before}\nexec {shlex.quote(sys.executable)} -m licraft "$@"\n'
+    for name in ("licraft", "lmutil"):
+        (top / "bin" / name).write_text(script)
+    release = {"version": __version__, "architecture": platform.machine(), "state_version": 6}
+    (top / "release.json").write_text(json.dumps(release | changes))
+    run("sh", "-c", 'cd "$0" && sha256sum bin/* release.json > SHA256SUMS', top)
+
+
+def deploy(archive):
+    return f"licraft deploy --dir pool --ssh alpha --archive {archive}"
+
+
+@pytest.mark.gate
+def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(tmp_path):
+    write_small_archive(tmp_path / "good")
+    write_small_archive(tmp_path / "foreign", architecture="s390x")
+    write_small_archive(tmp_path / "older", version="0.5.1", state_version=5)
+    write_small_archive(tmp_path / "unrunnable", "echo no glibc; exit 1")
+    write_small_archive(tmp_path / "failing", '[ "$2" = --help ] && exit; exit 2')
+    write_small_archive(tmp_path / "damaged", version="7")
+    (tmp_path / "damaged/bin/lmutil").write_text("")
+    (tmp_path / "good/ca.key").touch()
+    releases = "/opt/licraft/releases"
+    follow(
+        tmp_path,
+        ("licraft init pool --server alpha=10.0.0.11 && tar -czf good.tar.gz good",),
+        (f"ssh alpha 'mkdir {releases} && mount -t tmpfs -o size=1m small {releases}'",),
+        (deploy("good"), f"...\n... 1 MB of free space, but needs 100 MB; {LEFT_ALONE}", 3),
+        (f"ssh alpha 'mount -t tmpfs large {releases} && mkdir {releases}/unused'",),
+        (deploy("good.tar.gz"), "...\nalpha: installed licraft ...; started"),
+        ("ssh alpha 'test -x /usr/bin/licraft -a -x /opt/licraft/bin/licraft.before-archive'",),
+        ("ssh alpha 'cd /opt/licraft/current; echo *'", "SHA256SUMS bin release.json"),
+        ("ssh alpha cat /run/licraft-unit/server > pid; head -c -4 good.tar.gz > cut.tar.gz",),
+        (deploy("cut.tar.gz"), "licraft: cut.tar.gz is damaged ...", 2),
+        (deploy("damaged"), f"...\n...the archive is damaged ...{LEFT_ALONE}", 3),
+        (deploy("foreign"), f"...\n...the archive is for s390x...{LEFT_ALONE}", 3),
+        (deploy("older"), f"...\n...whose data 0.5.1 cannot read; {LEFT_ALONE}", 3),
+        (deploy("unrunnable"), f"...\n...does not run here: no glibc; {LEFT_ALONE}", 3),
+        ("ssh alpha cat /run/licraft-unit/server | cmp - pid",),
+        (f"ssh alpha ls -A {releases}", f"{__version__}-..."),
+        (
+            deploy("failing"),
+            "...\n...to roll back, ...\n...is not serving...--archive failing...",
+            3,
+        ),
+        (deploy("good"), f"...\nalpha: installed licraft {__version__}; started"),
+    )
+
+
+@pytest.mark.soak
+def test_three_servers_are_installed_and_upgraded_while_a_seat_is_held(tmp_path):
+    run(sys.executable, "-m", "licraft", "vendor", "keygen", tmp_path / "v")
+    build_archive(tmp_path, "--fast", "--vendor-key", tmp_path / "v/vendor.pub")
+    servers = " ".join(f"--server {name}=10.0.0.1{at}" for at, name in enumerate("abc", 1))
+    job = "sh -c 'touch held; until [ -e finish ]; do sleep 0.2; done'"
+    follow(
+        tmp_path,
+        ("for host in a b c; do ssh $host rm -r /opt/licraft; done",),
+        ("tar -xf licraft-*.tar.gz && mv licraft-*/ old && export XDG_CONFIG_HOME=$PWD/config",),
+        (f"old/bin/licraft init pool --https {servers}",),
+        (
+            "old/bin/licraft deploy --dir pool --ssh '{name}'",
+            "...\n" + "...: installed licraft ...; started\n" * 3,
+        ),
+        ("old/bin/licraft connect pool && ssh a licraft --version",),
+        ("licraft vendor code --key v/vendor.key --feature cad --count 1 > code",),
+        ("licraft vendor file --sequence 1 code > cad.lic && licraft license install cad.lic",),
+        (f"(licraft exec cad --grace 0 -- {job}; echo $? > status) &",),
+        ("until [ -e held -o -e status ]; do sleep 0.2; done; test -e held",),
+        ("cp -r old new && (cd new && echo fixed > NEWS && sha256sum NEWS >> SHA256SUMS)",),
+        ("new/bin/licraft deploy", "...: reloaded\n" * 3),
+        ("new/bin/licraft deploy --upgrade --dry-run", "...; restarted (dry run)\n" * 3),
+        ("new/bin/licraft deploy --upgrade", "...\n" + "...: installed ...; restarted\n" * 3),
+        (
+            "ssh b 'cat $(readlink /proc/$(cat /run/licraft-unit/server)/exe | sed s/runtime.*//)NEWS'",
+        ),
+        ("new/bin/licraft deploy --upgrade", "...: reloaded\n" * 3),
+        ("licraft deploy b --archive licraft-*.tar.gz", "...\nb: installed ...; restarted"),
+        ("ssh b 'cd /opt/licraft; ls */NEWS'", "previous/NEWS"),
+        ("touch finish; until [ -s status ]; do sleep 0.2; done; cat status", "0"),
+    )
+
+
+@pytest.mark.gate
+def test_a_server_on_this_machine_needs_no_ssh(tmp_path):
+    write_small_archive(tmp_path / "good")
+    licraft = f"{sys.executable} -m licraft"
+    # The address exists only in a network namespace, which has nothing but loopback.
+    (tmp_path / "script").write_text(
+        "ip link set lo up; ip address add 192.0.2.1/32 dev lo\n"
+        "ln -s /bin/false /usr/local/sbin/ssh; rm -r /opt/licraft\n"
+        f"{licraft} init pool --server solo=192.0.2.1\n"
+        f"{licraft} deploy --dir pool --ssh 'admin@{{host}}' --archive good\n"
+    )
+    follow(
+        tmp_path,
+        ("scp -r good script solo:",),
+        ("ssh solo unshare --net sh -e script", "...\nsolo: installed licraft ...; started"),
+    )

@@ -1,0 +1,152 @@
+"""The archive and the RPM, on a machine that has only glibc 2.28 and BusyBox."""
+
+import shutil
+import sys
+
+import pytest
+from support.external.archives import (
+    ROOT,
+    build_archive,
+    create_bare_root,
+    require_tools,
+    run,
+    run_in_root,
+)
+
+PRELUDE = """
+cd /tmp
+trap '[ $? = 0 ] || tail -n 5 *.log' EXIT
+retry() {
+    deadline=$(($(date +%s) + 300))
+    until "$@"; do [ "$(date +%s)" -lt $deadline ]; sleep 1; done
+}
+"""
+START_POOL = """
+for config in pool/*.yaml; do
+    name=$(basename $config .yaml)
+    licraft run --config $config >$name.log 2>&1 &
+    echo $! >$name.pid
+done
+export LICRAFT_TOKEN=$(cat pool/admin.token)
+request() { licraft license request >request.txt; }
+retry request
+licraft vendor code --key vendor/vendor.key --feature cad --count 9 --pool-key request.txt >code
+licraft vendor file --sequence 1 code >cad.lic
+retry licraft license install cad.lic
+retry licraft exec cad -- true
+"""
+POOL_OF_THREE = f"""{PRELUDE}
+PATH="/my tools/bin:$PATH"
+export PYTHONHOME=/other PYTHONPATH=/other
+licraft --version | grep 'modules: compiled'
+licraft init pool --https
+[ "$(grep -c 'BEGIN PUBLIC KEY' pool/vendor.pub)" = 2 ]
+# The clients get no CA file: the system trusts the CA, in RHEL's place.
+cp pool/ca.crt /etc/pki/tls/certs/ca-bundle.crt
+export LICRAFT_SERVERS=https://127.0.0.1:7700,https://127.0.0.1:7701,https://127.0.0.1:7702
+{START_POOL}
+retry lmutil lmstat -a | grep 'Total of 9 licenses issued'
+retry licraft report
+kill -9 $(cat alpha.pid)
+retry licraft exec cad -- true
+"/my tools/runtime/bin/python3" -I -c '
+import importlib, os, ssl, sys
+import ldap3, requests
+for name in os.listdir(next(path for path in sys.path if path.endswith("lib-dynload"))):
+    importlib.import_module(name.partition(".")[0])
+assert ssl.get_default_verify_paths().openssl_cafile.startswith("/nonexistent/")'
+"""
+ONE_SERVER = f"""
+licraft --version | grep 'modules: compiled'
+licraft vendor keygen vendor
+licraft init pool --servers 1
+cp vendor/vendor.pub pool
+{START_POOL}
+"""
+
+
+@pytest.fixture(autouse=True)
+def _remove_large_files(tmp_path):
+    yield
+    shutil.rmtree(tmp_path)
+
+
+def unpack(archive, directory):
+    directory.mkdir()
+    directory.chmod(0o755)
+    run("tar", "-xf", archive, "--strip-components=1", "-C", directory)
+    return directory
+
+
+@pytest.mark.gate
+def test_a_user_runs_a_pool_from_the_archive(tmp_path):
+    root = create_bare_root(tmp_path / "root")
+    for vendor in (root / "tmp/vendor", tmp_path / "other"):
+        run(sys.executable, "-m", "licraft", "vendor", "keygen", vendor)
+    archive = build_archive(tmp_path, "--fast", "--vendor-key", root / "tmp/vendor/vendor.pub")
+    top = unpack(archive, root / "my tools")
+    run("install", "-m", "644", tmp_path / "other/vendor.pub", top / "vendor-keys/added.pub")
+    (root / "etc/pki/tls/certs").mkdir(parents=True)
+    run("chown", "-R", "54321", root / "tmp/vendor", root / "etc/pki")
+
+    run_in_root(root, POOL_OF_THREE)
+
+    listed = (top / "licenses/README.txt").read_text()
+    for name in ("crc32c", "openssl", "python"):
+        assert f"\n{name} " in listed
+        assert any((top / "licenses" / name).iterdir())
+    run("grep", "-rlF", "/licraft-archive-", top, status=1)  # The build directory.
+
+
+def test_a_private_key_is_refused_as_a_vendor_key(tmp_path):
+    run(sys.executable, "-m", "licraft", "vendor", "keygen", tmp_path)
+    options = ("--out", tmp_path, "--vendor-key", tmp_path / "vendor.key")
+    assert "is a private key" in run(sys.executable, ROOT / "packaging/archive", *options, status=1)
+
+
+@pytest.mark.soak
+def test_the_archive_for_arm_grants_a_seat_under_emulation(tmp_path):
+    require_tools("qemu-aarch64-static", "aarch64-linux-gnu-gcc", "rpmbuild")
+    root = create_bare_root(tmp_path / "root", "aarch64")
+    top = unpack(build_archive(tmp_path, "--fast", "--arch", "aarch64", "--rpm"), root / "licraft")
+    assert any(tmp_path.glob("*.aarch64.rpm"))
+    shutil.copy(shutil.which("qemu-aarch64-static"), root / "bin")
+    # A wrapper, because binfmt_misc would change the whole machine.
+    python = top / "runtime/bin/python3"
+    python.rename(f"{python}.arm")
+    python.write_text('#!/bin/sh\nexec /bin/qemu-aarch64-static -0 "$0" "$0.arm" "$@"\n')
+    python.chmod(0o755)
+    run_in_root(root, f"{PRELUDE}PATH=/licraft/bin:$PATH{ONE_SERVER}retry licraft report")
+
+
+@pytest.mark.soak
+def test_the_rpm_is_installed_upgraded_and_removed(tmp_path):
+    require_tools("rpmbuild")
+    root = create_bare_root(tmp_path / "root")
+    for release in ("1", "2"):
+        build_archive(tmp_path, "--fast", "--rpm", "--rpm-release", release)
+    first, second = sorted(tmp_path.glob("*.rpm"))
+    # No package provides this root's glibc and shell.
+    rpm = ("rpm", "--root", root, "--dbpath", "/var/lib/rpm", "--nodeps")
+    needs = [line for line in run(*rpm, "-qpR", first).splitlines() if "rpmlib" not in line]
+    assert {*needs} == {"/bin/sh", "glibc >= 2.28"}
+    for name in ("opt/licraft/bin", "run/systemd/system", "etc/systemd/system"):
+        (root / name).mkdir(parents=True)
+    (root / "bin/systemctl").write_text('#!/bin/sh\necho "$*" >>/calls\n')
+    (root / "bin/systemctl").chmod(0o755)
+
+    (root / "opt/licraft/bin/licraft").touch()
+    assert "has another installation" in run(*rpm, "--install", first, status=1)
+    shutil.rmtree(root / "opt/licraft")
+
+    run(*rpm, "--install", first)
+    shutil.copy(ROOT / "config/licraft.service", root / "etc/systemd/system")
+    run(*rpm, "--upgrade", second)
+    assert (root / "calls").read_text() == "try-restart licraft.service\n"
+    run_in_root(root, f"{PRELUDE}PATH=/usr/bin:$PATH{ONE_SERVER}")
+    run_in_root(root, "cd /opt/licraft && sha256sum -cs SHA256SUMS")
+
+    run(*rpm, "--erase", "licraft")
+    assert (root / "calls").read_text().endswith("\ndisable --now licraft.service\n")
+    assert not (root / "opt/licraft").exists()
+    assert not (root / "usr/bin/licraft").is_symlink()
