@@ -141,8 +141,9 @@ class AccessControl:
                 return None
             return _build_not_authorized_error(
                 401,
-                "this request needs an access token: set LICRAFT_TOKEN, or send the header "
-                "'Authorization: Bearer TOKEN'",
+                "this request needs an access token: use your administrator's connection file "
+                "instead of a server address, or set LICRAFT_TOKEN "
+                "(HTTP: 'Authorization: Bearer TOKEN')",
             )
         if access is AccessLevel.ANY:
             # Fast path, taken by every new client connection: compare the raw header without

@@ -21,12 +21,13 @@ _log = DispatchingLogger(LOGGER)
 class CaExpiryMonitor:
     """Checks the trusted CA certificate for upcoming expiry, and warns at most once a day."""
 
-    def __init__(self, file: str) -> None:
+    def __init__(self, file: str, replacement: str = "ca.crt") -> None:
         """Monitor the CA bundle at `file`.
 
         `file` is empty if the certificates did not come from a file.
         """
         self._file = file
+        self._replacement = replacement
         self._due_s = float("-inf")
 
     def warn_if_expiring(self, get_context: Callable[[], ssl.SSLContext], issuer: object) -> None:
@@ -48,7 +49,8 @@ class CaExpiryMonitor:
         if now_s < ends_s <= now_s + _WARNING_S:
             _log.warning(
                 "the certificate authority in %s expires on %s, and no license server can be"
-                " reached after that: ask your administrator for the pool's new ca.crt",
+                " reached after that: ask your administrator for the pool's new %s",
                 self._file or "the trust store",
                 time.strftime("%Y-%m-%d", time.gmtime(ends_s)),
+                self._replacement,
             )

@@ -11,7 +11,7 @@ from licraft.client.checkout import CheckoutRequester
 from licraft.client.held_seats import CheckoutManager
 from licraft.client.seats import HeldCheckout
 from licraft.client.servers import ServerSelector
-from licraft.errors import Denied, InvalidRequest, PoolUnavailable
+from licraft.errors import Denied, InvalidRequest, LicraftError, PoolUnavailable
 from licraft.offline.checkout_records import AbandonedRecord, RecordedSeat, find_abandoned_records
 from licraft.schema.checkouts import CheckoutRequest
 
@@ -26,7 +26,9 @@ class CrashRecovery:
         self._manager = manager
         self._selector = selector
 
-    async def check_out(self, request: Wish) -> list[HeldCheckout]:
+    async def check_out(
+        self, request: Wish, unreached: list[LicraftError] | None = None
+    ) -> list[HeldCheckout]:
         """Exchange an abandoned checkout for the requested one, or else check all of them in.
 
         An exchange comes first because a checkin would give the seats to a waiting request.
@@ -36,7 +38,7 @@ class CrashRecovery:
             if (seat := _find_replaceable(record, request)) is None:
                 continue
             with record as is_locked:
-                if is_locked and (granted := await self._exchange(seat, request)):
+                if is_locked and (granted := await self._exchange(seat, request, unreached)):
                     # No `await` may follow the grant, or a cancellation would leak it.
                     for other in record.seats:
                         if other is not seat:
@@ -46,25 +48,27 @@ class CrashRecovery:
             if is_locked:
                 break
         checked_in = await self._check_in(records)
-        granted = await self._requester.check_out_all(request)
+        granted = await self._requester.check_out_all(request, unreached)
         # After a denial the records stay, because a down server may have missed the checkin.
         for record in checked_in:
             with record:
                 record.remove()
         return granted
 
-    async def _exchange(self, seat: RecordedSeat, request: Wish) -> list[HeldCheckout]:
+    async def _exchange(
+        self, seat: RecordedSeat, request: Wish, unreached: list[LicraftError] | None
+    ) -> list[HeldCheckout]:
         """Return the checkout that replaces `seat`, or none if the pool denies that."""
         self._selector.prefer_server(self._url_of(seat))
         request = replace(request, instead_of=seat.token)
         try:
-            return await self._requester.check_out_all(replace(request, wait=0.0))
+            return await self._requester.check_out_all(replace(request, wait=0.0), unreached)
         except (Denied, InvalidRequest):
             return []
         except PoolUnavailable:
             if not request.wait:
                 raise
-        return await self._requester.check_out_all(request)
+        return await self._requester.check_out_all(request, unreached)
 
     async def _check_in(self, records: Sequence[AbandonedRecord]) -> list[AbandonedRecord]:
         """Check in the seats of `records`, and return those that the pool has responded to."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping, Sequence
 
+from licraft.client._configured_pools import resolve_pools
 from licraft.client.proof import VendorKey
 from licraft.client.sync_client import Client, Seat
 
 _ENVIRONMENT_VARIABLES = (
-    *("LICRAFT_SERVERS", "LICRAFT_TOKEN", "LICRAFT_CA", "LICRAFT_PROXY"),
+    *("LICRAFT_CA", "LICRAFT_PROXY"),
     *("LICRAFT_PROJECT", "LICRAFT_DISPLAY", "LICRAFT_APP", "LICRAFT_CLIENT_ID"),
 )
 _clients: dict[tuple[object, ...], Client] = {}
@@ -27,7 +28,7 @@ def seat(
     alternatives: Sequence[str] | None = None,
     license: str | os.PathLike[str] | None = None,
 ) -> Seat:
-    """Check out a seat, like `Client.checkout`, from the servers listed in LICRAFT_SERVERS::
+    """Check out a seat, like `Client.checkout`, through LICRAFT_SERVERS or a connection file::
 
         with licraft.client.seat("cad", wait=60, grace=3600, vendor_key=VENDOR_KEY) as seat:
             seat.wait_until_valid()  # before each unit of work
@@ -39,9 +40,10 @@ def seat(
     user releases it. Rerunning a notebook cell therefore reuses the seat.
     """
     site = map(os.environ.get, _ENVIRONMENT_VARIABLES)
-    asked = (*site, str(vendor_key), str(license))
+    pools = resolve_pools(None, None, None, has_vendor_key=vendor_key is not None)
+    asked = (*site, pools, str(vendor_key), str(license))
     client = _clients.get(asked) or _clients.setdefault(
-        asked, Client(vendor_key=vendor_key, license=license)
+        asked, Client(vendor_key=vendor_key, license=license, connection=pools)
     )
     return client.checkout(
         feature,

@@ -18,8 +18,8 @@ MIN_LOCK_WAIT_S = 5.0
 class SharedCheckouts:
     """Deduplicates identical `shared=True` requests, so that they all use one checkout."""
 
-    def __init__(self, checkout_manager: CheckoutManager) -> None:
-        self._checkout_manager = checkout_manager
+    def __init__(self, managers: list[CheckoutManager]) -> None:
+        self._managers = managers
         self._locks: dict[Hashable, asyncio.Lock] = {}
 
     async def get_or_check_out(
@@ -39,7 +39,8 @@ class SharedCheckouts:
         try:
             held = (
                 checkout
-                for checkout in self._checkout_manager.list_checkouts()
+                for manager in self._managers
+                for checkout in manager.list_checkouts()
                 if checkout.sharing_key == key
             )
             checkout = next(

@@ -21,6 +21,7 @@ from licraft.errors import (
     PoolUnavailable,
     UnknownFeature,
 )
+from licraft.offline.connection_file import GET_NEW_COPY
 from licraft.schema.problems import PROBLEM_TYPE, RELAY_FAILED, Problem
 from licraft.schema.servers import ServerList
 
@@ -142,6 +143,8 @@ def classify_response(
             is_repeatable(response),
         )
     final = exception_for_problem(problem)
+    if source := response.token_source:
+        final.args = (f"the pool rejects the access token in {source}: {GET_NEW_COPY}",)
     if isinstance(final, ClientError):
         final.server = response.url
     return final

@@ -8,10 +8,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 import os
+import weakref
 from collections.abc import (
     AsyncIterator,
     Awaitable,
     Callable,
+    Collection,
     Coroutine,
     Generator,
     Iterable,
@@ -44,9 +46,11 @@ from licraft.client._callbacks import (
 )
 from licraft.client._checkout_requests import acceptable_seat_counts
 from licraft.client._client_info import build_client_info
+from licraft.client._configured_pools import ConnectionArgument, resolve_pools
 from licraft.client._crash_recovery import CrashRecovery
 from licraft.client._offline_errors import is_wrong_pool
 from licraft.client._parent_pool import AT_SITE
+from licraft.client._pool_router import PoolLink, PoolRouter
 from licraft.client._release_methods import AsyncSeatReleaseMethods
 from licraft.client._shared_checkouts import SharedCheckouts
 from licraft.client._typing import P, Self
@@ -62,13 +66,13 @@ from licraft.client.clock import Clock, ForwardOnlyClock, boottime
 from licraft.client.decorator import with_async_seat
 from licraft.client.events import EventSubscription
 from licraft.client.hedging import HANG_S, SLOW_READ_S, HedgedSender
-from licraft.client.held_seats import LOCAL, CheckoutManager, group_tokens_by_server
+from licraft.client.held_seats import LOCAL, CheckoutManager
 from licraft.client.license_terms import encode_options
 from licraft.client.offline_calls import AsyncOfflineMethods
 from licraft.client.place import OnWaiting, report_queue_position
 from licraft.client.proof import LicenseProofVerifier, VendorKey
 from licraft.client.seats import REACQUIRE_POLL_S, HeldCheckout, SeatsView, SeatView
-from licraft.client.servers import ServerSelector, resolve_ca, resolve_urls_and_token
+from licraft.client.servers import ServerSelector, resolve_ca
 from licraft.client.tasks import end
 from licraft.client.transport import (
     NoResponse,
@@ -77,8 +81,10 @@ from licraft.client.transport import (
     Transport,
     Verify,
 )
-from licraft.errors import ClientError, LicraftError, LimitReached
+from licraft.errors import ClientError, Denied, LicraftError, LimitReached
 from licraft.offline.checkout_records import CheckoutRecord
+from licraft.offline.connection_file import LoadedConnection
+from licraft.offline.saved_servers import list_server_urls, save_server_urls
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.events import PoolEvent
 from licraft.util.process_identity import detect_identity
@@ -215,8 +221,12 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
       an optional path prefix. One URL may be given as a string. They are tried in order until a
       server sends the pool's own server list. The servers of a site may be followed by those of its
       parent pool, which then gets the requests that the site cannot serve. If `urls` is omitted,
-      the client reads `LICRAFT_SERVERS`.
-    * `token`: the access token. The default is `LICRAFT_TOKEN`, but only if `urls` is omitted.
+      the client reads `LICRAFT_SERVERS`, or else the connection file that `LICRAFT_CONNECTION`
+      names, or else all those in the user's and the machine's license directories.
+    * `connection`: the path of a connection file, instead of `urls`. A connection file provides
+      the servers, and the defaults for `token` and `verify`.
+    * `token`: the access token. The default is `LICRAFT_TOKEN`, but only if `urls` and
+      `connection` are omitted.
     * `user`, `host` and `app`: the names that administrators see, each truncated to 128 characters.
       The defaults are the login name, the host name, and `LICRAFT_APP` or the script's file name.
     * `verify`: a PEM file with one or more CA certificates, which replaces the system trust store,
@@ -280,6 +290,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         client_id: str | None = None,
         proxy: str | None = None,
         license: str | os.PathLike[str] | None = None,
+        connection: ConnectionArgument = None,
     ) -> None:
         validate_client_arguments(locals())
         self._verifier = proofs = None if vendor_key is None else LicenseProofVerifier(vendor_key)
@@ -287,42 +298,39 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         self.info = build_client_info(user, host, app, project, display, client_id)
         is_simulated = clock is not boottime
         self._clock = clock = ForwardOnlyClock(clock)
-        servers, token = resolve_urls_and_token(urls, token, has_vendor_key=proofs is not None)
-        verify = resolve_ca(verify)
-        self._server_selector = ServerSelector(servers)
+        self._pools = pools = resolve_pools(
+            urls, token, connection, has_vendor_key=proofs is not None
+        )
         self._read_timeout_s = read_timeout_s
         self._close_timeout_s = close_timeout_s
-        self._transport = Transport(token, verify, connect_timeout_s, clock, proxy)
-        self._sender = HedgedSender(self._transport, self._server_selector, clock)
-        self._checkout_manager = CheckoutManager(
-            self._transport,
-            self._server_selector,
-            clock,
-            client_id=self.info.id,
-            read_timeout_s=read_timeout_s,
-            verifier=proofs,
-        )
-        self._requester = CheckoutRequester(
-            self._transport,
-            self._server_selector,
-            self._checkout_manager,
-            clock,
-            read_timeout_s=read_timeout_s,
-            verifier=proofs,
-        )
-        if not is_simulated:
-            self._checkout_manager.record = CheckoutRecord(self._server_selector.configured_urls)
-            self._crash_recovery = CrashRecovery(
-                self._requester, self._checkout_manager, self._server_selector
-            )
+        settings = pools.token, resolve_ca(verify), connect_timeout_s, clock, proxy
+        self._links = [
+            self._create_link(file, Transport(*settings, file), is_simulated)
+            for file in pools.files or (None,)
+        ]
+        self._router = PoolRouter(self._links, pools.problems)
+        self._has_several_pools = len(self._links) > 1
+        self._managers = [link.manager for link in self._links]
+        # The first pool's manager also holds the seats that need no server.
+        first = self._links[0]
+        self._server_selector = first.selector
+        self._transport = first.transport
+        self._checkout_manager = first.manager
+        self._requester = first.requester
         self._local_licenses: LocalLicenseManager | None = None
         if proofs is not None:
             from licraft.client import local_licenses
 
             self._checkout_manager.sources[LOCAL] = self._local_licenses = (
-                local_licenses.LocalLicenseManager(license, proofs, clock, has_pool=bool(servers))
+                local_licenses.LocalLicenseManager(
+                    license,
+                    proofs,
+                    clock,
+                    has_pool=bool(pools.urls or pools.files),
+                    connection_problems=pools.problems,
+                )
             )
-        self._sharing = SharedCheckouts(self._checkout_manager)
+        self._sharing = SharedCheckouts(self._managers)
         self._checkout_tasks: set[asyncio.Task[list[HeldCheckout]]] = set()
         self._callback_tasks: set[asyncio.Task[None]] = set()
         self._seats_with_callbacks: set[SeatView] = set()
@@ -334,6 +342,27 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         # The event loop and process that use this client. Connections cannot move to others.
         self._loop: asyncio.AbstractEventLoop | None = None
         self._pid = 0
+
+    def _create_link(
+        self, file: LoadedConnection | None, transport: Transport, is_simulated: bool
+    ) -> PoolLink:
+        clock = self._clock
+        selector = ServerSelector(list_server_urls(file.content) if file else self._pools.urls)
+        shared: dict[str, Any] = {
+            "read_timeout_s": self._read_timeout_s,
+            "verifier": self._verifier,
+        }
+        manager = CheckoutManager(transport, selector, clock, client_id=self.info.id, **shared)
+        requester = CheckoutRequester(transport, selector, manager, clock, **shared)
+        sender = HedgedSender(transport, selector, clock)
+        link = PoolLink(file, selector, transport, sender, manager, requester)
+        if file:
+            selector.on_new_list = partial(save_server_urls, file.content)
+            manager.token_source = "" if self._pools.token else str(file)
+        if not is_simulated:
+            manager.record = CheckoutRecord(selector.configured_urls)
+            link.crash_recovery = CrashRecovery(requester, manager, selector)
+        return link
 
     def checkout(
         self,
@@ -518,7 +547,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             )
             for feature, count in acceptable_seat_counts(request).items()
         }
-        if len(self._checkout_manager) + len(self._checkout_tasks) + len(wanted) > MAX_SEATS:
+        if sum(map(len, self._managers)) + len(self._checkout_tasks) + len(wanted) > MAX_SEATS:
             raise LimitReached(f"this client already holds {MAX_SEATS} seats", "limit_reached")
         # Use a separate task, so that closing the client can cancel it. Run it in a clean context,
         # because the connections that it opens are shared by all checkouts.
@@ -550,7 +579,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         """Start renewing a checkout. If the client already holds it, return the existing
         `HeldCheckout`.
         """
-        known = self._checkout_manager.find_by_token(checkout.token) if repeated else None
+        manager = self._router.link_of(checkout).manager
+        known = manager.find_by_token(checkout.token) if repeated else None
         if known is not None:
             # The server returned, and renewed, a checkout that this client already holds.
             again = checkout.current_validity()
@@ -558,19 +588,25 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
                 return known
         checkout.request = reacquire_request
         checkout.is_repeatable = repeated and bool(self._explicit_client_id)
-        reacquire = (
-            self._reacquire_local_seats if checkout.local_model else self._requester.reacquire
-        )
+        reacquire: Callable[[CheckoutRequest, str], Coroutine[Any, Any, HeldCheckout]]
+        if checkout.local_model:
+            reacquire = partial(self._reacquire_local_seats, weakref.proxy(checkout))
+        else:
+            reacquire = partial(self._router.reacquire, weakref.proxy(checkout))
         checkout.reacquire, checkout.grace_s = (
             partial(reacquire, reacquire_request),
             reacquire_request.wait,
         )
-        self._checkout_manager.start_renewing(checkout)
+        manager.start_renewing(checkout)
         return checkout
 
-    async def _reacquire_local_seats(self, request: CheckoutRequest, token: str) -> HeldCheckout:
+    async def _reacquire_local_seats(
+        self, expired: HeldCheckout, request: CheckoutRequest, token: str
+    ) -> HeldCheckout:
         """Replace seats whose local license has ended, from another license or from the pool."""
         assert self._local_licenses is not None
+        if token and self._has_several_pools:  # The token must stay with the pool that issued it.
+            return await self._router.reacquire(expired, request, token)
         request = replace(request, instead_of=token) if token else request
         (checkout,) = await self._local_licenses.check_out(
             request, self._check_out_offline_or_online
@@ -585,8 +621,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
         def take_back(granting: asyncio.Task[list[HeldCheckout]]) -> None:
             if not granting.cancelled() and granting.exception() is None:
-                for url, tokens in group_tokens_by_server(granting.result()).items():
-                    self._checkout_manager.check_in_in_background(tokens, url)
+                for (manager, url), tokens in self._router.group_tokens(granting.result()).items():
+                    manager.check_in_in_background(tokens, url)
 
         if granting.done():
             take_back(granting)
@@ -607,10 +643,10 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         self._ensure_open()
         held = [each for each in (hold, *others) if each.mark_checked_in()]
         for each in (hold, *others):
-            self._checkout_manager.stop_renewing(each)
+            self._router.link_of(each).manager.stop_renewing(each)
         returning = [
-            self._checkout_manager.run_in_background(self._checkout_manager.check_in(tokens, url))
-            for url, tokens in group_tokens_by_server(held).items()
+            manager.run_in_background(manager.check_in(tokens, url))
+            for (manager, url), tokens in self._router.group_tokens(held).items()
         ]
         if returning:
             await asyncio.wait(returning)
@@ -664,20 +700,46 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         reads_ldap: bool = False,
         content_type: str = "application/json",
     ) -> T:
+        self._ensure_open()
+        send = partial(
+            self._send_to_selected_pool,
+            method,
+            path,
+            body_type,
+            content,
+            changes,
+            reads_ldap,
+            content_type,
+        )
+        if self._router.selected:
+            return await send()
+        return await self._router.send(send, path, changes, self.check)
+
+    async def _send_to_selected_pool(
+        self,
+        method: str,
+        path: str,
+        body_type: type[T],
+        content: bytes | None,
+        changes: bool,
+        reads_ldap: bool,
+        content_type: str,
+    ) -> T:
         """Send an API request to the pool's servers in turn until one responds.
 
         If a server is slow, a read-only request is also sent to the next server. A request that
         changes the pool goes to another server only if the previous one certainly did not execute
         it. The exception is an idempotent change that failed at a possible load balancer.
         """
-        self._ensure_open()
+        link = self._router.selected
+        assert link is not None
         is_backup = path == "/v1/saved"  # A backup of a large pool is slow.
         timeout_s = self._read_timeout_s * (60 if is_backup or reads_ldap else 3 if changes else 1)
 
         def send(
             url: str, gate: SingleServerLatch
         ) -> Coroutine[Any, Any, ReceivedResponse | NoResponse]:
-            return self._transport.request(
+            return link.transport.request(
                 method,
                 url,
                 path,
@@ -689,9 +751,9 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
                 gate=gate,
             )
 
-        walk = self._server_selector.iter_servers(self._clock)
+        walk = link.selector.iter_servers(self._clock)
         if (at_site := AT_SITE.get()) is not None:
-            walk = (url for url in walk if (url in self._server_selector.site_urls) == at_site)
+            walk = (url for url in walk if (url in link.selector.site_urls) == at_site)
         refusals: list[RetryableFailure] = []
         wrong_pool: list[LicraftError] = []
         maybe_executed = False
@@ -702,19 +764,19 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
         def heard(outcome: ReceivedResponse | NoResponse) -> tuple[T] | None:
             nonlocal maybe_executed
-            response = self._sender.process_response(outcome, body_type)
+            response = link.sender.process_response(outcome, body_type)
             if isinstance(response, LicraftError):
                 is_for_ticket = path.endswith(("/renewal", "/return"))
-                has_others = self._server_selector.may_list_other_pool(outcome.url)
+                has_others = link.selector.may_list_other_pool(outcome.url)
                 if is_for_ticket and is_wrong_pool(response) and has_others:
                     wrong_pool.append(response)
                     return None
                 raise build_unknown_outcome_error() if maybe_executed else response
             if not isinstance(response, RetryableFailure):
-                self._record_success(outcome.url, path, response)
+                link.record_success(outcome.url, path, response)
                 return (response,)
             refusals.append(response)
-            may_repeat = response.is_repeatable and not self._server_selector.is_direct(outcome.url)
+            may_repeat = response.is_repeatable and not link.selector.is_direct(outcome.url)
             if may_repeat and path.endswith("/return"):
                 # A load balancer may have resent the request after another server executed it. A
                 # machine that trusted this refusal would keep using an offline seat that is free.
@@ -726,7 +788,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             return None
 
         pause_s = None if changes or is_backup else HANG_S
-        found = await self._sender.send_with_failover(
+        found = await link.sender.send_with_failover(
             walk, send, heard, refusals, pause_s, silence_s=SLOW_READ_S
         )
         if found is None:
@@ -739,17 +801,29 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             )
         return found[0]
 
-    def _record_success(self, url: str, path: str, response: object) -> None:
-        """Prefer the server that has responded, and remember whether it belongs to a site."""
-        self._server_selector.prefer_server(url)
-        if path == "/v1/pool" and getattr(response, "site", None):
-            self._server_selector.mark_site(url)
+    async def _route(
+        self,
+        call: Callable[[], Awaitable[T]],
+        features: Collection[str] = (),
+        is_there: Callable[[], Awaitable[bool]] | None = None,
+    ) -> T:
+        if self._router.selected:
+            return await call()
+        self._ensure_open()  # Its background task must not inherit a selected pool.
+
+        async def call_if_there() -> T:
+            if is_there is not None and not await is_there():
+                raise Denied("not found in this pool", "not_found")
+            return await call()
+
+        return await self._router.run(call_if_there, features)
 
     def _may_list_parent(self) -> bool:
-        return self._server_selector.may_list_parent
+        return any(link.selector.may_list_parent for link in self._links)
 
     def _stream_events(self, path: str) -> AsyncIterator[PoolEvent]:
-        parts = self._transport, self._sender, self._server_selector, self._clock
+        link = self._links[0]
+        parts = link.transport, link.sender, link.selector, self._clock
         return EventSubscription(
             *parts, path, self._ensure_open, self._checkout_manager.run_unless_closed
         ).iter_events()
@@ -778,26 +852,30 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
 
     async def _check_in_and_disconnect(self) -> None:
         await end(self._checkout_tasks)
-        await self._checkout_manager.stop_heartbeats()
+        for manager in self._managers:
+            await manager.stop_heartbeats()
         held = [
             checkout
-            for checkout in self._checkout_manager.list_checkouts()
+            for manager in self._managers
+            for checkout in manager.list_checkouts()
             if checkout.mark_checked_in()
         ]
-        for url, tokens in group_tokens_by_server(held).items():
-            self._checkout_manager.check_in_in_background(tokens, url)
-        if not await self._checkout_manager.wait_for_background_tasks(self._close_timeout_s):
+        for (manager, url), tokens in self._router.group_tokens(held).items():
+            manager.check_in_in_background(tokens, url)
+        waits = (each.wait_for_background_tasks(self._close_timeout_s) for each in self._managers)
+        if not all(await asyncio.gather(*waits)):
             log.warning(
                 "not every seat could be checked in; the remaining seats will expire on "
                 "their servers"
             )
         if self._callback_tasks:
             await asyncio.wait(self._callback_tasks, timeout=CALLBACK_SHUTDOWN_TIMEOUT_S)
-        await self._transport.close()
+        for link in self._links:
+            await link.transport.close()
 
     def _has_checkouts(self) -> bool:
         """Return whether this client holds any checkouts that it has not checked in yet."""
-        return len(self._checkout_manager) > 0
+        return sum(map(len, self._managers)) > 0
 
     def __del__(self) -> None:
         if getattr(self, "_closed", True) or self._loop is None or os.getpid() != self._pid:
@@ -826,16 +904,19 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         if self._loop is not None:
             if self._pid != os.getpid():
                 # Finalizing the inherited connections would break them for the parent.
-                _inherited_from_parent.append((self._loop, vars(self._transport).copy()))
+                _inherited_from_parent.append(
+                    (self._loop, [vars(link.transport).copy() for link in self._links])
+                )
                 self.info = replace(
                     self.info, id=self._explicit_client_id or str(uuid4()), pid=os.getpid()
                 )
             elif not self._loop.is_closed():
                 text = "this AsyncClient is in use on another event loop: create one for each loop"
                 raise ClientError(f"{text}, or use Client", "other_loop")
-            self._transport.reset_connections()
-            self._checkout_manager.restart_on_new_loop(self.info.id)
-            self._sharing = SharedCheckouts(self._checkout_manager)
+            for link in self._links:
+                link.transport.reset_connections()
+                link.manager.restart_on_new_loop(self.info.id)
+            self._sharing = SharedCheckouts(self._managers)
             self._checkout_tasks, self._callback_tasks = set(), set()
         self._loop, self._pid = loop, os.getpid()
         self._start_offline_recovery()
@@ -852,10 +933,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         await self.aclose()
 
     def __repr__(self) -> str:
-        return (
-            f"<{type(self).__name__} {', '.join(self._server_selector.configured_urls)}: "
-            f"{len(self._checkout_manager)} seats>"
-        )
+        return f"<{type(self).__name__} {self._pools!r}: {sum(map(len, self._managers))} seats>"
 
 
 # Names that earlier releases exported.

@@ -93,6 +93,7 @@ from licraft.errors import (
     NotAuthorized,
     NotLicensed,
     NotProved,
+    PoolUnavailable,
 )
 from licraft.schema.checkouts import (
     Authorization,
@@ -156,12 +157,22 @@ class _PendingCheckout(Struct):
     referral: Denied | None = None  # the site's denial, while the request is for the parent
     was_referred: bool = False
     asked_for_referral: bool = False
+    unreached: list[LicraftError] | None = None  # see `CheckoutRequester.check_out_all`
 
     def may_wait_at_site(self) -> bool:
         """Return whether the site that referred the request could grant it after a wait."""
         denial = self.referral
         is_temporary = isinstance(denial, NoSeatsAvailable) or bool(denial and denial.opens)
         return is_temporary and self.remaining_wait_s() > 0
+
+    def raise_if_unreached(self) -> None:
+        """End the checkout if another pool may serve it, and this one has granted nothing."""
+        if self.unreached is None or self.tasks or self.unconfirmed_servers or self.was_referred:
+            return
+        error = _build_checkout_error(list(self.refusals.values()), None)
+        if isinstance(error, PoolUnavailable):
+            self.unreached.append(error)
+        raise error
 
     def remaining_wait_s(self) -> float:
         """Return how many more seconds the application is willing to wait for seats."""
@@ -317,15 +328,21 @@ class CheckoutRequester:
         """
         return await self.check_out(replace(request, instead_of=token or UNSET))
 
-    async def check_out_all(self, request: Wish) -> list[HeldCheckout]:
+    async def check_out_all(
+        self, request: Wish, unreached: list[LicraftError] | None = None
+    ) -> list[HeldCheckout]:
         """Check out seats from the first server that grants them, one checkout for each feature.
 
         If a server denies the request, the checkout fails. If servers are unreachable or cannot
         grant seats yet (no quorum, or recovering), they are retried until the request's wait time
         runs out.
+
+        A caller with other pools to try passes the list `unreached`. If all servers fail and none
+        can have granted seats, the error is then added to it and raised without waiting.
         """
         now = asyncio.get_running_loop().time()
         pending = _PendingCheckout(request, now, self._read_timeout_s, self._verifier)
+        pending.unreached = unreached
         if request.id is not None:
             if request.id in self._used_ids:
                 pending.maybe_executed.update(self._server_selector.failover_order(self._clock()))
@@ -366,6 +383,7 @@ class CheckoutRequester:
         while True:
             if holds := await self._run_round(pending, servers):
                 return holds
+            pending.raise_if_unreached()
             said = self._list_failures(pending)
             returns_to_site = pending.was_referred and pending.may_wait_at_site()
             after_s = min((r.retry_after_s for r in said if r.retry_after_s), default=0.0)
@@ -381,6 +399,7 @@ class CheckoutRequester:
             if pending.referral and not referral:  # A slow site has only now referred it.
                 continue
             if pause is None:
+                pending.raise_if_unreached()
                 raise _build_checkout_error(self._list_failures(pending), pending.referral)
             if returns_to_site:
                 pending.referral = None
@@ -667,6 +686,7 @@ class CheckoutRequester:
             sent_at = renewal.sent_at
         holds = [HeldCheckout(each, url, sent_at, self._clock) for each in current]
         for checkout, each in zip(holds, granted):
+            checkout.manager = self._checkout_manager
             checkout.terms = verifier.terms_of(each) if verifier else None
         return holds
 

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 
 from licraft.client.connection import BrokenConnectionError
+from licraft.offline.connection_file import GET_NEW_COPY
 
 # X509_verify_cert_error_string(3)
 _NOT_YET_VALID, _EXPIRED = 9, 10
@@ -17,7 +18,10 @@ _NOT_TLS_REASONS = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "H
 
 
 def describe_connection_error(
-    error: BaseException, trusted: ssl.SSLContext | None = None, name: str = ""
+    error: BaseException,
+    trusted: ssl.SSLContext | None = None,
+    name: str = "",
+    is_connection_file: bool = False,
 ) -> str:
     """Return a one-line message that explains a connection error and how to fix it.
 
@@ -27,12 +31,17 @@ def describe_connection_error(
     for cause in _iter_exception_chain(error):
         if isinstance(cause, ssl.SSLCertVerificationError):
             if cause.verify_code == _EXPIRED:
-                return _describe_expired_certificate(trusted, name or "the context `verify`")
+                advice = GET_NEW_COPY if is_connection_file else "get the pool's new ca.crt"
+                return _describe_expired_certificate(
+                    trusted, name or "the context `verify`", advice
+                )
             if cause.verify_code == _NOT_YET_VALID:
                 return (
                     "the server's certificate is not valid yet: check the clocks of both machines"
                 )
-            if cause.verify_code in _UNKNOWN_CA_CODES:
+            if is_unknown_ca(cause) and is_connection_file:
+                return f"the server's certificate is not signed by the CA in {name}: {GET_NEW_COPY}"
+            if is_unknown_ca(cause):
                 return (
                     "the server's certificate is signed by an untrusted CA: pass the CA "
                     "certificate (--ca or LICRAFT_CA), and check that the URL does not name the "
@@ -49,7 +58,12 @@ def describe_connection_error(
     return text
 
 
-def _describe_expired_certificate(trusted: ssl.SSLContext | None, name: str) -> str:
+def is_unknown_ca(error: ssl.SSLCertVerificationError) -> bool:
+    """Return whether a certificate was rejected because its CA is not trusted."""
+    return error.verify_code in _UNKNOWN_CA_CODES
+
+
+def _describe_expired_certificate(trusted: ssl.SSLContext | None, name: str, advice: str) -> str:
     """Return a message that says which certificate expired: the server's or the CA's.
 
     OpenSSL reports both cases with the same error code.
@@ -65,7 +79,7 @@ def _describe_expired_certificate(trusted: ssl.SSLContext | None, name: str) -> 
             f"either the server's certificate has expired, or a CA certificate in {name} "
             f"expired on {day}"
         )
-    return f"the CA certificate in {name} expired on {day}: get the pool's new ca.crt"
+    return f"the CA certificate in {name} expired on {day}: {advice}"
 
 
 def _iter_exception_chain(error: BaseException) -> Iterator[BaseException]:

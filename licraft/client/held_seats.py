@@ -117,6 +117,8 @@ class CheckoutManager:
         """The managers of the checkouts whose server URL is `HERE` or `LOCAL`."""
         self.record: CheckoutRecord | None = None
         """Where the tokens are kept in case this process crashes."""
+        self.token_source = ""
+        """The connection file that has the access token, for messages."""
         self._recorded: dict[HeldCheckout, None] = {}
         self._clock = clock
         self._chance = chance
@@ -422,20 +424,22 @@ class CheckoutManager:
             for task in tasks:
                 if new is None and not task.cancelled() and task.exception() is None:
                     # The application checked the seat in just as its replacement was granted.
-                    self.check_in_in_background([task.result().token], task.result().url)
+                    late = task.result()
+                    (late.manager or self).check_in_in_background([late.token], late.url)
             if new is None:
                 self.check_in_in_background([checkout.token], checkout.url)
         self._reacquire_tasks.pop(checkout, None)
         reason, old = self._describe_loss(checkout), checkout.id
+        manager = new.manager or self  # Any pool may replace an offline or local seat.
         if checkout.replace_with(new):
             text = "seat %s of %s replaced by %s: %s"
             log.warning(
                 text, old, checkout.feature, new.id, reason, context=checkout.caller_context()
             )
-            self.start_renewing(checkout)
-            self._schedule_checkout_scan()
+            manager.start_renewing(checkout)
+            manager._schedule_checkout_scan()
         else:
-            self.check_in_in_background([new.token], new.url)
+            manager.check_in_in_background([new.token], new.url)
 
     async def _check_in_expired_checkout(self, checkout: HeldCheckout) -> None:
         """Check in an expired checkout before reacquiring its seats, waiting only briefly."""
@@ -475,7 +479,8 @@ class CheckoutManager:
     def _describe_loss(self, checkout: HeldCheckout, refusal: LicraftError | None = None) -> str:
         """Explain why a checkout expired and, given a `refusal`, why it could not be reacquired."""
         if checkout.token_refused or isinstance(refusal, NotAuthorized):
-            return "the access token is refused (401)"
+            source = self.token_source and f" in {self.token_source}"
+            return f"the access token{source} is refused (401)"
         if isinstance(refusal, (Denied, NotProved)):
             return (
                 f"{self._describe_loss(checkout)}, and the seat could not be reacquired: {refusal}"

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from licraft import errors
 from licraft.offline import machine_id
+from licraft.offline.connection_file import describe_installation
 from licraft.offline.license_files import license_directories
 from licraft.util.text_input import to_safe_line
 
@@ -43,12 +44,20 @@ class LicenseProblem(Struct, frozen=True):
 
 
 def build_not_licensed(
-    features: Sequence[str], problems: Iterable[LicenseProblem]
+    features: Sequence[str],
+    problems: Iterable[LicenseProblem],
+    connection_problems: Sequence[str] = (),
 ) -> errors.NotLicensed:
     """Return the error for a client without a pool."""
     ranked = _rank(problems)
     subject = _shorten(", ".join(features), _MAX_NAME_BYTES)
-    message = _describe(f"no license for {subject}: ", ranked)
+    start = f"no license for {subject}: "
+    if connection_problems and not any(each.is_relevant for each in ranked):
+        message = _shorten(start + "; ".join(connection_problems), MAX_MESSAGE_BYTES)
+        return NotLicensed(message, "not_licensed", "damaged")
+    message = _shorten(
+        "; ".join([_describe(start, ranked), *connection_problems]), MAX_MESSAGE_BYTES
+    )
     return NotLicensed(message, "not_licensed", ranked[0].cause if ranked else "no_license")
 
 
@@ -79,8 +88,9 @@ def _describe(start: str, ranked: Sequence[LicenseProblem]) -> str:
         advice += f" (license ID: {_shorten(code_id, _MAX_NAME_BYTES)})"
     room = MAX_MESSAGE_BYTES - len(advice.encode())
     texts = [f"{_shorten_path(each.source)} {each.text}" for each in ranked] or [
-        f"no license file was found. Put one in {_shorten_path(license_directories()[0])}, or set "
-        "LICRAFT_LICENSE to its path, or LICRAFT_SERVERS to a license server"
+        "no license file was found. For a license server, "
+        f"{describe_installation(_shorten_path(license_directories()[0]))}. For a license of your "
+        "own, put it there, or set LICRAFT_LICENSE"
     ]
     first, *rest = dict.fromkeys(texts)
     message = _shorten(start + first, room)

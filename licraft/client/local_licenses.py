@@ -63,11 +63,13 @@ class LocalLicenseManager:
         clock: Clock,
         *,
         has_pool: bool,
+        connection_problems: Sequence[str] = (),
     ) -> None:
         self._license = license
         self._verifier = verifier
         self._clock = clock
         self._has_pool = has_pool
+        self._connection_problems = connection_problems
         self._in_use: dict[str, _LicenseInUse] = {}
 
     async def check_out(
@@ -116,7 +118,7 @@ class LocalLicenseManager:
         if self._has_pool or not isinstance(error, PoolUnavailable) or is_about_offline_seats:
             add_local_problems(error, problems)
             return error
-        denial = build_not_licensed(list(missing), problems)
+        denial = build_not_licensed(list(missing), problems, self._connection_problems)
         if isinstance(request, CheckoutRequest):
             denial.feature, denial.count = request.feature, request.count
         return denial

@@ -10,8 +10,9 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 from uuid import uuid4
 
@@ -174,7 +175,9 @@ class OfflineSeatManager:
         """
         view = await asyncio.wait_for(self._pool.pool(), PROBE_TIMEOUT_S)
         pools = [ListedPool(view.pool_key, parent=view.parent or "")]
-        near = [saved for saved in old if _is_from_any(saved, pools)]
+        near = [
+            saved for saved in old if self._pool._has_several_pools or _is_from_any(saved, pools)
+        ]
         return {saved.ticket.id: await self._verify_by_renewing(saved) for saved in near}
 
     async def _verify_by_renewing(self, saved_seat: SavedSeat) -> SeatFileStatus:
@@ -377,6 +380,15 @@ class OfflineSeatManager:
                     return await self._check_out_new(pools[1], feature, days, count, required)
             raise
 
+    async def _at_issuer(self, saved_seat: SavedSeat, call: Callable[[], Awaitable[T]]) -> T:
+        """Run `call` at the pool that issued offline seats, if the client has several pools."""
+
+        async def is_issuer() -> bool:
+            pools = await list_pools(self._pool)
+            return any(_belongs_to_pool(saved_seat, pool.key) for pool in pools)
+
+        return await self._pool._route(call, (), is_issuer)
+
     async def _is_from_site(self, saved_seat: SavedSeat, parent: ListedPool) -> bool:
         """Return whether a site of `parent` issued seats, judging by their code or pool name."""
         if not parent.has_sites:
@@ -521,7 +533,7 @@ class OfflineSeatManager:
         body = OfflineRenewal(ticket.key, self.files.fingerprint_for(ticket), seconds)
         path = f"/v1/offline/{ticket.id}/renewal"
         try:
-            response = await self._request_ticket(path, body)
+            response = await self._at_issuer(saved_seat, partial(self._request_ticket, path, body))
         except LicraftError as error:
             if is_checkout_ended(error):
                 # The checkout has ended even if that cannot be saved.
@@ -581,7 +593,7 @@ class OfflineSeatManager:
         id, key = saved_seat.ticket.id, saved_seat.ticket.key
         if saved_seat.by_text:
             return encode_return_text(id, key)
-        await self.send_return_request(id, key)
+        await self._at_issuer(saved_seat, partial(self.send_return_request, id, key))
         self.files.has_heard(id)
         return None
 
@@ -618,7 +630,7 @@ class OfflineSeatManager:
             if self.files.has_file(id, RETURNING_SUFFIX):
                 await self._return_online_or_by_text(saved_seat)
         elif self.files.is_unanswered(id):
-            await self._return_orphaned_seats(saved_seat)
+            await self._at_issuer(saved_seat, partial(self._return_orphaned_seats, saved_seat))
         else:
             self.files.remove(id, ASKED_SUFFIX)
 

@@ -10,16 +10,18 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.client._checkout_requests import list_choices, required_terms
-from licraft.client._crash_recovery import CrashRecovery
+from licraft.client._configured_pools import ConfiguredPools
+from licraft.client._pool_router import PoolRouter
 from licraft.client._typing import OfflineSeat
 from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
-from licraft.client.checkout import CheckoutRequester, Wish, requested_seat_counts
+from licraft.client.checkout import Wish, requested_seat_counts
 from licraft.client.clock import Clock
 from licraft.client.held_seats import HERE, CheckoutManager
 from licraft.client.license_terms import RequiredTerms, encode_options
@@ -43,11 +45,11 @@ class AsyncOfflineMethods(AsyncAdminMethods):
 
     _clock: Clock
     _closed: bool
-    _requester: CheckoutRequester
+    _pools: ConfiguredPools
+    _router: PoolRouter
     _checkout_manager: CheckoutManager
     _verifier: LicenseProofVerifier | None
     _server_selector: ServerSelector
-    _crash_recovery: CrashRecovery | None = None
     _offline_seats: OfflineSeatManager | None = None
     _active_offline_operations = 0
     """The number of operations in progress that modify offline seats."""
@@ -78,7 +80,8 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         """
         required = RequiredTerms(version, encode_options(options))
         async with self._pause_offline_recovery() as seats:
-            return await seats.check_out_from_pool(feature, days, count, required)
+            call = partial(seats.check_out_from_pool, feature, days, count, required)
+            return await self._route(call, [feature])
 
     async def renew_offline(self, name: str, days: float | None = None) -> OfflineSeat:
         """Extend an offline checkout to at most `days` from now. `name` is its feature or ID."""
@@ -106,7 +109,8 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         enough to type. With `proof`, it is the long, signed form, which applications that set a
         `vendor_key` require.
         """
-        return await self._get_offline_seat_manager().submit_request_text(text, proof=proof)
+        seats = self._get_offline_seat_manager()
+        return await self._route(partial(seats.submit_request_text, text, proof=proof))
 
     async def hand_in_offline(self, text: str) -> None:
         """Give an air-gapped machine's offline seats back to the pool.
@@ -218,11 +222,10 @@ class AsyncOfflineMethods(AsyncAdminMethods):
     async def _check_out_online(self, request: Wish, reason: str) -> list[HeldCheckout]:
         """Check out seats from a server. `reason` explains why the offline seats were unusable."""
         if not self._server_selector.configured_urls:
+            reason = "; ".join(filter(None, (*self._pools.problems, reason)))
             raise PoolUnavailable(f"no license server is configured; {reason}", "unreachable")
         try:
-            if self._crash_recovery is not None:
-                return await self._crash_recovery.check_out(request)
-            return await self._requester.check_out_all(request)
+            return await self._router.check_out(request)
         except PoolUnavailable as error:
             detail = f"{error}; {reason}" if reason else str(error)
             raise PoolUnavailable(detail, error.code, error.cause) from None

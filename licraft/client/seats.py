@@ -79,6 +79,8 @@ class HeldCheckout:
         self.paid = granted.paid or None
         self.server = granted.server
         self.url = url
+        self.manager: Any = None
+        """The `CheckoutManager` of the pool that granted the seats, or None for the first pool."""
         self.heartbeat_ratio = _heartbeat_to_ttl_ratio(granted.heartbeat, granted.ttl)
         self.suspension_reported = False
         self.reacquire: Callable[[str], Coroutine[Any, Any, HeldCheckout]] | None = None
@@ -217,6 +219,7 @@ class HeldCheckout:
             self.expires, self.expires_in_days = new.expires, new.expires_in_days
             self.version, self.options, self.until = new.version, new.options, new.until
             self.pool_grace_s = new.pool_grace_s
+            self.manager = new.manager
             self.idle_after, self.ends_at = new.idle_after, new.ends_at
             self.terms, self.paid, self.local_model = new.terms, new.paid, new.local_model
             return True

@@ -9,13 +9,15 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec import Struct
 
 from licraft.client.clock import Clock
 from licraft.client.transport import Verify
 from licraft.errors import InvalidRequest
+from licraft.offline.connection_file import describe_installation
+from licraft.offline.license_files import license_directories
 from licraft.offline.storage_directory import has_offline_seats
 from licraft.schema.servers import ServerEntry, ServerList
 from licraft.util.value_parsing import MAX_URL_CHARS as MAX_URL_CHARS
@@ -75,7 +77,7 @@ def resolve_urls_and_token(
         urls = os.environ.get("LICRAFT_SERVERS", "").strip()
         token = os.environ.get("LICRAFT_TOKEN") if token is None else token
         if not (urls or has_vendor_key or has_offline_seats()):
-            text = "no server specified: pass its URL, or set LICRAFT_SERVERS"
+            text = f"no server specified: {describe_installation(license_directories()[0])}"
             if os.environ.get("LICRAFT_LICENSE"):
                 text += ". LICRAFT_LICENSE is used only by a program that passes `vendor_key`"
             raise InvalidRequest(text)
@@ -145,6 +147,7 @@ class ServerSelector:
 
     def __init__(self, urls: Sequence[str]) -> None:
         self.configured_urls = normalize_server_urls(urls) if urls else ()
+        self.on_new_list: Callable[[tuple[str, ...]], None] | None = None
         self._newest_list = KnownServerList()
         self._list_by_url: dict[str, KnownServerList] = {}  # by the URL of each server
         self._preferred: str | None = None
@@ -239,6 +242,8 @@ class ServerSelector:
             self.mark_site(sender)
         if listed.version <= self._newest_list.version:
             return False
+        if self.on_new_list is not None and urls != self._newest_list.urls:
+            self.on_new_list(urls)
         self._newest_list = listed
         if self._preferred not in (*self.listed_urls, *self.configured_urls):
             self._preferred = None

@@ -31,6 +31,7 @@ from licraft.client._argument_validation import (
 )
 from licraft.client._callbacks import CallbackRunner
 from licraft.client._checkout_future import CheckoutFuture
+from licraft.client._configured_pools import ConnectionArgument, resolve_pools
 from licraft.client._loop_thread import LoopThread, Undo, Work, is_in_loop_thread, running_threads
 from licraft.client._release_methods import SeatReleaseMethods
 from licraft.client._typing import P, Self
@@ -42,7 +43,7 @@ from licraft.client.place import OnWaiting, report_queue_position
 from licraft.client.proof import VendorKey
 from licraft.client.proxy import resolve_proxy
 from licraft.client.seats import REACQUIRE_POLL_S, HeldCheckout, SeatsView, SeatView
-from licraft.client.servers import resolve_ca, resolve_urls_and_token
+from licraft.client.servers import resolve_ca
 from licraft.client.transport import Verify
 from licraft.errors import ClientError
 
@@ -157,11 +158,10 @@ class Client(OfflineMethods, SeatReleaseMethods):
         client_id: str | None = None,
         proxy: str | None = None,
         license: str | os.PathLike[str] | None = None,
+        connection: ConnectionArgument = None,
     ) -> None:
         check_sync_callbacks(call=call)
-        self._urls, token = resolve_urls_and_token(
-            urls, token, has_vendor_key=vendor_key is not None
-        )
+        self._pools = resolve_pools(urls, token, connection, has_vendor_key=vendor_key is not None)
         self._close_timeout_s = close_timeout_s
         self._closed = False
         self._lock = threading.RLock()
@@ -171,8 +171,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         self._call_site = find_call_site()
         self._make_async_client = partial(
             AsyncClient,
-            self._urls,
-            token,
+            connection=self._pools,
             user=user,
             host=host,
             app=app,
@@ -485,7 +484,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         ), ()
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {', '.join(self._urls)}>"
+        return f"<{type(self).__name__} {self._pools!r}>"
 
 
 def _check_in_unclaimed_seat(client: AsyncClient, seat: Seat) -> Coroutine[Any, Any, bool]:

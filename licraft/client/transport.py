@@ -35,10 +35,11 @@ from licraft.client.connection import (
     Take,
     UnusableResponseError,
 )
-from licraft.client.faults import describe_connection_error
+from licraft.client.faults import describe_connection_error, is_unknown_ca
 from licraft.client.liveness import SocketRegistry
 from licraft.client.proxy import resolve_proxy
 from licraft.errors import InvalidRequest, TextError
+from licraft.offline.connection_file import LoadedConnection
 from licraft.system.dns import DnsCache
 from licraft.util.outgoing_tls import create_outgoing_context
 
@@ -65,6 +66,8 @@ class ReceivedResponse(Struct, frozen=True):
     sent_at: float
     status: int
     body: bytes
+    token_source: str = ""
+    """For status 401, the connection file that has the rejected token."""
 
 
 class NoResponse(Struct, frozen=True):
@@ -126,7 +129,9 @@ class Transport:
         connect_timeout_s: float | None,
         clock: Clock,
         proxy: str | None = None,
+        file: LoadedConnection | None = None,
     ) -> None:
+        """Create a transport. `file` provides the token and the CA, unless they are given."""
         self._proxy = resolve_proxy(proxy)
         self._headers = {
             "accept": "application/json",
@@ -136,7 +141,11 @@ class Transport:
         if not isinstance(token, (str, type(None))):
             raise InvalidRequest(f"token: expected text, found {type(token).__name__}")
         # During a rotation, a token file has two lines, and the newer token comes first.
-        if token := (token or "").strip().partition("\n")[0].rstrip():
+        token = (token or "").strip().partition("\n")[0].rstrip()
+        self._token_source = None if token else file
+        self._ca_source = file if verify is None else None
+        self._trusts_system_cas = not (self._ca_source and self._ca_source.content.ca)
+        if token := token or (file.content.token if file else ""):
             if not (token.isascii() and token.isprintable()) or " " in token:
                 raise InvalidRequest("token: only visible ASCII characters are allowed")
             self._headers["authorization"] = f"Bearer {token}"
@@ -149,6 +158,8 @@ class Transport:
         self._ca_file = os.path.abspath(verify) if isinstance(verify, (str, os.PathLike)) else ""
         self._ca_file_ctime_s = _file_ctime_s(self._ca_file)
         self._ca_expiry = CaExpiryMonitor(self._ca_file)
+        if file and not self._trusts_system_cas:
+            self._ca_expiry = CaExpiryMonitor(file.path or str(file), "connection file")
 
     def reset_connections(self) -> None:
         """Discard all connections, because they belong to an event loop that is no longer used."""
@@ -187,6 +198,7 @@ class Transport:
         if user:  # recorded in the audit log
             headers["licraft-user"] = quote(user, safe="@ ")
         request = self._build_request(method, url, path, headers, content)
+        sent_token = self._headers.get("authorization")
         connect_s = connect_timeout_s or self.connect_timeout_s
         send = partial(
             self._send_on_connection, url, request, content or b"", connect_s, read_timeout_s, gate
@@ -197,12 +209,26 @@ class Transport:
         is_forwarded = self._proxy is not None and url.startswith("http:")
         kept_alive = None if is_forwarded and not repeat else self._idle.acquire(url)
         outcome = await send(kept_alive)
+        if isinstance(outcome, ReceivedResponse) and outcome.token_source:
+            self._reload_token()
+            if self._headers.get("authorization") != sent_token:
+                request = self._build_request(method, url, path, headers, content)
+                return await self._send_on_connection(
+                    url, request, content or b"", connect_s, read_timeout_s, gate, None
+                )
         if repeat and kept_alive and isinstance(outcome, NoResponse) and outcome.broken:
             again = await send(None)
             if isinstance(again, NoResponse):
                 again = replace(again, may_have_arrived=True, broken=False)
             return replace(again, sent_at=outcome.sent_at)
         return outcome
+
+    def _reload_token(self) -> None:
+        """Read the connection file again, because an application may outlive its token."""
+        assert self._token_source is not None
+        self._token_source = self._token_source.reload()
+        if token := self._token_source.content.token:
+            self._headers["authorization"] = f"Bearer {token}"
 
     async def stream(
         self, url: str, path: str, headers: Mapping[str, str], on_chunk: Take, quiet_s: float
@@ -277,9 +303,7 @@ class Transport:
                 connection, session = await self._connect(url, connect_s)
             # RuntimeError: DNS lookup threads cannot start during interpreter shutdown.
             except (OSError, RuntimeError, ValueError) as error:
-                trusted = self._context if self._has_custom_ca else None
-                route = f" through the proxy {self._proxy}" if self._proxy else ""
-                detail = _describe_failure(error, f"cannot connect{route}", trusted, self._ca_file)
+                detail = self._describe_connect_failure(url, error)
                 return NoResponse(url, sent_at, detail, may_have_arrived=False)
             self._sockets.add(url, connection.sock)
         if issuer := connection.certificate_issuer:
@@ -307,9 +331,40 @@ class Transport:
         self._idle.release(url, connection)
         if session is not None:
             self._sessions.save(url, session)
+        if status == 401 and self._token_source:
+            return ReceivedResponse(url, sent_at, status, body, str(self._token_source))
         return ReceivedResponse(url, sent_at, status, body)
 
+    def _describe_connect_failure(self, url: str, error: Exception) -> str:
+        step = (
+            f"cannot connect through the proxy {self._proxy}" if self._proxy else "cannot connect"
+        )
+        trusted = self._context if self._has_custom_ca or not self._trusts_system_cas else None
+        name = str(self._ca_source or self._ca_file)
+        detail = _describe_failure(error, step, trusted, name, bool(self._ca_source))
+        if urlsplit(url).port is None and not (self._proxy or isinstance(error, ssl.SSLError)):
+            detail += " (the URL has no port; license servers usually use 7700)"
+        return detail
+
     async def _connect(self, url: str, within_s: float) -> tuple[Connection, SavedSession | None]:
+        """Open a connection, and retry if a connection file has more CAs to offer.
+
+        The file may have been replaced. The system's CAs are valid too, but slow to load.
+        """
+        used = self._ca_source, self._trusts_system_cas
+        try:
+            return await self._open(url, within_s)
+        except ssl.SSLCertVerificationError as error:
+            if self._ca_source is None:
+                raise
+            self._ca_source = self._ca_source.reload()
+            self._trusts_system_cas |= is_unknown_ca(error)
+            if used == (self._ca_source, self._trusts_system_cas):
+                raise
+        self._context = None
+        return await self._open(url, within_s)
+
+    async def _open(self, url: str, within_s: float) -> tuple[Connection, SavedSession | None]:
         """Open a connection, resuming a TLS session if possible. Also return its own session."""
         context = self._get_tls_context() if url.startswith("https:") else None
         open_ = partial(connect, self._resolver, url, within_s=within_s, proxy=self._proxy)
@@ -333,7 +388,11 @@ class Transport:
         return connection, None if tls is None else self._sessions.describe(tls, offered)
 
     def _get_tls_context(self) -> ssl.SSLContext:
-        if self._context is None:
+        if self._context is None and self._ca_source and (ca := self._ca_source.content.ca):
+            # The ssl module rejects other characters, even in a comment.
+            ca = ca.encode("ascii", "ignore").decode()
+            self._context = create_outgoing_context(ca, system_cas=self._trusts_system_cas)
+        elif self._context is None:
             self._context = tls_context(None)
         elif (changed_s := _file_ctime_s(self._ca_file)) not in (0.0, self._ca_file_ctime_s):
             # An application may outlive its CA certificate, so reload the file when it changes.
@@ -416,10 +475,14 @@ def _file_ctime_s(path: str) -> float:
 
 
 def _describe_failure(
-    error: Exception, step: str, trusted: ssl.SSLContext | None = None, name: str = ""
+    error: Exception,
+    step: str,
+    trusted: ssl.SSLContext | None = None,
+    name: str = "",
+    is_connection_file: bool = False,
 ) -> str:
     """Describe a connection error, prefixed with the name of the step that failed."""
-    text = describe_connection_error(error, trusted, name)
+    text = describe_connection_error(error, trusted, name, is_connection_file)
     return f"{step}: {text}" if text else step
 
 

@@ -11,24 +11,30 @@ import os
 import re
 import textwrap
 import zlib
+from contextlib import suppress
 
 import msgspec
 
 from licraft.errors import InvalidRequest
-from licraft.offline.license_files import MAX_FILE_BYTES, license_directories, read_regular_file
+from licraft.offline.license_files import (
+    CONNECTION_SUFFIXES,
+    MAX_FILE_BYTES,
+    license_directories,
+    read_regular_file,
+)
 from licraft.util.saved_email import decode_email_parts
 from licraft.util.value_parsing import NAME_PATTERN, parse_pool_url
 
-SUFFIX = ".licraft"
+SUFFIX = CONNECTION_SUFFIXES[0]
 VARIABLE = "LICRAFT_CONNECTION"
 """Names the one connection file to use, instead of those in the license directories."""
 MAX_SERVERS = 16
-_SUFFIXES = (SUFFIX, f"{SUFFIX}.txt")
 _BEGIN = "BEGIN LICRAFT CONNECTION"
 _END = "END LICRAFT CONNECTION"
 _IGNORED = re.compile(rb"=[0-9A-F]{2}|[^A-Za-z0-9+/]")
 """Everything but Base64, including the quoted-printable escapes of such characters."""
-_DAMAGED = "is incomplete or was changed: get a new copy from your license administrator"
+GET_NEW_COPY = "get a new copy from your license administrator"
+_DAMAGED = f"is incomplete or was changed: {GET_NEW_COPY}"
 
 
 class PoolConnection(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -45,6 +51,32 @@ class PoolConnection(msgspec.Struct, frozen=True, omit_defaults=True):
     def __repr__(self) -> str:
         """Leave out the token."""
         return f"PoolConnection({self.pool!r}, {self.servers!r})"
+
+
+class LoadedConnection(msgspec.Struct, frozen=True):
+    """A connection and its file. `path` is empty if the application passed the content."""
+
+    path: str
+    content: PoolConnection
+
+    def __str__(self) -> str:
+        return f"the connection file {self.path or f'of the pool {self.content.pool}'}"
+
+    def reload(self) -> LoadedConnection:
+        """Return the file as it is now, unless it is unusable or for another pool."""
+        with suppress(InvalidRequest):
+            new = read_connection(self.path)
+            if {*new.servers} & {*self.content.servers} and new.admin == self.content.admin:
+                return LoadedConnection(self.path, new)
+        return self
+
+
+def describe_installation(directory: str) -> str:
+    """Return the advice for a user whose computer knows no server."""
+    return (
+        f"put your administrator's connection file ({SUFFIX}) in {directory}, or set "
+        "LICRAFT_SERVERS"
+    )
 
 
 def format_connection(connection: PoolConnection) -> str:
@@ -125,7 +157,7 @@ def list_connection_files(directory: str) -> list[str]:
     return [
         os.path.join(directory, name)
         for name in names
-        if name.lower().endswith(_SUFFIXES) and not name.startswith(".")
+        if name.lower().endswith(CONNECTION_SUFFIXES) and not name.startswith(".")
     ]
 
 

@@ -26,6 +26,8 @@ MAX_FILE_BYTES = 1024 * 1024
 _MAX_SKIPPED_FILES = 10
 """How many of the other files in a directory an error may name."""
 _SUFFIXES = (".lic", ".lic.txt")
+CONNECTION_SUFFIXES = (".licraft", ".licraft.txt")
+"""Connection files share the license directories."""
 _CODE = re.compile(rf"{PREFIX}\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]{{{SIGNATURE_CHARS}}}")
 _QUOTED_PRINTABLE = re.compile(r"=(09|0A|0D|20|2D|2E|5F)")
 """The escapes that a mail program may put into a code or next to it."""
@@ -94,6 +96,8 @@ def list_path(path: str, *, is_named: bool = True) -> list[LicenseSource]:
     files: list[LicenseSource] = []
     skipped: list[LicenseSource] = []
     for name in names:
+        if name.lower().endswith(CONNECTION_SUFFIXES):
+            continue
         if name.lower().endswith(_SUFFIXES):
             files.append(LicenseSource(os.path.join(path, name), is_named))
         elif not name.startswith(".") and len(skipped) < _MAX_SKIPPED_FILES:

@@ -31,6 +31,8 @@ _CALENDAR_TERM = re.compile(r"([1-9][0-9]{0,3})\s*(?:(y|yrs?|years?)|mos?|months
 _MAX_CHARS = 100
 MAX_URL_CHARS = 512
 _URL_WITH_PATH = re.compile(r"(\w+://[^/]+)((?:/[A-Za-z0-9._~-]+)+)/?")
+_BARE_HOST = re.compile(r"[A-Za-z0-9-]{1,20}(?:\.[A-Za-z0-9-]{1,63}){0,8}")
+"""Its first label is too short for a misplaced token, which an error must not repeat."""
 _EXPECTED_SERVER_URL = (
     "a URL with scheme, host and port, such as http://alpha:7700, and nothing after the port"
 )
@@ -154,6 +156,9 @@ def parse_pool_url(value: object) -> ServerUrl:
     A path that goes on into the API (`/v1/...`) is rejected, because it was pasted by mistake.
     """
     text = value.strip() if isinstance(value, str) else ""
+    text = text.partition("/#/")[0]  # The address of a view in the web UI.
+    if _BARE_HOST.fullmatch(text):
+        raise ValueError(f"a URL with scheme and port, such as https://{text}:7700")
     found = _URL_WITH_PATH.fullmatch(text) if len(text) <= MAX_URL_CHARS else None
     if found is None:
         return _parse_origin(text, _EXPECTED_POOL_URL)

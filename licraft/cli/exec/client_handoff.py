@@ -153,4 +153,4 @@ async def _reacquire(
     assert checkout.request is not None
     request = msgspec.structs.replace(checkout.request, wait=choose_grace_s(checkout, grace_s))
     with report_queue_position(client, [checkout.feature], print_position):
-        return await client._requester.reacquire(request, token)
+        return await client._router.reacquire(checkout, request, token)
