@@ -5,7 +5,9 @@ import gc
 import inspect
 import os
 import random
+import shutil
 import signal
+from pathlib import Path
 
 import pysyncobj.syncobj
 import pytest
@@ -14,6 +16,8 @@ from httpx._transports import default as httpx_transport
 from support.runner import hangs, profiles, workers
 from support.virtual.failover_helpers import heartbeats_not_forwarded
 
+from licraft.offline.connection_file import list_connection_files
+from licraft.offline.license_files import license_directories
 from licraft.testing import run_virtual
 
 profiles.register()
@@ -143,6 +147,29 @@ def _private_state_directory(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
         yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def private_config_directory(tmp_path_factory):
+    """Hide the user's connection files, so that no test reaches a real pool."""
+    user, machine = license_directories()
+    if installed := list_connection_files(machine):
+        pytest.exit(f"tests would use {installed[0]}: move it to {user}, which they do not read")
+    private = tmp_path_factory.mktemp("config")
+    for entry in Path(user).parents[1].glob("*"):
+        if entry.name != "licraft":  # pip and other tools keep their settings.
+            (private / entry.name).symlink_to(entry)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CONFIG_HOME", str(private))
+        patch.delenv("LICRAFT_CONNECTION", raising=False)
+        yield private / "licraft"
+
+
+@pytest.fixture(autouse=True)
+def _remove_installed_files(private_config_directory):
+    """Keep what a test has installed from later tests."""
+    yield
+    shutil.rmtree(private_config_directory, ignore_errors=True)
 
 
 @pytest.fixture(autouse=True)

@@ -120,9 +120,15 @@ class OfflineSeatManager:
     """One client's manager for the offline seats that are stored on this machine."""
 
     def __init__(
-        self, pool: AsyncAdminMethods, clock: Clock, verifier: LicenseProofVerifier | None
+        self,
+        pool: AsyncAdminMethods,
+        clock: Clock,
+        verifier: LicenseProofVerifier | None,
+        *,
+        has_several_pools: bool = False,
     ) -> None:
         self._pool = pool
+        self._has_several_pools = has_several_pools
         self._clock = clock
         self._verifier = verifier
         self.files = OfflineSeatStore(_MonotonicAndWallClock(clock))
@@ -175,9 +181,7 @@ class OfflineSeatManager:
         """
         view = await asyncio.wait_for(self._pool.pool(), PROBE_TIMEOUT_S)
         pools = [ListedPool(view.pool_key, parent=view.parent or "")]
-        near = [
-            saved for saved in old if self._pool._has_several_pools or _is_from_any(saved, pools)
-        ]
+        near = [saved for saved in old if self._has_several_pools or _is_from_any(saved, pools)]
         return {saved.ticket.id: await self._verify_by_renewing(saved) for saved in near}
 
     async def _verify_by_renewing(self, saved_seat: SavedSeat) -> SeatFileStatus:
@@ -382,6 +386,8 @@ class OfflineSeatManager:
 
     async def _at_issuer(self, saved_seat: SavedSeat, call: Callable[[], Awaitable[T]]) -> T:
         """Run `call` at the pool that issued offline seats, if the client has several pools."""
+        if not self._has_several_pools:
+            return await call()
 
         async def is_issuer() -> bool:
             pools = await list_pools(self._pool)

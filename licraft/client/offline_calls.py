@@ -46,6 +46,7 @@ class AsyncOfflineMethods(AsyncAdminMethods):
     _clock: Clock
     _closed: bool
     _pools: ConfiguredPools
+    _has_several_pools: bool
     _router: PoolRouter
     _checkout_manager: CheckoutManager
     _verifier: LicenseProofVerifier | None
@@ -161,7 +162,9 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         if self._offline_seats is None:
             from licraft.client.offline import OfflineSeatManager
 
-            self._offline_seats = OfflineSeatManager(self, self._clock, self._verifier)
+            self._offline_seats = OfflineSeatManager(
+                self, self._clock, self._verifier, has_several_pools=self._has_several_pools
+            )
             self._checkout_manager.sources[HERE] = self._offline_seats
         return self._offline_seats
 

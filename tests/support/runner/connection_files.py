@@ -1,0 +1,14 @@
+"""Installs connection files in the private configuration directory that every test has."""
+
+from pathlib import Path
+
+from licraft.offline.connection_file import PoolConnection, format_connection
+from licraft.offline.license_files import license_directories
+
+
+def install(connection: PoolConnection) -> Path:
+    """Write a connection to the user's license directory, and return the file."""
+    path = Path(license_directories()[0], f"{connection.pool}.licraft")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(format_connection(connection))
+    return path
