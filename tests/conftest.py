@@ -7,13 +7,13 @@ import os
 import random
 import shutil
 import signal
-from pathlib import Path
 
 import pysyncobj.syncobj
 import pytest
 import uvloop
 from httpx._transports import default as httpx_transport
 from support.runner import hangs, profiles, workers
+from support.runner.connection_files import make_config_directory
 from support.virtual.failover_helpers import heartbeats_not_forwarded
 
 from licraft.offline.connection_file import list_connection_files
@@ -155,10 +155,7 @@ def private_config_directory(tmp_path_factory):
     user, machine = license_directories()
     if installed := list_connection_files(machine):
         pytest.exit(f"tests would use {installed[0]}: move it to {user}, which they do not read")
-    private = tmp_path_factory.mktemp("config")
-    for entry in Path(user).parents[1].glob("*"):
-        if entry.name != "licraft":  # pip and other tools keep their settings.
-            (private / entry.name).symlink_to(entry)
+    private = make_config_directory(tmp_path_factory.mktemp("config"))
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(private))
         patch.delenv("LICRAFT_CONNECTION", raising=False)

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from support.runner.connection_files import make_config_directory
 
 from docs import hosts
 from docs.network import Network, network
@@ -108,6 +109,7 @@ class Reader:
             hosts.PLACE: str(notes / "hosts"),
             "PWD": str(folder),
             "LICRAFT_OFFLINE": str(notes / "offline"),
+            "XDG_CONFIG_HOME": str(make_config_directory(notes / "config")),
             "XDG_STATE_HOME": str(notes / "state"),
             "PYTHONUNBUFFERED": "1",
             "CFLAGS": "-O0",  # What a page compiles is ready sooner.

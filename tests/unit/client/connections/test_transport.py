@@ -274,13 +274,16 @@ def test_importing_the_client_loads_nothing_of_the_server():
     utilities = {name.split(".")[2] for name in loaded if name.startswith("licraft.util.")}
     assert utilities == {
         *("boottime", "clock", "job_environment", "outgoing_tls"),
-        *("process_identity", "text_input", "value_parsing"),
+        *("pasted_codes", "process_identity", "saved_email", "text_input", "value_parsing"),
     }
     assert [name for name in loaded if name.startswith("licraft.system.")] == ["licraft.system.dns"]
     assert not {"licraft.schema.bookings", "licraft.schema.offline"} & {*loaded}
     # A program whose machine has no offline seat needs only to look whether it has one.
     assert sorted(name for name in loaded if name.startswith("licraft.offline.")) == [
         "licraft.offline.checkout_records",
+        "licraft.offline.connection_file",
+        "licraft.offline.license_files",
+        "licraft.offline.saved_servers",
         "licraft.offline.storage_directory",
     ]
     foreign = {"pysyncobj", "uvicorn", "cryptography", "pydantic", "starlette", "yaml"}
