@@ -576,6 +576,19 @@ CODES: dict[str, AlertType] = {
         description="Two different license files have the same sequence number. Compare them, ask "
         "the vendor for a file with a higher number, and install it.",
     ),
+    "proof_failed": AlertType(
+        "licenses",
+        "warning",
+        "licraft license request",
+        ("cause",),
+        messages=("applications are refused for lack of a license proof",),
+        description="An application that verifies its vendor's key got no proof. The `cause` is "
+        "`unbound` (the codes are not bound to the pool's key), `other_vendor` (another key "
+        "signed them) or `terms` (no bound code has the version or options). Send the vendor the "
+        "license request. The alert is resolved when a matching license is installed, or an hour "
+        "after the last refusal (a day for `unbound`). A restarted server reports it again at the "
+        "next refusal.",
+    ),
     "seats_unbound": AlertType(
         "licenses",
         "warning",

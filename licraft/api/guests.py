@@ -140,6 +140,7 @@ def _redact_pool_view(pool: PoolView) -> PoolView:
         trouble=["there is a warning for administrators"] if has_alert else [],
         advice=[],
         concerns=[],
+        next_steps=msgspec.UNSET,
         health=judge_pool(pool, name_sites=False),
     )
 
@@ -227,6 +228,9 @@ def _anonymize_queue(listing: QueueList) -> QueueList:
 
 def _anonymize_dry_run(check: Check) -> Check:
     """Remove the holders from a dry-run result, and any reason that quotes a rule or a name."""
+    if check.warning:
+        warning = f"{check.feature}: applications are refused for lack of a license proof"
+        check = msgspec.structs.replace(check, warning=warning)
     if check.alternatives:
         quotes = [msgspec.structs.replace(each, detail="") for each in check.alternatives]
         check = msgspec.structs.replace(check, alternatives=quotes)

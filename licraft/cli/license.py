@@ -28,6 +28,7 @@ from licraft.cli.common.parameters.options import PoolOptions, as_json_option, w
 from licraft.cli.common.parameters.param_types import CountParam, FractionParam
 from licraft.cli.common.terminal.confirmation import after_change, is_interactive
 from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT, CommandError
+from licraft.cli.common.terminal.messages import is_stderr_terminal
 from licraft.cli.common.terminal.output import (
     Columns,
     format_seats,
@@ -38,6 +39,7 @@ from licraft.cli.common.terminal.output import (
     sanitize_for_terminal,
 )
 from licraft.cli.common.views.license_codes import format_pool_binding
+from licraft.cli.common.views.setup_steps import print_setup_steps
 from licraft.cli.seats import validate_distribution
 from licraft.errors import ClientError, Denied, InvalidRequest, LicenseError, PoolUnavailable
 from licraft.schema.licenses import CodeView, Installed, LicensePreview
@@ -114,6 +116,8 @@ def request(pool_options: PoolOptions) -> None:
         " --count ...\n"
         "With a sales register, save this request to a file and pass --pool-key FILE instead.",
     )
+    if not pool_options.as_json:
+        print_setup_steps(seen, has_request=True)
 
 
 def _refuse_at_site(pool_view: PoolView) -> None:
@@ -313,6 +317,13 @@ def install(
             _warn_of_codes_for_other_pools(codes, client.pool().pool)
             for line in _describe_code_replacements(codes):
                 print_message(line)
+            _print_steps_after_install(client)
+
+
+def _print_steps_after_install(client: Client) -> None:
+    """Print a new pool's next steps on a terminal. Scripts take any message here for a warning."""
+    if is_stderr_terminal():
+        print_setup_steps(client.pool())
 
 
 def _read_received_license(argument: str, *, is_text: bool) -> ReceivedLicense:
@@ -425,6 +436,7 @@ def _save_node_locked_license(pool_options: PoolOptions, texts: Sequence[str]) -
     from licraft.licensing.customer_files import format_local_license
     from licraft.licensing.license_models import explain_local_code
     from licraft.offline.license_files import license_directories
+    from licraft.provisioning.machine_directory import write_for_all_users
     from licraft.util.atomic_files import write_atomically
 
     codes = [read_code(text, ()) for text in texts]
@@ -439,12 +451,16 @@ def _save_node_locked_license(pool_options: PoolOptions, texts: Sequence[str]) -
         )
     content = f"{format_local_license(codes)}\n".encode()
     # Under sudo, the user's directory would be root's, which no application of the user reads.
-    directory = license_directories()[bool(os.environ.get("SUDO_USER") and not os.geteuid())]
+    for_all_users = bool(os.environ.get("SUDO_USER") and not os.geteuid())
+    directory = license_directories()[for_all_users]
     # Named by its content, the file never overwrites another license.
     path = Path(directory, f"{hashlib.sha256(content).hexdigest()[:12]}.lic")
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomically(path, content, 0o666)
+        if for_all_users:
+            write_for_all_users(path.name, content)
+        else:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            write_atomically(path, content, 0o666)
     except OSError as error:
         raise CommandError(f"{path} cannot be written: {error.strerror}") from None
     features = join_names(sorted({code.feature for code in own}))
@@ -550,6 +566,7 @@ def _add_codes(
             added = {read_code(text, ()).id for text in codes}
             for line in _describe_code_replacements(client.license(installed.index).codes, added):
                 print_message(line)
+            _print_steps_after_install(client)
 
 
 def _add_several_codes(client: Client, codes: Sequence[str]) -> Installed:

@@ -29,6 +29,7 @@ from licraft.cli.common.views.pool_summary import (
     count_waiting_requests,
     format_pool_summary,
 )
+from licraft.cli.common.views.setup_steps import print_setup_steps
 from licraft.cli.common.views.site_summary import describe_parent, describe_site
 from licraft.cli.features import FEATURE_COLUMNS as FEATURES
 from licraft.cli.features import print_features, print_products
@@ -61,7 +62,7 @@ def status(pool_options: PoolOptions) -> None:
 
     The first server that responds reports for the whole pool. Lines that begin with `!` are alerts.
     Lines that begin with `*` are information, such as a planned drain or advice about a seat
-    shortage.
+    shortage. A new pool's next steps are printed to standard error.
 
     Of more than 20 features or products, the 20 that most need attention are shown. Alerts do not
     change the exit status, so use `licraft check` for health checks.
@@ -115,6 +116,7 @@ def print_status(pool_options: PoolOptions) -> None:
         _print_most_relevant_products(features)
     if seen.state == "starting" and seen.leader is None:
         print_message(QUORUM_HINT)
+    print_setup_steps(seen)
 
 
 def _fetch_status(pool_options: PoolOptions) -> tuple[PoolView, list[FeatureView]]:

@@ -129,6 +129,8 @@ def why(
         print_json(check)
         return OK if check.granted else DENIED
     click.echo(wrap_to_terminal(summarize_availability(check)))
+    if check.warning:
+        click.echo(wrap_to_terminal(f"! {check.warning}"))
     if check.alternatives and (len(check.alternatives) > 1 or not check.granted):
         click.echo()
         print_table(_QUOTE_COLUMNS, check.alternatives)

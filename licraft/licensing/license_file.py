@@ -46,6 +46,10 @@ from licraft.util.strict_yaml import YamlDocument, YamlError, read_document
 from licraft.util.text_input import decode_text
 from licraft.util.value_parsing import NAME_DESCRIPTION, NAME_PATTERN
 
+ADD_VENDOR_KEY_HINT = (
+    "To trust a vendor, run `licraft setup --vendor-key FILE` on the server with its vendor.pub, "
+    "or list that file in `vendor_keys` and reload the server"
+)
 MAX_CODES = 5_000
 MAX_DISTRIBUTION_SERVERS = 64
 """The maximum number of servers in a distribution, including removed servers."""
@@ -100,9 +104,7 @@ def read_license_file(text: str, keys: Iterable[VendorPublicKey], pool: str) -> 
         )
     if not trusted_keys:
         raise LicenseError(
-            "this server has no vendor key to check license codes with: copy the vendor's "
-            "vendor.pub to the path that `vendor_keys` in the configuration specifies, reload "
-            "the server, and install again"
+            f"this server has no vendor key to check license codes with. {ADD_VENDOR_KEY_HINT}"
         )
     untrusted = (
         _format_entry_error(

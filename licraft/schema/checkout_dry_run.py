@@ -113,3 +113,5 @@ class Check(Struct):
     """The seats that are taken: checked out, offline, booked or leased to sites."""
     sites: int | UnsetType = UNSET
     """Only at a parent: the number of its sites, which `holders` leaves out."""
+    warning: str | UnsetType = UNSET
+    """Why applications have recently rejected this feature's seats, and the remedy."""

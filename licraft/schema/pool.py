@@ -131,6 +131,15 @@ class PoolInstanceView(Struct):
     """The date of the backup that was restored; may be empty."""
 
 
+class SetupStep(Struct, frozen=True):
+    """Something that the administrator of a new pool has yet to do."""
+
+    code: str
+    """send_request, install_license or connect_desktops; later releases may add steps."""
+    text: str
+    """The instruction, with its commands."""
+
+
 class PoolView(Struct):
     """`GET /v1/pool`: the status of the pool, as seen by the responding server."""
 
@@ -198,6 +207,8 @@ class PoolView(Struct):
     """The health verdict, from the most severe alert."""
     grace: float | UnsetType = UNSET  # omitted by earlier releases
     """How many seconds `licraft exec` keeps a command suspended without seats, by default."""
+    next_steps: list[SetupStep] | UnsetType = UNSET
+    """The remaining steps in order, until an application has used a seat; omitted for guests."""
 
 
 class ConnectionFile(Struct):

@@ -29,6 +29,7 @@ from licraft.server.admin.process.process_control import ProcessControl
 from licraft.server.admin.process.request_relay import RequestRelay
 from licraft.server.admin.queue.dry_run import CheckoutDryRun
 from licraft.server.admin.queue.pool_queue import PoolQueue
+from licraft.server.admin.setup_progress import SetupProgress
 from licraft.server.admin.views.event_subscriptions import EventSubscriptions
 from licraft.server.admin.views.feature_deltas import FeatureChangeFeed
 from licraft.server.admin.views.largest_holders import LargestHolders
@@ -62,6 +63,7 @@ from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.modes.seat_modes import SeatModes
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.offline import OfflineCheckoutHandler
+from licraft.server.checkout.proof_failures import ProofFailures
 from licraft.server.checkout.quotas.job_steps import JobStepManager
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.checkout.retries import RetryResolver
@@ -257,8 +259,9 @@ class ClientComponents:
             remote_seats,
             forwarder,
         )
+        failures = ProofFailures(context, license_manager, pricing)
         self.proof_issuer = proof_issuer = ProofIssuer(
-            context, grants, checkin_processor, proof_signer, code_selector, pricing
+            context, grants, checkin_processor, proof_signer, code_selector, pricing, failures
         )
         self.terminator = terminator = CheckoutTerminator(
             context, grants, policy_evaluator, seat_modes, checkin_processor, events
@@ -483,6 +486,10 @@ class AdminComponents:
             lambda: self.history.advice,
             lambda: self.queue.deadlock_alerts(),
             leased_seats,
+            clients.proof_issuer.failures,
+        )
+        self.setup_progress = SetupProgress(
+            context, grants.ledger, clients.proof_issuer, self.health_checks
         )
         self.health_checks.add_alert_source(
             DegradationAlerts(context, lease.health_monitor).current_alerts
@@ -500,6 +507,7 @@ class AdminComponents:
             seat_counter,
             product_views,
             leased_seats,
+            self.setup_progress,
         )
         self.subscriptions = EventSubscriptions(events, lambda: lease.stopping)
         self.change_handlers = change_handlers = AdminChangeHandlers(
@@ -546,6 +554,7 @@ class AdminComponents:
             RemoteSeatEstimator(
                 context, leased_seats, clients.code_selector, clients.demand_publisher
             ),
+            self.health_checks,
         )
         self.usage_reports = UsageReportService(
             context, views, clients.offline.list_seats, events, usage_log, responses.check_can_serve

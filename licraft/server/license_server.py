@@ -472,6 +472,7 @@ class LicenseServer:
             dict(+self.clients.seat_modes.lingering.counts),
             dict(grants.unconfirmed),
             self.clients.former_holders.report_short_features(),
+            self.admin.setup_progress.has_first_use(),
         )
 
     def _check_out_at_site(

@@ -8,6 +8,7 @@ import { html } from "./library.js";
 import { openLicenseDialog } from "./license-dialog.js";
 import { viewUrl } from "./router.js";
 import { pool } from "./state.js";
+import { openRequestDialog } from "./vendor-files.js";
 
 const link = (text, to) => html`<a href=${viewUrl(to)}>${text}</a>`;
 const serverLink = ({ about }) => about && link(`Open ${about}`, { page: "servers", of: about });
@@ -41,6 +42,8 @@ function notificationsLink() {
 
 function licenseAction({ code, params }) {
   if (code === "restore_pending" || (code === "no_usable_seats" && params.causes !== "unlicensed")) return null;
+  const needsRequest = code === "proof_failed" || params?.status === "other_pool";
+  if (needsRequest && canAudit() && !pool.value.site) return html`<button onClick=${openRequestDialog}>Get the request</button>`;
   if (canChange() && !pool.value.site) return html`<button onClick=${openLicenseDialog}>Install license</button>`;
   return link("Show features", { sort: "ends" });
 }

@@ -17,6 +17,7 @@ import { SearchHints, SearchResults, UnresponsiveResults } from "./search-result
 import { currentSearch } from "./search.js";
 import { ServerView } from "./servers.js";
 import { Settings } from "./settings.js";
+import { SetupChecklist } from "./setup-checklist.js";
 import { openSignInDialog, SignIn } from "./signin.js";
 import { SitesView } from "./sites.js";
 import { pool, staleSince, startPolling, unreachableSince } from "./state.js";
@@ -31,6 +32,7 @@ function Overview() {
   const searches = (view.value.find || "").trim().length >= MIN_SEARCH_CHARS;
   const { text, field, is } = currentSearch.value;
   return html`<${StatusSummary} brief=${searches} />
+    ${!searches && html`<${SetupChecklist} />`}
     ${is.includes("silent") ? html`<${UnresponsiveResults} />` : (field || text.length >= MIN_SEARCH_CHARS) && html`<${SearchResults} search=${text} field=${field} />`}
     ${searches && html`<${SearchHints} />`}
     <${FeatureList} />

@@ -3,7 +3,7 @@
 import { ApiError, apiRequest, canSeeLicenseAndPolicy } from "./api.js";
 import { ChangeForm, openDialog } from "./dialog.js";
 import { dropDraft, useDraft, usePreview } from "./draft.js";
-import { formatCount, formatDate, formatDatesIn, formatList } from "./format.js";
+import { formatCount, formatDate, formatDatesIn, formatList, formatQuotesIn } from "./format.js";
 import { html, useEffect, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { describeCode, formatPrice, priceTerms } from "./products.js";
@@ -127,14 +127,14 @@ function LicenseDialog() {
     </label>
     ${text && !codes.length && html`<p class="wait">A license code is missing or incomplete. Copy and paste it again.</p>`}
     <${LoadStatus} resource=${resource} what="the installed license" quiet />
-    ${preview.error && html`<p class="wait">${preview.error}</p>`}
+    ${preview.error && html`<p class="wait">${formatQuotesIn(preview.error)}</p>`}
     <${PreviewLines} preview=${preview.result} />
     ${unusable && html`<label class="inline"><input type="checkbox" name="force" required />Install it although ${unusable}</label>`}
     ${
       installed &&
       codes.length > 0 &&
       html`<div class="difference" role="status">
-      <h3>${sequence !== null ? `File ${sequence} replaces file ${installed?.sequence}` : "Codes to add"}</h3>
+      <h3>${sequence !== null ? `File ${sequence} ${installed.sequence ? `replaces file ${installed.sequence}` : "contains"}` : "Codes to add"}</h3>
       <ul>
         ${removed.slice(0, MAX_LINES).map((code) => html`<${CodeChange} key=${code.id} code=${code} sign="−" />`)}
         ${more.slice(0, MAX_LINES).map((code) => html`<${CodeChange} key=${code.id} code=${code} sign="+" />`)}
@@ -145,6 +145,7 @@ function LicenseDialog() {
       }
       ${!more.length && !removed.length && html`<p class="soft">The installed file has the same codes.</p>`}
       ${
+        installed.sequence > 0 &&
         more.some((code) => code.version && !code.paid_with) &&
         html`<p class="soft">A code for a newer version replaces the codes for older versions.</p>`
       }

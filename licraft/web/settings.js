@@ -1,8 +1,9 @@
-// The Settings view: contact, guest access, administrators, notifications, and export and import.
+// The Settings view: contact, desktops, guest access, administrators, notifications, and export and import.
 
 import { Administrators } from "./administrators.js";
 import { ADMINISTRATOR, apiRequest, canChange, identifyToken } from "./api.js";
 import { Contact } from "./contact.js";
+import { ConnectDesktops } from "./desktops.js";
 import { ChangeForm, openDialog } from "./dialog.js";
 import { ExportImport } from "./export-import.js";
 import { html } from "./library.js";
@@ -24,6 +25,7 @@ const guestLevel = () => (pool.value.public ? (pool.value.public_names ? 2 : 1) 
 export const Settings = () =>
   html`<h1 class="heading">Settings</h1>
     <section class="box side"><${Contact} /></section>
+    <section class="box side"><h2>Desktops</h2><${ConnectDesktops} /></section>
     <section class="box side"><${GuestAccess} /></section>
     <section class="box side"><${Administrators} /></section>
     <section class="box side"><${Notifications} /></section>

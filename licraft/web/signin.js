@@ -6,10 +6,17 @@ import { ChangeForm, openDialog } from "./dialog.js";
 import { html, useState } from "./library.js";
 import { signInWithForm, TokenFields } from "./token.js";
 
+const TokenLocation = () =>
+  html`<p class="soft small">
+    Administrators: use your personal token, or the one in the file admin.token in the pool directory. On an installed
+    server, <code>sudo head -1 /etc/licraft/admin.token</code> shows it.
+  </p>`;
+
 export const openSignInDialog = () =>
   openDialog(
     () => html`<${ChangeForm} title="Sign in" submitLabel="Sign in" onConfirm=${signInWithForm} allowAnyone>
       <${TokenFields} label="Access token" />
+      <${TokenLocation} />
     <//>`,
   );
 
@@ -29,10 +36,8 @@ export function SignIn() {
       <${TokenFields} label="Access token" />
       <p class="bad" role="alert">${error}</p>
       <button class="main">Sign in</button>
-      <p class="soft small">
-        Administrators: use your personal token or the one in admin.token. To let people view this page
-        without a token, turn on guest access under Settings.
-      </p>
+      <${TokenLocation} />
+      <p class="soft small">To let people view this page without a token, turn on guest access under Settings.</p>
     </form>
   </main>`;
 }

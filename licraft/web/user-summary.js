@@ -110,10 +110,12 @@ function AvailabilityCheck({ feature, client: { user, host, app }, seats, before
     path,
     (event) => isAbout(event, feature) || featuresPayingFor(feature).includes(event.feature) || event.kind === "administration",
   );
-  const { granted, reason, detail, summary, place, ahead, reuses, paid, say = "" } = resource.result ?? {};
+  const { granted, reason, detail, summary, place, ahead, reuses, paid, warning, say = "" } = resource.result ?? {};
   if (!resource.result || resource.error) {
     return html`<${LoadStatus} resource=${{ error: resource.error }} what="the current availability" /> <${ContactHint} feature=${feature} />`;
   }
+  if (granted && warning)
+    return html`<p class="now">A seat is free, but some applications cannot verify its license. <${ContactHint} feature=${feature} /></p>`;
   if (granted && canGrant.value)
     return html`<p class="now">${REUSED[reuses] ?? "A seat is free now"}${paid && `, for ${formatUnits(paid)}`}. You can start the application.</p>`;
   const denial = detail ? { summary, text: detail, product: paid && { feature } } : { summary: "no seats are being granted" };

@@ -16,7 +16,7 @@ export const VendorFiles = () =>
   canAudit() &&
   pool.value.pool_key &&
   html`<li class="orders">
-    <button onClick=${() => openDialog(RequestDialog)}>License request</button>
+    <button onClick=${openRequestDialog}>License request</button>
     <${StatementButton} />
   </li>`;
 
@@ -35,14 +35,17 @@ const formatRequest = ({ pool: name, pool_key: key, instances = [] }) =>
     "With a sales register, save this request to a file and pass --pool-key FILE instead.\n",
   ].join("\n");
 
+export async function downloadRequest() {
+  const current = await apiRequest("v1/pool"); // A guest's copy, from before signing in, has no history.
+  const name = `license-request-${current.pool}.txt`;
+  downloadFile(name, "text/plain", formatRequest(current));
+  return { message: `Downloaded ${name}.` };
+}
+
+export const openRequestDialog = () => openDialog(RequestDialog);
+
 function RequestDialog() {
-  const onConfirm = async () => {
-    const current = await apiRequest("v1/pool"); // A guest's copy, from before signing in, has no history.
-    const name = `license-request-${current.pool}.txt`;
-    downloadFile(name, "text/plain", formatRequest(current));
-    return { message: `Downloaded ${name}.` };
-  };
-  return html`<${ChangeForm} title="License request" submitLabel="Download" onConfirm=${onConfirm} allowAnyone=${canAudit()}>
+  return html`<${ChangeForm} title="License request" submitLabel="Download" onConfirm=${downloadRequest} allowAnyone=${canAudit()}>
     <p>Send this file to your vendor to get license codes that are bound to this pool. It contains no secrets.</p>
     <label>Pool key<input readonly value=${pool.value.pool_key} onFocus=${(event) => event.target.select()} /></label>
   <//>`;

@@ -46,6 +46,8 @@ def test_pool_that_lost_most_volumes_is_restored_from_the_survivor(admin):
 def test_single_server_grows_to_three_and_is_rolled_back(admin):
     admin.follow("set-context")
     admin.follow("kubectl wait", run=False)
+    admin.run("licraft vendor code --key vendor/vendor.key --feature cad --count 100 > cad.code")
+    admin.run("licraft vendor file --pool acme --sequence 1 cad.code > acme.lic")
     admin.run(
         f"helm install licraft {CHART} --values values.yaml --wait --set replicas=1"
         " --set-file vendorKey=vendor/vendor.pub --set-file license=acme.lic"

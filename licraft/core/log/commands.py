@@ -218,6 +218,8 @@ class RenewLease(Command):
     unconfirmed: dict[str, int] = field(default_factory=dict, metadata=added_in_version(6))
     lease_end: LeaseEnd | None = field(default=None, metadata=added_in_version(6))
     resuming: tuple[str, ...] = field(default=(), metadata=added_in_version(6))
+    first_use: bool = field(default=False, metadata=added_in_version(6))
+    """Whether an application has used this server's seats while `PoolState.is_new` is set."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -327,6 +327,8 @@ class PoolState:
     past_licenses: PastLicenses = field(default_factory=PastLicenses, metadata=added_in_version(6))
     grace_s: float = field(default=UPGRADED_POOL_GRACE_S, metadata=added_in_version(6))
     """How long `licraft exec` keeps a command suspended without seats, by default."""
+    is_new: bool = field(default=False, metadata=added_in_version(6))
+    """Whether no application has used a seat yet. A restored or upgraded pool is not new."""
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

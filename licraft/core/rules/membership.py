@@ -61,6 +61,7 @@ def form_pool(state: PoolState, command: FormPool, events: list[Event]) -> Comma
     if command.version >= upgrades.SINCE:
         upgrades.advance_version(state, command.version, events)
         state.grace_s = NEW_POOL_GRACE_S
+        state.is_new = True
     _record_membership_change(state)
     events.append(command)
     return DONE

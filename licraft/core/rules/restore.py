@@ -82,6 +82,7 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     _restore_settings(state, saved, events)
     state.editions = command.saved.editions  # Later parts may refer to them.
     state.restored = saved_s, state.time_s
+    state.is_new = False
     if state.version >= RestorePart.SINCE:
         state.ancestors = _select_ancestors(state, saved)
         # A policy that is installed already keeps its groups.

@@ -98,6 +98,7 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> C
         server.unconfirmed = dict(command.unconfirmed)
         server.lease_end = command.lease_end
         server.resuming = command.resuming
+        state.is_new = state.is_new and not command.first_use
     server.wall_s = command.wall_s
     server.raw_wall_s = command.real_s
     server.slow_disk = command.slow_disk

@@ -53,6 +53,7 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.eligibility.named_users import has_proved_place
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.ending.checkin import CheckinProcessor
+from licraft.server.checkout.proof_failures import ProofFailures
 from licraft.server.consensus.proposer import COMMIT_TIMEOUT_S, wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import (
@@ -110,7 +111,9 @@ class ProofIssuer:
         proof_signer: ProofSigner,
         code_selector: CodeSelector,
         pricing: Pricing,
+        failures: ProofFailures,
     ) -> None:
+        self.failures = failures
         self._pricing = pricing
         self._context = context
         self._server = context.name
@@ -125,6 +128,11 @@ class ProofIssuer:
     @property
     def _state(self) -> PoolState:
         return self._context.state
+
+    @property
+    def has_issued_proof(self) -> bool:
+        """Whether any checkout has received a proof since the server started."""
+        return bool(self._first_nonces)
 
     def _shows_units(self, nonce: str) -> bool:
         """Return whether a product's proof for this nonce includes what was paid."""
@@ -148,6 +156,8 @@ class ProofIssuer:
             elif selection.provable is not None:
                 # Only new seats are granted without waiting, and they get the best terms.
                 self._add_proof(request, granted, selection.groups[0])
+            else:
+                self.failures.record(request, granted)
         return result
 
     async def await_checkouts_and_add_proofs(
@@ -179,12 +189,14 @@ class ProofIssuer:
             fields = decode_trusted_token(each.token)
             group = self._find_seat_code(each.id, code_filter, fields)
             if group is None:
-                continue
-            if fields.product is None:
+                self.failures.record(request, each)
+            elif fields.product is None:
                 self._add_proof(request, each, group)
             elif price := self._find_price(each.id, code_filter, fields, may_succeed=False):
                 each.ttl = self._limit_ttl_by_group(each.ttl, fields)
                 self._add_proof(request, each, price, units=group)
+            else:
+                self.failures.record(request, each)
 
     def _find_seat_code(
         self, id: str, code_filter: CodeFilter, fields: TokenFields

@@ -226,6 +226,7 @@ class ServerLease:
         lingering: dict[str, int],
         unconfirmed: dict[str, int],
         resuming: tuple[str, ...],
+        first_use: bool,
     ) -> RenewLease:
         """Build the next `RenewLease` command, which also reports usage and waiting requests."""
         now = self._now()
@@ -250,6 +251,7 @@ class ServerLease:
             unconfirmed,
             LeaseEnd(self._boot, until_s, self.state.index) if self._boot else None,
             resuming,
+            first_use,
         )
 
     def on_renewal_committed(self, serial: int) -> None:

@@ -13,6 +13,7 @@ from licraft import __version__
 from licraft.alerts.alerts import Value, deduplicate_alerts, make_alert
 from licraft.core.rules.pool_clock import can_set_clock_back
 from licraft.schema.pool import Concern
+from licraft.server.checkout import proof_failures
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.consensus.pool_time import PoolTimeEstimator
 from licraft.server.consensus.server_lease import ServerLease
@@ -60,7 +61,9 @@ class HealthChecks:
         advice: Callable[[], list[Concern]],
         deadlocks: Callable[[], list[Concern]],
         leased_seats: LeasedSeats,
+        failures: proof_failures.ProofFailures,
     ) -> None:
+        self._proof_failures = failures
         self._context = context
         self._lease = lease
         self._license_manager = license_manager
@@ -83,7 +86,10 @@ class HealthChecks:
         self._certificates: dict[str, float] = {}
         self._files: Sequence[Concern] = []
         self._tokens: list[str] = []
-        self._sources: list[Callable[[], Iterable[Concern]]] = [self._parent.local_alerts]
+        self._sources: list[Callable[[], Iterable[Concern]]] = [
+            self._parent.local_alerts,
+            failures.current_alerts,
+        ]
 
     def add_alert_source(self, source: Callable[[], Iterable[Concern]]) -> None:
         """Register a function that returns current alerts about this server. They are gossiped to
@@ -103,6 +109,23 @@ class HealthChecks:
     def set_access_tokens(self, tokens: Iterable[str]) -> None:
         """Record this server's access tokens, so that they can be compared with its peers'."""
         self._tokens = sorted(tokens)
+
+    @property
+    def has_access_tokens(self) -> bool:
+        """Whether this server requires access tokens."""
+        return bool(self._tokens)
+
+    def list_proof_alerts(self) -> list[Concern]:
+        """Return all servers' alerts about failed proofs under the installed license."""
+        gossiped = (
+            each for _, report in self.gossip.peer_reports() for each in report.alerts or ()
+        )
+        return [
+            alert
+            for alert in (*self._proof_failures.current_alerts(), *gossiped)
+            if alert.code == proof_failures.ALERT_CODE
+            and alert.params.get("sequence") == self._context.state.license.sequence
+        ]
 
     def current_alerts(self) -> list[Concern]:
         """Return all of the pool's alerts, including those about planned work.

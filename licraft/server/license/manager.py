@@ -33,6 +33,7 @@ from licraft.licensing.codes import LIMITS_SINCE, describe_code, read_code
 from licraft.licensing.keys import VendorPublicKey, public_key_from_hex
 from licraft.licensing.license_checks import unusable_file_error
 from licraft.licensing.license_file import (
+    ADD_VENDOR_KEY_HINT,
     explain_refused_seat_setting,
     parse_license_file,
     read_license_file,
@@ -215,7 +216,7 @@ class LicenseManager:
         `force`. Raise `LicenseError` if the file is rejected, and `NotExecuted` or `OutcomeUnknown`
         if it could not be committed.
         """
-        file = await asyncio.to_thread(read_license_file, text, self._keys, self.state.pool)
+        file = await asyncio.to_thread(self._read_file, text)
 
         def merge(installed: LicenseFile) -> LicenseFile:
             merged = merge_file(installed, file, self._keys, alone)
@@ -323,9 +324,18 @@ class LicenseManager:
         state = self.state
         if text.lstrip().startswith(f"{PREFIX}."):
             return PlannedLicense(self._merge_codes_text(state.license, text), "code")
-        file = read_license_file(text, self._keys, state.pool)
+        file = self._read_file(text)
         merged = merge_file(state.license, file, self._keys, alone)
         return PlannedLicense(merged, unusable=explain_unusable_file(file, merged, state))
+
+    def _read_file(self, text: str) -> LicenseFile:
+        """Parse and verify a vendor's license file, and name the remedy for an unknown key."""
+        try:
+            return read_license_file(text, self._keys, self.state.pool)
+        except LicenseError as error:
+            if error.cause != "untrusted_vendor":
+                raise
+            raise LicenseError(f"{error}. {ADD_VENDOR_KEY_HINT}", error.code, error.cause) from None
 
     def _merge_codes_text(self, installed: LicenseFile, text: str) -> LicenseFile:
         """Parse the license codes in `text`, and return the pool's file with them added."""
@@ -400,8 +410,8 @@ class LicenseManager:
     def _untrusted_code_error(self, code: LicenseCode) -> LicenseError:
         return LicenseError(
             f"the code for {describe_code(code)}, id {code.id}, is not signed by a vendor that "
-            f"{self._server} trusts. Was it changed, or is its vendor's key missing in "
-            "`vendor_keys`? Add it, and reload the server",
+            f"{self._server} trusts. Was it changed, or is its vendor's key missing? "
+            f"{ADD_VENDOR_KEY_HINT}",
             cause="untrusted_vendor",
         )
 

@@ -258,7 +258,7 @@ def test_sighup_loads_another_vendor_key_without_interrupting_clients(make_pool,
     code = make_code(key, feature="mill", count=3)
     seat = pool.grant("alpha", "cad")
     refused = add_code(pool, "alpha", code)
-    assert (refused.status, "Add it, and reload the server" in refused["detail"]) == (422, True)
+    assert (refused.status, "setup --vendor-key FILE" in refused["detail"]) == (422, True)
     for name in pool.urls:
         config = pool.directory / f"{name}.yaml"
         text = config.read_text()

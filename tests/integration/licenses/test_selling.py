@@ -15,6 +15,7 @@ from licraft.cli.main import cli
 from licraft.client import Client, ClientError, machine_id
 from licraft.offline import license_files
 from licraft.offline.machine_id import format_machine_id
+from licraft.provisioning import machine_directory
 from licraft.pytest_fixtures import _run_server
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/sell/selling.rst"
@@ -174,6 +175,9 @@ def test_sudo_installs_a_node_locked_file_for_all_users_whatever_the_name(pool, 
     run(SIGN)
     monkeypatch.setenv("SUDO_USER", "ann")
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr(license_files, "license_directories", lambda: ["root", "everyone"])
+    for module in license_files, machine_directory:
+        monkeypatch.setattr(module, "license_directories", lambda: ["root", "etc/everyone"])
+    Path("etc").mkdir(0o750)
     run(f"license install {next(Path('sold').glob('*.lic'))}")
-    assert list(Path("everyone").glob("*.lic"))
+    assert list(Path("etc/everyone").glob("*.lic"))
+    assert Path("etc").stat().st_mode & 0o001, "users can reach it"

@@ -62,6 +62,7 @@ def test_rpcs_of_a_released_server_are_answered() -> None:
             del renewal["real_s"], renewal["slow_disk"], renewal["waiting"], renewal["products"]
             assert renewal.pop("lingering") == {}  # Earlier releases ignore unknown keys.
             del renewal["unconfirmed"], renewal["lease_end"], renewal["resuming"]  # Version 6.
+            del renewal["first_use"]
             assert renewal == {"server": "alpha", "incarnation": 1, "in_use": {"cad": 2}}
 
             assert await ask(["strike", ["a-1", "a-2"]]) == [["a-1"]]

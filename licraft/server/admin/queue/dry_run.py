@@ -42,6 +42,7 @@ from licraft.server.checkout.quotas.quota_check import deny_for_earlier_requests
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
+from licraft.server.health.checks import HealthChecks
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.ledger_sync import LedgerSync
@@ -78,7 +79,9 @@ class CheckoutDryRun:
         acquirer: SeatAcquirer,
         holders: LargestHolders,
         other_pools: RemoteSeatEstimator,
+        health_checks: HealthChecks,
     ) -> None:
+        self._health_checks = health_checks
         self._other_pools = other_pools
         self._holders = holders
         self._context = context
@@ -130,6 +133,8 @@ class CheckoutDryRun:
                 check = await self._simulate(request, alternatives, client)
         if isinstance(check, Check):
             check.contact = self._context.state.contact_for(feature)
+            alerts = self._health_checks.list_proof_alerts()
+            check.warning = next((each.text for each in alerts if each.about == feature), UNSET)
             check.sites = len(self._context.state.sites) or UNSET
             if (unit := self._responses.unit_of(feature)) != SEAT:
                 check.unit = unit

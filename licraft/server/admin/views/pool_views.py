@@ -41,6 +41,7 @@ from licraft.schema.pool import PoolInstanceView, PoolView
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.servers import Readiness, ServerView
+from licraft.server.admin.setup_progress import SetupProgress
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
 from licraft.server.checkout.model.responses import (
@@ -93,7 +94,9 @@ class PoolViews:
         seat_counter: SeatCounter,
         product_views: ProductViews,
         leased_seats: LeasedSeats,
+        setup_progress: SetupProgress,
     ) -> None:
+        self._setup_progress = setup_progress
         self.product_views = product_views
         self._context = context
         self._lease = lease
@@ -171,6 +174,7 @@ class PoolViews:
             sites=len(state.sites) or UNSET,
             site=state.uplink.connection.site if state.uplink else UNSET,
             parent=state.uplink.connection.parent if state.uplink else UNSET,
+            next_steps=self._setup_progress.list_next_steps() or UNSET,
         )
 
     def _build_server_views(

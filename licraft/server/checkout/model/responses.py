@@ -293,7 +293,10 @@ def explain_code_status(status: CodeStatus, starts: date | None, expires: date |
         case CodeStatus.NOT_STARTED:
             return f"its license starts on {starts}"
         case CodeStatus.OTHER_POOL:
-            return "its license code is bound to another pool"
+            return (
+                "its license code is bound to another pool; for a new code, send the vendor the "
+                "output of `licraft license request`"
+            )
         case CodeStatus.BAD_SIGNATURE:
             return "its license code is not signed by a trusted vendor"
         case CodeStatus.REMOVED:
