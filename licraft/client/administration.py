@@ -11,7 +11,9 @@ from abc import ABC, abstractmethod
 from collections.abc import (
     AsyncGenerator,
     AsyncIterator,
+    Awaitable,
     Callable,
+    Collection,
     Coroutine,
     Iterable,
     Iterator,
@@ -598,6 +600,15 @@ class AsyncAdminMethods(ABC):
 
         return await self._send_request("GET", with_log_index("/v1/parent", index), ParentView)
 
+    async def _route(
+        self,
+        call: Callable[[], Awaitable[T]],
+        features: Collection[str] = (),
+        is_there: Callable[[], Awaitable[bool]] | None = None,
+    ) -> T:
+        """Run `call` at one of several pools: the first that serves it, and where `is_there`."""
+        return await call()
+
     def _may_list_parent(self) -> bool:
         """Return whether the client knows servers of a site, and others besides."""
         return False
@@ -735,7 +746,8 @@ class AsyncAdminMethods(ABC):
         """
         from licraft.client.booking import book
 
-        return await book(
+        call = partial(
+            book,
             self._send_mutating_request,
             job,
             features,
@@ -744,6 +756,7 @@ class AsyncAdminMethods(ABC):
             wait,
             self._client_info_for_user(user),
         )
+        return await self._route(call, features)
 
     async def change_booking(
         self,
@@ -761,7 +774,8 @@ class AsyncAdminMethods(ABC):
         """
         from licraft.client.booking import change_booking
 
-        return await change_booking(
+        call = partial(
+            change_booking,
             self._send_mutating_request,
             job,
             features or {},
@@ -769,6 +783,7 @@ class AsyncAdminMethods(ABC):
             wait,
             self._client_info_for_user(user),
         )
+        return await self._route(call, (), partial(self._has_booking, job))
 
     async def bookings(self) -> list[BookingView]:
         """List all bookings, sorted by end time, earliest first."""
@@ -782,6 +797,18 @@ class AsyncAdminMethods(ABC):
         Idempotent. Requires the admin token unless the booking is for `user`, which defaults to
         this client's.
         """
+        try:
+            await self._route(
+                partial(self._end_booking, job, user), (), partial(self._has_booking, job)
+            )
+        except ClientError as error:
+            if error.code != "not_found" or error.server:
+                raise
+
+    async def _has_booking(self, job: str) -> bool:
+        return any(each.id == job for each in await self.bookings())
+
+    async def _end_booking(self, job: str, user: str | None) -> None:
         from licraft.client.booking import retry_if_outcome_unknown
         from licraft.schema.bookings import BookingEnd
 
