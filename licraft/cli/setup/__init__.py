@@ -1,0 +1,1 @@
+"""`licraft setup`: make this machine a license server. Start reading at `command.setup`."""

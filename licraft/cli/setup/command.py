@@ -1,0 +1,349 @@
+"""`licraft setup`: its options, its questions and the order of its steps.
+
+Each step compares the machine with the pool directory, so a repeated run finishes an earlier one.
+"""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shlex
+import tempfile
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import click
+
+from licraft.cli.common.parameters.param_types import CountParam, DurationParam
+from licraft.cli.common.terminal.confirmation import is_interactive
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.deploy.managed_pool import ManagedPool
+from licraft.cli.deploy.root_shell import DeployError
+from licraft.cli.init import LAST_PORT
+from licraft.cli.pool.settings import set_pool
+from licraft.cli.setup import daily, handover, network, pool_contents, recovery
+from licraft.cli.setup.layout import (
+    DEFAULT_KEEP_DAYS,
+    SYSTEM_LAYOUT,
+    Layout,
+    SetupRecord,
+    read_own_server,
+    read_record,
+)
+from licraft.cli.setup.programs import capture_command, find_own_command, run_program
+from licraft.cli.setup.services import SYSTEM_DATA_DIR, choose_service, has_system_server
+from licraft.cli.setup.takeover import MOVING_SUFFIX, take_over_pool
+from licraft.config.addresses import is_loopback
+from licraft.errors import LicenseError
+from licraft.licensing.keys import VendorPublicKey, load_public_keys
+from licraft.provisioning.archive import list_vendor_keys
+from licraft.provisioning.pool_directory import INSTALL_DIR
+from licraft.provisioning.pool_files import PEER_PORT_OFFSET, PlannedServer
+from licraft.schema.pool import MAX_TTL_S
+from licraft.util.value_parsing import NAME_PATTERN, format_duration
+
+_DEFAULT_PORT = 7700
+_DEFAULT_TTL_S = 600.0
+_FIRST_UNPRIVILEGED_PORT = 1024
+
+
+@dataclass(slots=True)
+class _Options:
+    """The command line. None keeps an earlier choice, or else takes the default."""
+
+    address: str | None
+    port: int | None
+    pool: str | None
+    vendor_keys: tuple[Path, ...]
+    ttl_s: float | None
+    backup_dir: Path | None
+    keep_days: int | None
+    firewall: bool | None
+    output: Path | None
+    from_user: str | None
+    restore: Path | None
+    now: bool
+    yes: bool
+
+
+@click.command()
+@click.option(
+    "--address",
+    metavar="HOST",
+    callback=lambda _context, _option, text: text if text is None else _parse_address(text),
+    help="The name or IP address at which desktops reach this machine; default: its IP address.",
+)
+@click.option(
+    "--port",
+    type=CountParam(_FIRST_UNPRIVILEGED_PORT, LAST_PORT),
+    help=f"The port for desktops; default: {_DEFAULT_PORT}. The peer port is {PEER_PORT_OFFSET} "
+    "higher.",
+)
+@click.option("--pool", metavar="NAME", help="The pool's permanent name; default: the host name.")
+@click.option(
+    "--vendor-key",
+    "vendor_keys",
+    multiple=True,
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="A vendor's public key to add to those in the archive; repeat for more.",
+)
+@click.option(
+    "--ttl",
+    "ttl_s",
+    metavar="TIME",
+    type=DurationParam(0.2, MAX_TTL_S),
+    help="How long applications keep their seats while the server is down; default: "
+    f"{format_duration(_DEFAULT_TTL_S)}.",
+)
+@click.option(
+    "--backup-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    help=f"Where to store the daily backups; default for root: {SYSTEM_LAYOUT.backups}.",
+)
+@click.option(
+    "--keep-days",
+    type=CountParam(1),
+    help=f"How many days of backups to keep; default: {DEFAULT_KEEP_DAYS}.",
+)
+@click.option(
+    "--firewall/--no-firewall",
+    default=None,
+    help="Open the port if firewalld or ufw is active; default: open it.",
+)
+@click.option(
+    "--output",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Where to write the license request and the connection file; default: the current "
+    "directory, or your home directory if you cannot write there.",
+)
+@click.option(
+    "--user", is_flag=True, help="Install in your home directory, which is the default without root."
+)
+@click.option(
+    "--from-user",
+    metavar="NAME",
+    help="Take over the server that this user set up without root; default: the user of sudo.",
+)
+@click.option(
+    "--restore",
+    type=click.Path(path_type=Path, exists=True),
+    help="Recreate a lost server from this backup, or from the newest one in this directory.",
+)
+@click.option(
+    "--now",
+    is_flag=True,
+    help="With --restore: do not wait for old seats to expire. Safe only if the old server has "
+    "been off for longer than its ttl.",
+)
+@click.option(
+    "--daily",
+    "is_daily",
+    is_flag=True,
+    help="Only run the daily job: back up, and renew certificates that expire within "
+    f"{daily.RENEW_BEFORE.days} days.",
+)
+@click.option("--yes", is_flag=True, help="Ask no questions, and use the defaults.")
+def setup(user: bool, is_daily: bool, **given: Any) -> None:
+    """Make this machine a license server for your desktops.
+
+    This creates a pool of one server with HTTPS and access tokens, starts it now and at every boot,
+    and schedules daily backups and the renewal of its certificates. It writes a license request
+    for your vendor and a connection file for the desktops. Afterward, other commands need no
+    options on this machine.
+
+    Repeat the command to add a vendor, change an option, upgrade from a newer archive, or finish
+    after an interruption. Earlier choices stay in effect, and applications keep their seats unless
+    you change the address or the port.
+
+    Without root or systemd, the command still starts the server, and lists what remains to be
+    done. Without a terminal, it asks no questions.
+
+    \b
+    licraft setup
+    licraft setup --address licenses.example.com --vendor-key vendor.pub --yes
+    licraft setup --restore /mnt/backups
+    """
+    options = _Options(**given)
+    layout = Layout.in_home(Path.home()) if user or os.geteuid() else SYSTEM_LAYOUT
+    if is_daily and any(value for name, value in given.items() if name != "yes"):
+        raise click.UsageError("--daily uses the saved choices: change them without --daily")
+    _validate_options(options, layout)
+    if not (layout.is_system or user or layout.pool.exists()) and SYSTEM_LAYOUT.pool.exists():
+        raise CommandError("this machine's server was set up as root: run this command with sudo")
+    # These would redirect the commands that setup runs, or override the server's configuration.
+    for name in [name for name in os.environ if name.startswith("LICRAFT_")]:
+        del os.environ[name]
+    os.umask(0o022)
+    try:
+        with layout.lock():
+            if is_daily:
+                daily.run_daily_job(layout)
+            else:
+                _set_up(layout, options)
+    except OSError as error:
+        reason = f"{error.filename}: {error.strerror}" if error.filename else str(error)
+        raise CommandError(f"{reason}; fix that, and repeat setup") from None
+
+
+def _validate_options(options: _Options, layout: Layout) -> None:
+    if options.now and not options.restore:
+        raise click.UsageError("--now needs --restore")
+    if options.restore and (options.pool or options.from_user):
+        raise click.UsageError("--restore cannot be combined with --pool or --from-user")
+    if options.from_user and not layout.is_system:
+        raise click.UsageError("--from-user needs root, and cannot be combined with --user")
+    if options.pool is not None and not NAME_PATTERN.fullmatch(options.pool):
+        raise click.UsageError("--pool: use at most 64 letters, digits and . _ -")
+    for path in filter(None, (options.backup_dir, options.output)):
+        if any(path.resolve().is_relative_to(each) for each in (layout.pool, SYSTEM_DATA_DIR)):
+            raise click.UsageError(f"{path} is among the server's own files: choose another place")
+
+
+def _set_up(layout: Layout, options: _Options) -> None:
+    files = (*list_vendor_keys(), *options.vendor_keys)
+    keys = [key for file in files for key in load_public_keys(file)]
+    if options.backup_dir:
+        options.backup_dir.mkdir(0o700, parents=True, exist_ok=True)
+        tempfile.TemporaryFile(dir=options.backup_dir).close()
+    service = choose_service(layout)
+    if options.restore:
+        recovery.restore_files(layout, service, options.restore, options.address, yes=options.yes)
+    elif not layout.pool.exists() and not _adopt_existing_pool(layout, options):
+        if is_interactive() and not options.yes:
+            _ask_questions(layout, options, keys)
+        _create_pool(layout, options)
+    remaining = _apply_options(layout, options, keys)
+    # A server with an expired certificate could not be reached after it starts.
+    with suppress(DeployError):
+        daily.renew_if_due(layout.pool)
+    service.start()
+    recovery.restore_state(layout, options.ttl_s, now=options.now)
+    if options.ttl_s:
+        capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
+    remaining += _open_firewall(layout)
+    output = handover.write_handover_files(layout, options.output)
+    backups = daily.back_up(layout, quiet=True)
+    if (view := ManagedPool(layout.pool, None).view) is None:
+        raise DeployError("the server has stopped responding: repeat setup")
+    remaining += service.remaining
+    if backups.stat().st_dev == layout.pool.stat().st_dev:
+        remaining.append(
+            "The backups are on the server's own disk. Copy them elsewhere regularly, or repeat "
+            "setup with --backup-dir. Keep them secret."
+        )
+    if not layout.is_system:
+        remaining.append(
+            "To make this a system service, with the same license and connection file, run:\n"
+            f"sudo {shlex.join(find_own_command())} setup"
+        )
+    handover.print_summary(layout, service, view, output)
+    handover.print_remaining(remaining)
+
+
+def _adopt_existing_pool(layout: Layout, options: _Options) -> bool:
+    """Take over a user's pool if there is one, and refuse to replace any other server."""
+    if not layout.is_system:
+        if layout.pool.with_suffix(MOVING_SUFFIX).exists():
+            raise CommandError("root has begun to take this server over: repeat setup with sudo")
+        return False
+    if has_system_server():
+        raise CommandError(
+            f"this machine already has a license server, in {INSTALL_DIR} or {SYSTEM_DATA_DIR}, "
+            f"but no {layout.pool}. Manage it with `licraft deploy` from its pool directory, or "
+            "replace it with --restore"
+        )
+    if options.from_user is None:
+        return take_over_pool(handover.find_sudo_user() or pwd.getpwuid(0))
+    with suppress(KeyError):
+        if take_over_pool(pwd.getpwnam(options.from_user)):
+            return True
+    raise CommandError(f"--from-user: {options.from_user} has not set up a server here")
+
+
+def _choose_address() -> str:
+    return next(iter(network.list_own_addresses()), "127.0.0.1")
+
+
+def _ask_questions(layout: Layout, options: _Options, keys: list[VendorPublicKey]) -> None:
+    options.address = options.address or click.prompt(
+        "Address or DNS name at which desktops reach this machine",
+        _choose_address(),
+        value_proc=_parse_address,
+        err=True,
+    )
+    if not keys:
+        question = "File with your vendor's public key (press Enter to add it later)"
+        keys += click.prompt(question, "", value_proc=_load_keys, show_default=False, err=True)
+    port = options.port or _DEFAULT_PORT
+    if options.firewall is None and layout.is_system and network.list_firewall_commands(port):
+        options.firewall = click.confirm(f"Open port {port} in the firewall?", True, err=True)
+
+
+def _parse_address(text: str) -> str:
+    try:
+        return network.parse_own_address(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def _load_keys(text: str) -> list[VendorPublicKey]:
+    try:
+        return load_public_keys(Path(os.path.expanduser(text.strip()))) if text.strip() else []
+    except LicenseError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def _create_pool(layout: Layout, options: _Options) -> None:
+    names = (name for name in network.list_own_names() if not name.startswith("localhost"))
+    name = options.pool or next(filter(NAME_PATTERN.fullmatch, names), "pool")
+    port = options.port or _DEFAULT_PORT
+    host = options.address or _choose_address()
+    server = PlannedServer(SetupRecord().server, host, port, port + PEER_PORT_OFFSET, https=True)
+    with layout.stage_pool() as staged:
+        pool_contents.create_pool(staged, name, server, options.ttl_s or _DEFAULT_TTL_S)
+    click.echo(f"created the pool `{name}` in {layout.pool}")
+
+
+def _apply_options(layout: Layout, options: _Options, keys: list[VendorPublicKey]) -> list[str]:
+    """Update the pool directory, and return what the administrator has to do as a result."""
+    server = read_own_server(layout.pool)
+    if options.pool not in (None, server.settings.pool):
+        raise CommandError(
+            f"this machine's pool is named {server.settings.pool}, and its licenses depend on "
+            "that name: omit --pool. `licraft pool set --name` sets a display name"
+        )
+    try:
+        host = network.parse_own_address(options.address or server.host)
+    except ValueError as error:
+        raise CommandError(f"{error}. If the address has changed, use --address") from None
+    remaining = network.advise_on_address(host)
+    if pool_contents.move_server(server, host, options.port):
+        remaining.append("The address has changed. Give every desktop the new connection file.")
+    pool_contents.add_vendor_keys(server, keys)
+    record = read_record(layout.pool)
+    if options.backup_dir:
+        record.backup_dir = os.path.abspath(options.backup_dir)
+    record.keep_days = options.keep_days or record.keep_days
+    if options.firewall is not None:
+        record.firewall = options.firewall
+        record.opened_port = 0
+    record.save(layout.pool)
+    return remaining
+
+
+def _open_firewall(layout: Layout) -> list[str]:
+    """Open the port for desktops, or return what the administrator has to do."""
+    record = read_record(layout.pool)
+    server = read_own_server(layout.pool)
+    port = server.settings.api.listen.port
+    if record.opened_port == port or is_loopback(server.host):
+        return []
+    commands = network.list_firewall_commands(port) if layout.is_system and record.firewall else []
+    if not commands or any(run_program(*command).returncode for command in commands):
+        return [f"If a firewall protects this machine, let the desktops reach TCP port {port}."]
+    click.echo(f"opened TCP port {port} with {commands[0][0]}")
+    record.opened_port = port
+    record.save(layout.pool)
+    return []

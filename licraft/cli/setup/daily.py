@@ -1,0 +1,90 @@
+"""The daily job: backups with retention, and the renewal of certificates."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import click
+
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.deploy.deployment import Deployment
+from licraft.cli.deploy.managed_pool import ManagedPool
+from licraft.cli.pool.backup_contents import read_backup, reason_not_to_overwrite
+from licraft.cli.pool.save import save
+from licraft.cli.renew import renew
+from licraft.cli.setup.layout import Layout, read_record
+from licraft.cli.setup.programs import capture_command, run_command
+from licraft.errors import SettingsError
+from licraft.provisioning.external_certificates import has_external_certificate, read_certificates
+from licraft.provisioning.pool_directory import read_servers
+
+RENEW_BEFORE = timedelta(days=90)
+"""Well before the pool's alert, which therefore appears only if renewal keeps failing."""
+_TIME_FORMAT = "%Y-%m-%d-%H%M%S"
+
+
+def run_daily_job(layout: Layout) -> None:
+    """Renew the certificates if they expire soon, and make a backup even if that fails."""
+    if not layout.pool.exists() or read_record(layout.pool).restoring:
+        raise CommandError(f"{layout.pool} has no finished pool: run `licraft setup`")
+    try:
+        renew_if_due(layout.pool)
+    finally:
+        back_up(layout, quiet=False)
+
+
+def renew_if_due(directory: Path) -> None:
+    """Renew the certificates of the pool's CA if one expires soon, or finish a renewal."""
+    record = read_record(directory)
+    is_due = any(
+        certificate.not_valid_after_utc < datetime.now(UTC) + RENEW_BEFORE
+        for server in read_servers(directory)
+        for setting in ("peer_tls", "api.tls")
+        if (path := server.referenced_files().get(f"{setting}.cert"))
+        and not has_external_certificate(server, setting)
+        for certificate in read_certificates(path)[:1]
+    )
+    if is_due:
+        record.renewing = True
+        record.save(directory)
+        run_command(renew, "--dir", directory)
+    elif record.renewing:
+        Deployment(ManagedPool(directory, None)).run()
+    else:
+        return
+    record.renewing = False
+    record.save(directory)
+
+
+def back_up(layout: Layout, *, quiet: bool) -> Path:
+    """Write a new backup, delete the outdated ones, and return their directory."""
+    record = read_record(layout.pool)
+    directory = Path(record.backup_dir or layout.backups)
+    # If a chosen directory is missing, its disk is probably not mounted.
+    if not record.backup_dir:
+        directory.mkdir(0o700, parents=True, exist_ok=True)
+    pool = read_servers(layout.pool)[0].settings.pool
+    path = directory / f"{pool}-{datetime.now(UTC):{_TIME_FORMAT}}.tgz"
+    (capture_command if quiet else run_command)(save, path, "--dir", layout.pool)
+    _delete_outdated_backups(path, pool, record.keep_days)
+    return directory
+
+
+def _delete_outdated_backups(newest: Path, pool: str, keep_days: int) -> None:
+    """Keep the last `keep_days` days that have a backup, so that a long outage deletes nothing.
+
+    A backup also stays if it has something that the newest is missing, such as the license.
+    """
+    days = {}
+    for path in newest.parent.glob(f"{pool}-*.tgz"):
+        with suppress(ValueError):
+            days[path] = datetime.strptime(f"{path.stem}Z", f"{pool}-{_TIME_FORMAT}%z").date()
+    kept = sorted({day for day in days.values() if day <= days[newest]})[-keep_days:]
+    current = read_backup(newest)
+    for path in sorted(path for path, day in days.items() if day < kept[0]):
+        with suppress(SettingsError, CommandError):
+            if not reason_not_to_overwrite(read_backup(path), current):
+                path.unlink()
+                click.echo(f"deleted the old backup {path}")

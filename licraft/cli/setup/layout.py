@@ -1,0 +1,127 @@
+"""Where setup keeps its files, and the choices that it remembers."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import print_message
+from licraft.provisioning.pool_directory import ConfiguredServer, read_servers
+from licraft.provisioning.pool_files import DEFAULT_SERVER_NAMES
+from licraft.util.atomic_files import fsync_directory, write_atomically
+
+DEFAULT_KEEP_DAYS = 30
+_RECORD_NAME = "setup.json"
+
+
+class SetupRecord(msgspec.Struct):
+    """The choices that the pool's own files do not show, and the steps that are unfinished."""
+
+    server: str = DEFAULT_SERVER_NAMES[0]
+    backup_dir: str = ""
+    keep_days: int = DEFAULT_KEEP_DAYS
+    firewall: bool = True
+    opened_port: int = 0
+    """Setup opens a port only once, because the administrator may narrow the rule afterward."""
+    program: list[str] = []
+    """The command that last started a server which is not a system service."""
+    restoring: str = ""
+    """The backup whose state has yet to be restored."""
+    renewing: bool = False
+    """Whether some server may not have its renewed certificates yet."""
+
+    def save(self, directory: Path) -> None:
+        """Write the record into a pool directory."""
+        write_atomically(directory / _RECORD_NAME, msgspec.json.encode(self) + b"\n")
+
+
+def read_record(directory: Path) -> SetupRecord:
+    """Read the record in a pool directory, or return the defaults if it has none."""
+    path = directory / _RECORD_NAME
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=SetupRecord)
+    except FileNotFoundError:
+        return SetupRecord()
+    except (msgspec.MsgspecError, ValueError):
+        raise CommandError(f"{path} is damaged: delete it, and repeat setup") from None
+
+
+def read_own_server(directory: Path) -> ConfiguredServer:
+    """Return the server that setup has created on this machine."""
+    name = read_record(directory).server
+    for server in read_servers(directory):
+        if server.name == name:
+            return server
+    raise CommandError(f"{name} is no longer in {directory}: manage the pool with `licraft deploy`")
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The pool directory and the default backup directory of the machine or of one user."""
+
+    pool: Path
+    backups: Path
+
+    @classmethod
+    def in_home(cls, home: Path) -> Layout:
+        """Return a user's layout. It ignores XDG_DATA_HOME, which sudo and cron do not pass on."""
+        base = home / ".local/share/licraft"
+        return cls(base / "pool", base / "backups")
+
+    @property
+    def is_system(self) -> bool:
+        """Whether this is the machine's layout, which needs root."""
+        return self == SYSTEM_LAYOUT
+
+    @property
+    def setup_arguments(self) -> list[str]:
+        """The arguments of `licraft` that run setup with this layout."""
+        return ["setup"] if self.is_system else ["setup", "--user"]
+
+    @contextmanager
+    def lock(self) -> Iterator[None]:
+        """Keep a second setup or the daily job from running at the same time."""
+        self.pool.parent.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(self.pool.with_suffix(".lock"), os.O_WRONLY | os.O_CREAT, 0o600)
+        with os.fdopen(descriptor, "w") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                print_message("waiting for another `licraft setup` to finish")
+                fcntl.flock(file, fcntl.LOCK_EX)
+            yield
+
+    @contextmanager
+    def stage_pool(self) -> Iterator[Path]:
+        """Yield an empty directory, which becomes the pool directory if the block succeeds."""
+        staged = self.pool.with_suffix(".new")
+        shutil.rmtree(staged, ignore_errors=True)
+        staged.mkdir(0o700)
+        try:
+            yield staged
+            sync_tree(staged)
+            staged.rename(self.pool)
+            fsync_directory(self.pool.parent)
+        finally:
+            shutil.rmtree(staged, ignore_errors=True)
+
+
+SYSTEM_LAYOUT = Layout(Path("/var/lib/licraft-pool"), Path("/var/backups/licraft"))
+
+
+def sync_tree(directory: Path) -> None:
+    """Make everything in a directory survive a power failure."""
+    for path in (*directory.rglob("*"), directory):
+        if path.is_dir():
+            fsync_directory(path)
+        elif path.is_file():
+            with path.open("rb") as file:
+                os.fsync(file.fileno())

@@ -1,0 +1,128 @@
+"""This machine's names, addresses, ports and firewall. Only a DNS lookup sends any packet."""
+
+from __future__ import annotations
+
+import fcntl
+import ipaddress
+import re
+import socket
+import struct
+from contextlib import suppress
+from pathlib import Path
+
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.setup.programs import run_program
+from licraft.config.addresses import is_loopback, is_wildcard, parse_address
+from licraft.provisioning.pool_files import PlannedServer
+
+_SIOCGIFADDR = 0x8915
+_UNSTABLE_IPV6_FLAGS = 0x01 | 0x20 | 0x40
+"""Temporary, deprecated or tentative (linux/if_addr.h)."""
+_VIRTUAL_INTERFACES = ("docker", "virbr", "br-", "podman", "cni", "lxc", "lxd", "tun", "wg")
+_HOST_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}(\.[a-z0-9_-]{1,63})*")
+
+
+def list_own_addresses() -> list[str]:
+    """Return the addresses that other machines may reach, with the most likely one first.
+
+    They come from the interfaces, because the host name often resolves to 127.0.1.1.
+    """
+    routes = [row for row in _read_table("route") if row[1] == row[7] == "00000000"]
+    metrics = {row[0]: int(row[6]) for row in reversed(routes)}
+    found = []
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        for _, name in socket.if_nameindex():
+            with suppress(OSError):
+                reply = fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("256s", name.encode()))
+                found.append((name, ipaddress.ip_address(reply[20:24])))
+    for digits, _index, _prefix, _scope, flags, name in _read_table("if_inet6"):
+        if not int(flags, 16) & _UNSTABLE_IPV6_FLAGS:
+            found.append((name, ipaddress.ip_address(bytes.fromhex(digits))))
+    ranked = sorted(
+        (name.startswith(_VIRTUAL_INTERFACES), ip.version, metrics.get(name, 2**32), index, str(ip))
+        for index, (name, ip) in enumerate(found)
+        if not (ip.is_loopback or ip.is_link_local)
+    )
+    return [each[-1] for each in ranked]
+
+
+def _read_table(name: str) -> list[list[str]]:
+    with suppress(OSError):
+        return [line.split() for line in Path("/proc/net", name).read_text("utf-8").splitlines()]
+    return []
+
+
+def list_own_names() -> list[str]:
+    """Return the short and the full host name, if a certificate can have them."""
+    name = socket.gethostname().lower()
+    return list(filter(_HOST_NAME.fullmatch, dict.fromkeys([name.partition(".")[0], name])))
+
+
+def parse_own_address(text: str) -> str:
+    """Return a name or address in its usual form. Raise ValueError unless it is this machine's."""
+    host = text.strip().lower().strip("[]").removesuffix(".")
+    try:
+        is_valid = "%" not in host and not is_wildcard(str(ipaddress.ip_address(host)))
+    except ValueError:
+        is_valid = bool(_HOST_NAME.fullmatch(host)) and not host.replace(".", "").isdigit()
+    if not is_valid:
+        raise ValueError(f"{text!r} is not a host name or an IP address that desktops can use")
+    if all(_find_bind_error(each, 0) for each in _resolve(host)):
+        raise ValueError(
+            f"{host} is not an address of this machine, which has "
+            f"{', '.join(list_own_addresses()) or 'no network'}. Behind NAT, use a DNS name, and "
+            "map it to this machine's address in its /etc/hosts"
+        )
+    return host
+
+
+def _resolve(host: str) -> list[str]:
+    with suppress(OSError):
+        return [str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+    return []
+
+
+def _find_bind_error(host: str, port: int) -> str:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+    except OSError as error:
+        return error.strerror or str(error)
+    return ""
+
+
+def require_free_ports(server: PlannedServer, ports: set[int]) -> None:
+    """Raise CommandError if `server` could not listen on one of `ports`."""
+    for port in sorted(ports):
+        host = parse_address(server.listen_address(port)).host
+        if reason := _find_bind_error("0.0.0.0" if is_wildcard(host) else host, port):
+            raise CommandError(
+                f"port {port} is not available ({reason}): choose another --port. If another user "
+                "has run `licraft setup` here, take that server over as root with --from-user NAME"
+            )
+
+
+def advise_on_address(host: str) -> list[str]:
+    """Return what may keep desktops from reaching the server at `host`."""
+    if is_loopback(host):
+        return [f"Only this machine can reach {host}. For desktops, repeat setup with --address."]
+    if all(map(is_loopback, _resolve(host))):
+        return [
+            f"This machine resolves {host} only to itself. Check that desktops know that name, or "
+            "repeat setup with --address and an IP address."
+        ]
+    if f" {host}/" in run_program("ip", "-o", "address", "show", "dynamic").stdout:
+        return [f"{host} was assigned automatically. Reserve it in your router or DHCP server."]
+    return []
+
+
+def list_firewall_commands(port: int) -> list[list[str]]:
+    """Return the commands that open a TCP port in firewalld or ufw, if one of them is active."""
+    if not run_program("firewall-cmd", "--state").returncode:
+        # Reloading the permanent rules instead would drop other programs' temporary ones.
+        command = ["firewall-cmd", f"--add-port={port}/tcp"]
+        return [command, [*command, "--permanent"]]
+    if "Status: active" in run_program("ufw", "status").stdout:
+        return [["ufw", "allow", f"{port}/tcp"]]
+    return []

@@ -1,0 +1,103 @@
+"""Creating the pool directory, and the changes that a repeated setup makes to it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.setup.layout import read_own_server
+from licraft.cli.setup.network import list_own_addresses, list_own_names, require_free_ports
+from licraft.config.addresses import parse_address
+from licraft.config.loading import parse_settings
+from licraft.licensing.keys import VendorPublicKey, load_trusted_keys, public_text
+from licraft.provisioning.certificate_authority import issue_certificate, make_subject_alt_name
+from licraft.provisioning.external_certificates import has_external_certificate
+from licraft.provisioning.pool_directory import ConfiguredServer
+from licraft.provisioning.pool_files import (
+    PEER_PORT_OFFSET,
+    PRIVATE_MODE,
+    PlannedPool,
+    PlannedServer,
+    load_pool_ca,
+    replace_file,
+    rewrite_config_for_new_pool,
+    write_new_pool_files,
+)
+from licraft.util.text_input import read_text
+
+
+def create_pool(directory: Path, name: str, planned: PlannedServer, ttl_s: float) -> None:
+    """Write the files of a pool of one server."""
+    require_free_ports(planned, {planned.api_port, planned.peer_port})
+    write_new_pool_files(directory, PlannedPool(name, (planned,)), datetime.now(UTC))
+    server = read_own_server(directory)
+    _write_config(server, re.sub(r"(?m)^ttl: .*", f"ttl: {ttl_s:g}s", read_text(server.config)))
+    _issue_certificate(server, "api.tls", planned.host)
+
+
+def move_server(server: ConfiguredServer, host: str | None, port: int | None) -> bool:
+    """Give a single server another address or port. Return whether that changes anything."""
+    settings = server.settings
+    peer_port = parse_address(settings.own_server_entry.peer).port
+    old = PlannedServer(
+        server.name, server.host, settings.api.listen.port, peer_port, bool(settings.api.tls)
+    )
+    new = replace(old, host=host or old.host)
+    if port and port != old.api_port:
+        new = replace(new, api_port=port, peer_port=port + PEER_PORT_OFFSET)
+    if new == old:
+        return False
+    if len(settings.servers) > 1:
+        raise CommandError(
+            f"the pool has several servers: change the address in {server.config.parent}/*.yaml, "
+            "and run `licraft renew`"
+        )
+    require_free_ports(new, {new.api_port, new.peer_port} - {old.api_port, old.peer_port})
+    text = rewrite_config_for_new_pool(read_text(server.config), [new.server_list_entry])
+    for key, number in (("listen", new.api_port), ("peer_listen", new.peer_port)):
+        text = re.sub(rf"\b{key}: *[^\s,}}]+", f'{key}: "{new.listen_address(number)}"', text)
+    for setting in ("peer_tls", "api.tls"):
+        _issue_certificate(server, setting, new.host)
+    _write_config(server, text)
+    return True
+
+
+def _write_config(server: ConfiguredServer, text: str) -> None:
+    parse_settings(text, source=server.config.name, directory=server.config.parent, environ={})
+    replace_file(server.config, text)
+
+
+def _issue_certificate(server: ConfiguredServer, setting: str, host: str) -> None:
+    """Replace a certificate of the pool's CA. One for HTTPS covers all names and addresses."""
+    files = server.referenced_files()
+    if f"{setting}.key" not in files or has_external_certificate(server, setting):
+        return
+    https = setting == "api.tls"
+    names = [server.host, *list_own_names(), *list_own_addresses(), "localhost", "127.0.0.1"]
+    extra = [*map(make_subject_alt_name, names)] if https else []
+    with load_pool_ca(server.config.parent) as ca:
+        now = datetime.now(UTC)
+        issued = issue_certificate(ca, server.name, host, now, https=https, extra_names=extra)
+    replace_file(files[f"{setting}.key"], issued.key, PRIVATE_MODE)
+    replace_file(files[f"{setting}.cert"], issued.cert)
+
+
+def read_vendor_keys(server: ConfiguredServer) -> tuple[VendorPublicKey, ...]:
+    """Return the vendor keys that the pool directory has for a server."""
+    return load_trusted_keys(map(server.locate_file, server.settings.vendor_keys))[0]
+
+
+def add_vendor_keys(server: ConfiguredServer, keys: Sequence[VendorPublicKey]) -> None:
+    """Append the new `keys` to the first key file, which the pool's servers share."""
+    known = read_vendor_keys(server)
+    new = [key for key in dict.fromkeys(keys) if key not in known]
+    if not new:
+        return
+    path = server.referenced_files().get("vendor_keys.0")
+    if path is None:
+        raise CommandError(f"{server.config}: put vendor.pub first in `vendor_keys`")
+    replace_file(path, "\n".join(map(public_text, [*load_trusted_keys([path])[0], *new])))

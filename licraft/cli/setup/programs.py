@@ -1,0 +1,71 @@
+"""Running the system's programs and licraft's other commands."""
+
+from __future__ import annotations
+
+import io
+import os
+import pwd
+import shlex
+import subprocess
+import sys
+from contextlib import redirect_stderr, redirect_stdout
+
+import click
+
+from licraft.cli.deploy.root_shell import DeployError
+from licraft.provisioning.archive import find_own_archive
+
+_TIMEOUT_S = 300.0
+_NOT_RUN = 127
+
+
+def run_program(
+    *words: str, user: pwd.struct_passwd | None = None
+) -> subprocess.CompletedProcess[str]:
+    """Run a program, optionally as another user. A missing program counts as a failed one."""
+    environ = {"XDG_RUNTIME_DIR": f"/run/user/{os.geteuid()}", **os.environ, "LC_ALL": "C"}
+    environ["PATH"] = f"{environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+    if user:
+        environ.pop("DBUS_SESSION_BUS_ADDRESS", None)
+        environ |= {"HOME": user.pw_dir, "XDG_RUNTIME_DIR": f"/run/user/{user.pw_uid}"}
+    try:
+        return subprocess.run(
+            words,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            env=environ,
+            user=user.pw_uid if user else None,
+            group=user.pw_gid if user else None,
+            extra_groups=[] if user else None,
+            timeout=_TIMEOUT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return subprocess.CompletedProcess(words, _NOT_RUN, "", str(error))
+
+
+def require_success(*words: str) -> None:
+    """Run a program, and raise DeployError if it fails."""
+    if (result := run_program(*words)).returncode:
+        raise DeployError(f"`{shlex.join(words)}` failed: {' '.join(result.stderr.split())}")
+
+
+def run_command(command: click.Command, *arguments: object) -> None:
+    """Run another licraft command in this process."""
+    command.main([*map(str, arguments)], f"licraft {command.name}", standalone_mode=False)
+
+
+def capture_command(command: click.Command, *arguments: object) -> str:
+    """Run another licraft command, and return its output without its advice."""
+    with redirect_stdout(io.StringIO()) as output, redirect_stderr(io.StringIO()):
+        run_command(command, *arguments)
+    return output.getvalue()
+
+
+def find_own_command() -> list[str]:
+    """Return the command line that runs this installation of licraft from any directory."""
+    if archive := find_own_archive():
+        return [str(archive / "bin/licraft")]
+    return [sys.executable, "-E", "-P", "-m", "licraft"]

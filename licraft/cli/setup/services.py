@@ -1,0 +1,303 @@
+"""The three ways to run the server: as a system service, as a user service, or detached."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import licraft
+from licraft.config.addresses import is_loopback
+from licraft.provisioning.systemd_unit import render_unit
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.deploy.deployment import Deployment
+from licraft.cli.deploy.managed_pool import ManagedPool
+from licraft.cli.deploy.targets import DeployError, LocalTarget, ProcessState
+from licraft.cli.setup import units
+from licraft.cli.setup.layout import Layout, read_own_server, read_record, sync_tree
+from licraft.cli.setup.programs import find_own_command, require_success, run_program
+from licraft.provisioning.archive import find_own_archive
+from licraft.provisioning.formed_marker import PERMIT_NAME, build_marker, format_marker_name
+from licraft.provisioning.pool_directory import INSTALL_DIR, ConfiguredServer, read_servers
+from licraft.replication.data_directory import LOCK_NAME
+from licraft.replication.directory_copy_detection import INODE_MARKER_NAME
+from licraft.replication.journal import has_stored_log
+from licraft.util.atomic_files import fsync_directory, write_atomically
+
+SYSTEM_DATA_DIR = Path("/var/lib/licraft")
+USER_UNIT_DIR = ".config/systemd/user"
+_SYSTEM_UNIT_DIR = Path("/etc/systemd/system")
+_PROGRAM = Path("/opt/licraft/bin/licraft")
+_PROGRAM_LINK = Path("/usr/bin/licraft")
+_WRAPPER_HEADER = "#!/bin/sh\n# Written by `licraft setup`.\n"
+_TIMEOUT_S = 120.0
+_POLL_S = 0.2
+
+
+class Service(ABC):
+    """A way to run this machine's server and its daily job."""
+
+    description: str
+    has_timer = True
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+        self.remaining: list[str] = []
+        """What the administrator still has to do."""
+
+    @abstractmethod
+    def start(self) -> None:
+        """Start the server, or make the running one use the current files and program."""
+
+    def stop(self) -> None:
+        """Stop the server if it is running."""
+        stop_local_server(self._layout.pool)
+
+    def _deploy(self, *, restart: bool = False, upgrade: bool = False) -> None:
+        deployment = Deployment(ManagedPool(self._layout.pool, None), upgrade=upgrade)
+        deployment.run(start=True, restart=restart)
+        if deployment.partly_reloaded:
+            raise DeployError("some files were not loaded: fix them, and repeat setup")
+
+    def _fetch_running_version(self) -> str:
+        directory = self._layout.pool
+        view = ManagedPool(directory, None).fetch_pool_status(read_own_server(directory))
+        return view.version if view else ""
+
+
+class SystemService(Service):
+    """The sandboxed service that `licraft deploy` installs."""
+
+    description = "systemd service `licraft`, starts at boot"
+
+    def start(self) -> None:
+        """Install licraft unless the machine has this version or a later one, and deploy."""
+        server = read_own_server(self._layout.pool)
+        is_archive = find_own_archive() is not None
+        has_moved = not is_archive and self._link_python_installation()
+        installed = _read_version([str(_PROGRAM)])
+        _move_data_to_system(server)
+        # Without a unit, `deploy` expects a server on loopback to run from the pool directory.
+        if is_loopback(server.host) and not server.unit_path.exists():
+            _write_units(self._layout.pool, {server.unit_path.name: render_unit("server")})
+        self._deploy(
+            restart=has_moved or self._fetch_running_version() not in ("", installed),
+            upgrade=is_archive and bool(installed) and is_newer(licraft.__version__, installed),
+        )
+        # `licraft run` with the pool directory's configuration must not form the pool again.
+        marker = build_marker(server.settings, self._layout.pool, server.settings.pool_secret)
+        write_atomically(self._layout.pool / format_marker_name(server.settings), marker.encode())
+        _write_units(_SYSTEM_UNIT_DIR, units.render_daily_units([str(_PROGRAM), "setup", "--daily"]))
+        require_success("systemctl", "daemon-reload")
+        require_success("systemctl", "enable", units.SERVER_UNIT)
+        require_success("systemctl", "enable", "--now", units.DAILY_TIMER)
+        run_program("sync", "-f", str(_SYSTEM_UNIT_DIR), str(_PROGRAM))
+
+    def stop(self) -> None:
+        """Stop the service, and a server that runs from the pool directory."""
+        super().stop()
+        if not run_program("systemctl", "cat", units.SERVER_UNIT).returncode:
+            require_success("systemctl", "stop", units.SERVER_UNIT)
+
+    def _link_python_installation(self) -> bool:
+        """Make the service use an installation by pip. Return whether that is a change."""
+        before = _PROGRAM.read_text("utf-8", "replace") if _PROGRAM.exists() else ""
+        wrapper = before
+        if not before or before.startswith(_WRAPPER_HEADER):
+            launcher = Path(sys.executable).with_name("licraft")
+            is_usable = launcher.exists() and launcher.resolve() != _PROGRAM.resolve()
+            command = [str(launcher)] if is_usable else find_own_command()
+            wrapper = f'{_WRAPPER_HEADER}exec {shlex.join(command)} "$@"\n'
+            source = Path(licraft.__file__).parents[1]
+            paths = sorted({Path(sys.prefix), Path(sys.base_prefix), source} - {Path("/usr")})
+            drop_in = {"setup.conf": units.render_visible_paths(paths)}
+            _write_units(_SYSTEM_UNIT_DIR / f"{units.SERVER_UNIT}.d", drop_in)
+            _PROGRAM.parent.mkdir(parents=True, exist_ok=True)
+            write_atomically(_PROGRAM, wrapper.encode(), 0o755)
+            self.remaining.append(
+                f"Keep {sys.prefix}, and let only administrators change it: the server and root's "
+                "daily job run from there."
+            )
+        with suppress(OSError):  # A package has its own link, and /usr may be read-only.
+            _PROGRAM_LINK.symlink_to(_PROGRAM)
+        return wrapper != before
+
+
+class DetachedProcess(Service):
+    """A background process that runs from the pool directory until the machine shuts down."""
+
+    description = "background process, does not start at boot"
+    has_timer = False
+
+    def start(self) -> None:
+        """Start the server, and restart it if it runs an older or a deleted installation."""
+        directory = self._layout.pool
+        server = read_own_server(directory)
+        record = read_record(directory)
+        own = find_own_command()
+        version = licraft.__version__
+        if record.program not in ([], own):
+            version = _read_version(record.program)
+        is_kept = bool(record.program and version) and not is_newer(licraft.__version__, version)
+        if not is_kept or self._fetch_running_version() != version:
+            self.stop()
+        record.program = record.program if is_kept else own
+        record.save(directory)
+        was_running = _is_running(server)
+        self._launch(server, record.program)
+        if was_running:
+            self._deploy()
+        self.remaining.append(f"Do not move or delete {record.program[0]}: it runs the server.")
+
+    def _launch(self, server: ConfiguredServer, program: list[str]) -> None:
+        again = shlex.join([*program, *self._layout.setup_arguments])
+        self.remaining.append(
+            "systemd is not available, so nothing starts the server at boot, backs it up or renews "
+            f"its certificates. Add these lines with `crontab -e`:\n@reboot {again} --yes\n"
+            f"@daily {again} --daily"
+        )
+        if _is_running(server):
+            return
+        log = self._layout.pool.with_suffix(".log")
+        log.touch(0o600)
+        with log.open("ab") as output:
+            process = subprocess.Popen(
+                [*program, "run", "--config", str(server.config)],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                cwd="/",
+                start_new_session=True,
+            )
+        self._wait_until_serving(server, lambda: process.poll() is not None, str(log))
+
+    def _wait_until_serving(
+        self, server: ConfiguredServer, has_exited: Callable[[], bool], log: str
+    ) -> None:
+        pool = ManagedPool(self._layout.pool, None)
+        deadline_s = time.monotonic() + _TIMEOUT_S
+        while not has_exited() and time.monotonic() < deadline_s:
+            view = pool.fetch_pool_status(server)
+            if view and view.pool_key and view.state not in ("starting", "no_quorum"):
+                return
+            time.sleep(_POLL_S)  # A starting server can only be polled.
+        raise DeployError(f"the server did not start: see {log}")
+
+
+class UserService(DetachedProcess):
+    """A service of the user's own systemd, which runs from the pool directory."""
+
+    description = "systemd user service `licraft`, starts at boot"
+    has_timer = True
+
+    def stop(self) -> None:
+        """Stop the service, or a server that was started without it."""
+        run_program("systemctl", "--user", "stop", units.SERVER_UNIT)
+        super().stop()
+
+    def _launch(self, server: ConfiguredServer, program: list[str]) -> None:
+        files = units.render_daily_units([*program, *self._layout.setup_arguments, "--daily"])
+        command = [*program, "run", "--config", str(server.config)]
+        files[units.SERVER_UNIT] = units.render_user_server(command)
+        _write_units(Path.home() / USER_UNIT_DIR, files)
+        systemctl = ("systemctl", "--user")
+        require_success(*systemctl, "daemon-reload")
+        if run_program(*systemctl, "is-active", units.SERVER_UNIT).returncode:
+            self.stop()
+        require_success(*systemctl, "enable", "--now", units.SERVER_UNIT, units.DAILY_TIMER)
+        self._wait_until_serving(server, lambda: False, "`journalctl --user -u licraft`")
+        user = str(os.geteuid())
+        run_program("loginctl", "--no-ask-password", "enable-linger", user)
+        if "=yes" not in run_program("loginctl", "show-user", user, "-p", "Linger").stdout:
+            self.description = "systemd user service `licraft`, runs while you are logged in"
+            self.remaining.append(
+                "The server stops when you log out. To keep it running and start it at boot, have "
+                f"an administrator run:\nsudo loginctl enable-linger {user}"
+            )
+        run_program("sync", "-f", str(Path.home()), program[0], "/var/lib")
+
+
+def choose_service(layout: Layout) -> Service:
+    """Return the best way to run the server that this machine and user allow."""
+    if layout.is_system and has_system_server():
+        return SystemService(layout)
+    probe = run_program("systemctl", "--system" if layout.is_system else "--user", "daemon-reload")
+    if probe.returncode or "ignoring" in probe.stderr:  # In a chroot, it succeeds with a warning.
+        return DetachedProcess(layout)
+    return SystemService(layout) if layout.is_system else UserService(layout)
+
+
+def has_system_server() -> bool:
+    """Return whether this machine has the configuration or the data of a deployed server."""
+    return any(INSTALL_DIR.glob("*.yaml")) or has_stored_log(SYSTEM_DATA_DIR)
+
+
+def is_newer(version: str, other: str) -> bool:
+    """Compare two versions. One with a suffix, such as 0.6.0.dev1, precedes its release."""
+
+    def rank(text: str) -> tuple[list[int], bool, str]:
+        numbers, *suffix = re.split(r"(?=[a-z])", text.partition("+")[0], maxsplit=1)
+        return [*map(int, re.findall(r"\d+", numbers))], not suffix, "".join(suffix)
+
+    return rank(version) > rank(other)
+
+
+def _read_version(program: list[str]) -> str:
+    return "".join(re.findall(r"version (\S+)", run_program(*program, "--version").stdout)[:1])
+
+
+def _is_running(server: ConfiguredServer) -> bool:
+    return LocalTarget(server).state is ProcessState.RUNNING
+
+
+def stop_local_server(directory: Path) -> None:
+    """Stop this machine's server if it runs directly from a pool directory."""
+    if not directory.exists():
+        return
+    server = read_own_server(directory)
+    target = LocalTarget(server)
+    if target.state is not ProcessState.RUNNING:
+        return
+    pid = int((server.settings.data_dir / LOCK_NAME).read_text("ascii"))
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGTERM)
+    deadline_s = time.monotonic() + _TIMEOUT_S
+    while target.poll_state() is ProcessState.RUNNING:
+        if time.monotonic() > deadline_s:
+            raise DeployError(f"the server does not stop: end process {pid}, and repeat setup")
+        time.sleep(_POLL_S)  # It is not a child of this process.
+
+
+def _move_data_to_system(server: ConfiguredServer) -> None:
+    """Move the data of a server that has run from the pool directory to the system service."""
+    source = server.settings.data_dir
+    if source == SYSTEM_DATA_DIR or not has_stored_log(source):
+        return
+    # The service gets its configuration only after the move, so it never runs on a partial copy.
+    if any(INSTALL_DIR.glob("*.yaml")):
+        raise CommandError(f"{source} has data that the system service does not use: move it away")
+    stop_local_server(server.config.parent)
+    # This is a move, so the server has no reason to warn about a copied directory.
+    skipped = shutil.ignore_patterns(INODE_MARKER_NAME)
+    shutil.copytree(source, SYSTEM_DATA_DIR, ignore=skipped, dirs_exist_ok=True)
+    os.chown(SYSTEM_DATA_DIR, 0, 0)  # systemd then gives all of it to the service's user.
+    sync_tree(SYSTEM_DATA_DIR)
+    fsync_directory(SYSTEM_DATA_DIR.parent)
+    moved = source.rename(source.with_suffix(".moved"))
+    fsync_directory(source.parent)
+    shutil.rmtree(moved)
+
+
+def _write_units(directory: Path, files: Mapping[str, str]) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    for name, text in files.items():
+        write_atomically(directory / name, text.encode(), 0o644)

@@ -1,0 +1,83 @@
+"""The systemd units that setup adds to the one that `licraft deploy` installs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+SERVER_UNIT = "licraft.service"
+DAILY_UNIT = "licraft-daily.service"
+DAILY_TIMER = "licraft-daily.timer"
+
+_HEADER = "# Written by `licraft setup`. Make your own changes with `systemctl edit`.\n"
+_DAILY = """
+[Unit]
+Description=licraft backup and certificate renewal
+After=licraft.service remote-fs.target
+
+[Service]
+Type=oneshot
+ExecStart={command}
+TimeoutStartSec=1h
+Nice=10
+"""
+_TIMER = """
+[Unit]
+Description=Daily licraft backup and certificate renewal
+
+[Timer]
+OnCalendar=daily
+# Catch up if the machine was off at midnight.
+Persistent=true
+
+[Install]
+WantedBy=timers.target
+"""
+_USER_SERVER = """
+[Unit]
+Description=licraft floating-license server
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+ExecStart={command}
+TimeoutStartSec=300
+TimeoutStopSec=20
+Restart=on-failure
+RestartSec=2
+RestartPreventExitStatus=2
+UMask=0077
+
+[Install]
+WantedBy=default.target
+"""
+_VISIBLE_PATHS = """
+# The server sees its Python installation, but nothing else in /home, /root and /tmp.
+[Unit]
+RequiresMountsFor={paths}
+
+[Service]
+ProtectHome=tmpfs
+BindReadOnlyPaths={paths}
+"""
+
+
+def render_daily_units(command: Iterable[str]) -> dict[str, str]:
+    """Return the service and the timer that run `command` every day, by file name."""
+    service = _DAILY.format(command=_quote_words(command))
+    return {DAILY_UNIT: _HEADER + service, DAILY_TIMER: _HEADER + _TIMER}
+
+
+def render_user_server(command: Iterable[str]) -> str:
+    """Return the server's unit for a user's service manager, which cannot sandbox it."""
+    return _HEADER + _USER_SERVER.format(command=_quote_words(command))
+
+
+def render_visible_paths(paths: Iterable[Path]) -> str:
+    """Return a drop-in that lets the sandboxed server read `paths`."""
+    return _HEADER + _VISIBLE_PATHS.format(paths=_quote_words(map(str, paths)))
+
+
+def _quote_words(words: Iterable[str]) -> str:
+    escapes = str.maketrans({"\\": "\\\\", '"': '\\"', "%": "%%"})
+    return " ".join(f'"{word.translate(escapes)}"' for word in words)
