@@ -55,6 +55,7 @@ HELP_SECTIONS = {
     },
     "Run a pool": {
         "demo": "Try licraft: run a complete pool on this machine.",
+        "setup": "Make this machine a license server for your desktops.",
         "init": "Create the configuration files for a new pool.",
         "deploy": "Copy the files in the pool directory to the servers.",
         "run": "Run one license server in the foreground.",

@@ -94,7 +94,7 @@ def issue_certificate(
     issuer, issuer_key = _load_ca(ca)
     key = ec.generate_private_key(ec.SECP256R1())
     purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-    names, until = [x509.DNSName(server), _make_subject_alt_name(host)], now + VALIDITY
+    names, until = [x509.DNSName(server), make_subject_alt_name(host)], now + VALIDITY
     if https:
         purposes, names, until = purposes[:1], names[1:], now + HTTPS_VALIDITY
     builder = (
@@ -168,7 +168,8 @@ def _make_key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _make_subject_alt_name(host: str) -> x509.GeneralName:
+def make_subject_alt_name(host: str) -> x509.GeneralName:
+    """Return the form in which a certificate lists a host name or an IP address."""
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

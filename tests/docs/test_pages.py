@@ -21,8 +21,10 @@ ROOT = Path(__file__).resolve().parents[2]
 README = ROOT / "README.rst"
 NEEDS_A_CLUSTER = ROOT / "docs/operate/kubernetes.rst"
 """tests/kubernetes/test_cluster.py follows this page."""
+NEEDS_SYSTEMD = ROOT / "docs/start/one-server.rst"
+"""test_one_server.py follows this page."""
 MANUAL = {page for page in (ROOT / "docs").rglob("*.rst") if page.name != "index.rst"}
-PAGES = [README, *sorted(MANUAL - {NEEDS_A_CLUSTER})]
+PAGES = [README, *sorted(MANUAL - {NEEDS_A_CLUSTER, NEEDS_SYSTEMD})]
 
 AT_ONCE = 3
 SECRET = (".key", ".token", ".tgz", ".site")

@@ -119,7 +119,9 @@ class _Options:
     "directory, or your home directory if you cannot write there.",
 )
 @click.option(
-    "--user", is_flag=True, help="Install in your home directory, which is the default without root."
+    "--user",
+    is_flag=True,
+    help="Install in your home directory, which is the default without root.",
 )
 @click.option(
     "--from-user",

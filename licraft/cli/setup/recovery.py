@@ -20,7 +20,6 @@ from licraft.cli.setup.services import SYSTEM_DATA_DIR, Service
 from licraft.config.addresses import parse_address
 from licraft.errors import SettingsError
 from licraft.provisioning.directory_backup import POOL_SECRET_FILE
-from licraft.provisioning.formed_marker import PERMIT_NAME
 from licraft.provisioning.pool_directory import INSTALL_DIR, read_servers
 
 _SEVERAL_SERVERS = "the pool has several servers: recover it as in docs/operate/backup.rst"

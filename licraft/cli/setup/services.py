@@ -16,8 +16,6 @@ from contextlib import suppress
 from pathlib import Path
 
 import licraft
-from licraft.config.addresses import is_loopback
-from licraft.provisioning.systemd_unit import render_unit
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool
@@ -25,9 +23,11 @@ from licraft.cli.deploy.targets import DeployError, LocalTarget, ProcessState
 from licraft.cli.setup import units
 from licraft.cli.setup.layout import Layout, read_own_server, read_record, sync_tree
 from licraft.cli.setup.programs import find_own_command, require_success, run_program
+from licraft.config.addresses import is_loopback
 from licraft.provisioning.archive import find_own_archive
-from licraft.provisioning.formed_marker import PERMIT_NAME, build_marker, format_marker_name
-from licraft.provisioning.pool_directory import INSTALL_DIR, ConfiguredServer, read_servers
+from licraft.provisioning.formed_marker import build_marker, format_marker_name
+from licraft.provisioning.pool_directory import INSTALL_DIR, ConfiguredServer
+from licraft.provisioning.systemd_unit import render_unit
 from licraft.replication.data_directory import LOCK_NAME
 from licraft.replication.directory_copy_detection import INODE_MARKER_NAME
 from licraft.replication.journal import has_stored_log
@@ -96,7 +96,9 @@ class SystemService(Service):
         # `licraft run` with the pool directory's configuration must not form the pool again.
         marker = build_marker(server.settings, self._layout.pool, server.settings.pool_secret)
         write_atomically(self._layout.pool / format_marker_name(server.settings), marker.encode())
-        _write_units(_SYSTEM_UNIT_DIR, units.render_daily_units([str(_PROGRAM), "setup", "--daily"]))
+        _write_units(
+            _SYSTEM_UNIT_DIR, units.render_daily_units([str(_PROGRAM), "setup", "--daily"])
+        )
         require_success("systemctl", "daemon-reload")
         require_success("systemctl", "enable", units.SERVER_UNIT)
         require_success("systemctl", "enable", "--now", units.DAILY_TIMER)

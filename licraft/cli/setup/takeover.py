@@ -44,7 +44,9 @@ def take_over_pool(user: pwd.struct_passwd) -> bool:
         return False
     with SYSTEM_LAYOUT.stage_pool() as staged:
         skipped = shutil.ignore_patterns(INODE_MARKER_NAME)
-        shutil.copytree(moving, staged, ignore=skipped, copy_function=shutil.copy, dirs_exist_ok=True)
+        shutil.copytree(
+            moving, staged, ignore=skipped, copy_function=shutil.copy, dirs_exist_ok=True
+        )
     shutil.rmtree(moving)
     click.echo(f"moved the pool from {source} to {SYSTEM_LAYOUT.pool}")
     return True
