@@ -80,6 +80,7 @@ class VirtualMachine:
         """Start the machine, with a new disk if it has none. Nobody logs in."""
         if not self._disk.exists():
             subprocess.run(["cp", "--sparse=always", self._image / "disk", self._disk], check=True)
+        (self._directory / f"{self.name}.console").unlink(missing_ok=True)
         command = [
             *(*self.enter, "qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-m", "1536"),
             *("-nodefaults", "-display", "none", "-serial", f"file:{self.name}.console"),

@@ -22,7 +22,13 @@ from licraft.cli.setup.layout import Layout, read_own_server, read_record
 from licraft.cli.setup.pool_contents import read_vendor_keys
 from licraft.cli.setup.programs import capture_command, find_own_command
 from licraft.cli.setup.services import Service
-from licraft.offline.connection_file import SUFFIX, format_connection
+from licraft.errors import InvalidRequest
+from licraft.offline.connection_file import (
+    SUFFIX,
+    format_connection,
+    list_connection_files,
+    read_connection,
+)
 from licraft.provisioning.directory_connection import read_directory_connection
 from licraft.provisioning.external_certificates import read_certificates
 from licraft.schema.pool import PoolView
@@ -43,7 +49,12 @@ def write_handover_files(layout: Layout, output: Path | None) -> Path:
     """Connect this machine, write the request and the connection file, and return where."""
     connection = read_directory_connection(layout.pool, admin=False)
     remember_pool_directory(layout.pool)
-    install_connection(connection, all_users=layout.is_system)
+    installed = install_connection(connection, all_users=layout.is_system)
+    for path in map(Path, list_connection_files(str(installed.parent))):
+        with suppress(InvalidRequest):
+            other = read_connection(str(path))
+            if path != installed and (other.token, other.ca) == (connection.token, connection.ca):
+                path.unlink()  # It has the server's previous address.
     files = {connection.pool + SUFFIX: format_connection(connection)}
     with suppress(CommandError):  # A site requests no license.
         files[connection.pool + _REQUEST_SUFFIX] = capture_command(request, "--dir", layout.pool)

@@ -1,0 +1,124 @@
+"""`licraft setup` in a home directory without systemd. docs/test_one_server.py has the rest."""
+
+import os
+import shutil
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from support.network.loopback import free_ports, is_free
+from support.real.desktop import Vendor, environment_with_home, run_application
+
+from licraft.cli.setup.layout import Layout
+from licraft.cli.setup.services import stop_local_server
+from licraft.provisioning.external_certificates import read_certificates
+from licraft.provisioning.pool_files import PEER_PORT_OFFSET, write_https_certificate
+
+
+class Office:
+    def __init__(self, home):
+        self.home = home
+        self.layout = Layout.in_home(home)
+        self.environ = environment_with_home(home) | {"XDG_RUNTIME_DIR": str(home)}
+        self.port = next(port for port in free_ports(20) if is_free(port + PEER_PORT_OFFSET))
+
+    def run(self, *words, status=0, **streams):
+        result = subprocess.run(
+            [sys.executable, "-m", "licraft", *map(str, words)],
+            cwd=self.home,
+            env=self.environ,
+            stdout=subprocess.PIPE,
+            text=True,
+            **{"stdin": subprocess.DEVNULL, "stderr": subprocess.STDOUT, **streams},
+        )
+        assert result.returncode == status, result.stdout
+        return result.stdout
+
+    def setup(self, *words, **options):
+        return self.run("setup", "--user", *words, **options)
+
+    def create(self, vendor, desktop):
+        address = ["--address", "127.0.77.1", "--port", self.port]
+        printed = self.setup("--pool", "office", "--vendor-key", vendor.key, *address)
+        self.buy(vendor)
+        (desktop / ".config/licraft/licenses").mkdir(parents=True)
+        shutil.copy(self.home / "office.licraft", desktop / ".config/licraft/licenses")
+        return printed
+
+    def buy(self, vendor):
+        self.run("license", "install", vendor.sell(self.home / "office-request.txt", 1))
+
+
+@pytest.fixture
+def office(tmp_path):
+    created = Office(tmp_path / "my home")
+    yield created
+    stop_local_server(created.layout.pool)
+
+
+@pytest.fixture
+def vendor(tmp_path):
+    return Vendor(tmp_path / "vendor", "cad")
+
+
+@pytest.mark.gate
+def test_setup_can_be_repeated_while_a_seat_is_held(office, vendor, tmp_path):
+    interrupted = office.layout.pool.with_suffix(".new")
+    interrupted.mkdir(parents=True)
+    (interrupted / "ca.crt").touch()
+    printed = office.create(vendor, tmp_path)
+    for text in ("does not start at boot", "@reboot", "Only this machine", "up to 10m"):
+        assert text in printed
+
+    (first,) = office.layout.backups.iterdir()
+    old = [first.with_name(f"office-2001-01-0{day}-000000.tgz") for day in (1, 2, 3)]
+    old[0].write_text("not a backup")
+    shutil.copy(first, old[1])
+    first.rename(old[2])
+    other = Vendor(tmp_path / "other", "mesh")
+    with run_application(tmp_path, vendor):
+        office.setup("--vendor-key", other.key, "--keep-days", 2)
+        assert [path.exists() for path in old] == [True, False, True]
+        office.buy(other)
+
+        now = datetime.now(UTC)
+        path, _ = write_https_certificate(office.layout.pool, "alpha", now - timedelta(days=740))
+        assert "backed up the pool" in office.setup("--daily")
+        assert read_certificates(path)[0].not_valid_after_utc > now + timedelta(days=800)
+        with run_application(tmp_path, other):
+            assert "2 of 2 seats" in office.run("status")
+
+
+@pytest.mark.soak
+def test_a_restore_replaces_only_a_stopped_server(office, vendor, tmp_path):
+    office.create(vendor, tmp_path)
+    assert "up to 20s" in office.setup("--ttl", "20s")
+    restore = ["--restore", office.layout.backups, "--now"]
+    assert "running with a license" in office.setup(*restore, "--yes", status=2)
+    assert "is named office" in office.setup("--pool", "other", status=2)
+    stop_local_server(office.layout.pool)
+    assert "nothing was changed" in office.setup(*restore, status=1)
+
+    # The administrator runs a plain setup first, whose empty backup is the newest.
+    shutil.rmtree(office.layout.pool)
+    office.setup("--pool", "office", "--address", "127.0.77.1", "--port", office.port)
+    assert "up to 20s" in office.setup(*restore, "--yes")
+    with run_application(tmp_path, vendor):
+        assert "Healthy" in office.run("status")
+
+    stop_local_server(office.layout.pool)
+    assert "address has changed" in office.setup(*restore, "--yes", "--address", "127.0.77.2")
+    assert len(list(office.home.glob(".config/licraft/licenses/*"))) == 1
+    with run_application(office.home, vendor):
+        assert "https://127.0.77.2" in office.run("server", "list")
+
+
+@pytest.mark.soak
+def test_a_wrong_answer_is_asked_for_again(office, vendor):
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", 0) as keys, open(terminal, "rb"):
+        keys.write(f"https://office\n127.0.77.1\nmissing.pub\n{vendor.key}\n".encode())
+        printed = office.setup("--port", office.port, stdin=terminal, stderr=terminal)
+    assert "running at https://127.0.77.1" in printed
+    assert "Vendor keys  none" not in printed
