@@ -33,18 +33,23 @@ from licraft.cli.setup.layout import (
     read_record,
 )
 from licraft.cli.setup.programs import capture_command, find_own_command, run_program
-from licraft.cli.setup.services import SYSTEM_DATA_DIR, choose_service, has_system_server
+from licraft.cli.setup.services import (
+    SYSTEM_DATA_DIR,
+    SystemService,
+    choose_service,
+    has_system_server,
+    move_data_to_system,
+)
 from licraft.cli.setup.takeover import MOVING_SUFFIX, take_over_pool
 from licraft.config.addresses import is_loopback
 from licraft.errors import LicenseError
 from licraft.licensing.keys import VendorPublicKey, load_public_keys
 from licraft.provisioning.archive import list_vendor_keys
 from licraft.provisioning.pool_directory import INSTALL_DIR
-from licraft.provisioning.pool_files import PEER_PORT_OFFSET, PlannedServer
+from licraft.provisioning.pool_files import DEFAULT_API_PORT, PEER_PORT_OFFSET, PlannedServer
 from licraft.schema.pool import MAX_TTL_S
 from licraft.util.value_parsing import NAME_PATTERN, format_duration
 
-_DEFAULT_PORT = 7700
 _DEFAULT_TTL_S = 600.0
 _FIRST_UNPRIVILEGED_PORT = 1024
 
@@ -78,8 +83,8 @@ class _Options:
 @click.option(
     "--port",
     type=CountParam(_FIRST_UNPRIVILEGED_PORT, LAST_PORT),
-    help=f"The port for desktops; default: {_DEFAULT_PORT}. The peer port is {PEER_PORT_OFFSET} "
-    "higher.",
+    help=f"The port for desktops; default: {DEFAULT_API_PORT}. The peer port is "
+    f"{PEER_PORT_OFFSET} higher.",
 )
 @click.option("--pool", metavar="NAME", help="The pool's permanent name; default: the host name.")
 @click.option(
@@ -217,6 +222,8 @@ def _set_up(layout: Layout, options: _Options) -> None:
             _ask_questions(layout, options, keys)
         _create_pool(layout, options)
     remaining = _apply_options(layout, options, keys)
+    if isinstance(service, SystemService):
+        move_data_to_system(read_own_server(layout.pool))
     # A server with an expired certificate could not be reached after it starts.
     with suppress(DeployError):
         daily.renew_if_due(layout.pool)
@@ -278,7 +285,7 @@ def _ask_questions(layout: Layout, options: _Options, keys: list[VendorPublicKey
     if not keys:
         question = "File with your vendor's public key (press Enter to add it later)"
         keys += click.prompt(question, "", value_proc=_load_keys, show_default=False, err=True)
-    port = options.port or _DEFAULT_PORT
+    port = options.port or DEFAULT_API_PORT
     if options.firewall is None and layout.is_system and network.list_firewall_commands(port):
         options.firewall = click.confirm(f"Open port {port} in the firewall?", True, err=True)
 
@@ -300,7 +307,7 @@ def _load_keys(text: str) -> list[VendorPublicKey]:
 def _create_pool(layout: Layout, options: _Options) -> None:
     names = (name for name in network.list_own_names() if not name.startswith("localhost"))
     name = options.pool or next(filter(NAME_PATTERN.fullmatch, names), "pool")
-    port = options.port or _DEFAULT_PORT
+    port = options.port or DEFAULT_API_PORT
     host = options.address or _choose_address()
     server = PlannedServer(SetupRecord().server, host, port, port + PEER_PORT_OFFSET, https=True)
     with layout.stage_pool() as staged:

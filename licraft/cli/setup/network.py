@@ -14,6 +14,7 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.setup.programs import run_program
 from licraft.config.addresses import is_loopback, is_wildcard, parse_address
 from licraft.provisioning.pool_files import PlannedServer
+from licraft.system.own_addresses import is_own_host
 
 _SIOCGIFADDR = 0x8915
 _UNSTABLE_IPV6_FLAGS = 0x01 | 0x20 | 0x40
@@ -67,7 +68,7 @@ def parse_own_address(text: str) -> str:
         is_valid = bool(_HOST_NAME.fullmatch(host)) and not host.replace(".", "").isdigit()
     if not is_valid:
         raise ValueError(f"{text!r} is not a host name or an IP address that desktops can use")
-    if all(_find_bind_error(each, 0) for each in _resolve(host)):
+    if not is_own_host(host):
         raise ValueError(
             f"{host} is not an address of this machine, which has "
             f"{', '.join(list_own_addresses()) or 'no network'}. Behind NAT, use a DNS name, and "

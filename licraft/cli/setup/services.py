@@ -18,6 +18,7 @@ from pathlib import Path
 import licraft
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.deploy.deployment import Deployment
+from licraft.cli.deploy.installation import PREFIX, PROGRAM
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.targets import DeployError, LocalTarget, ProcessState
 from licraft.cli.setup import units
@@ -36,7 +37,7 @@ from licraft.util.atomic_files import fsync_directory, write_atomically
 SYSTEM_DATA_DIR = Path("/var/lib/licraft")
 USER_UNIT_DIR = ".config/systemd/user"
 _SYSTEM_UNIT_DIR = Path("/etc/systemd/system")
-_PROGRAM = Path("/opt/licraft/bin/licraft")
+_PROGRAM = Path(PROGRAM)
 _PROGRAM_LINK = Path("/usr/bin/licraft")
 _WRAPPER_HEADER = "#!/bin/sh\n# Written by `licraft setup`.\n"
 _TIMEOUT_S = 120.0
@@ -80,29 +81,25 @@ class SystemService(Service):
     description = "systemd service `licraft`, starts at boot"
 
     def start(self) -> None:
-        """Install licraft unless the machine has this version or a later one, and deploy."""
+        """Install licraft unless the machine has a later version, and deploy."""
         server = read_own_server(self._layout.pool)
-        is_archive = find_own_archive() is not None
-        has_moved = not is_archive and self._link_python_installation()
-        installed = _read_version([str(_PROGRAM)])
-        _move_data_to_system(server)
+        has_moved = not find_own_archive() and self._link_python_installation()
+        installed = _read_version([PROGRAM])
         # Without a unit, `deploy` expects a server on loopback to run from the pool directory.
         if is_loopback(server.host) and not server.unit_path.exists():
             _write_units(self._layout.pool, {server.unit_path.name: render_unit("server")})
         self._deploy(
             restart=has_moved or self._fetch_running_version() not in ("", installed),
-            upgrade=is_archive and bool(installed) and is_newer(licraft.__version__, installed),
+            upgrade=_is_upgrade(installed),
         )
         # `licraft run` with the pool directory's configuration must not form the pool again.
         marker = build_marker(server.settings, self._layout.pool, server.settings.pool_secret)
         write_atomically(self._layout.pool / format_marker_name(server.settings), marker.encode())
-        _write_units(
-            _SYSTEM_UNIT_DIR, units.render_daily_units([str(_PROGRAM), "setup", "--daily"])
-        )
+        _write_units(_SYSTEM_UNIT_DIR, units.render_daily_units([PROGRAM, "setup", "--daily"]))
         require_success("systemctl", "daemon-reload")
         require_success("systemctl", "enable", units.SERVER_UNIT)
         require_success("systemctl", "enable", "--now", units.DAILY_TIMER)
-        run_program("sync", "-f", str(_SYSTEM_UNIT_DIR), str(_PROGRAM))
+        run_program("sync", "-f", str(_SYSTEM_UNIT_DIR), PROGRAM)
 
     def stop(self) -> None:
         """Stop the service, and a server that runs from the pool directory."""
@@ -243,6 +240,16 @@ def has_system_server() -> bool:
     return any(INSTALL_DIR.glob("*.yaml")) or has_stored_log(SYSTEM_DATA_DIR)
 
 
+def _is_upgrade(installed: str) -> bool:
+    """Return whether this process runs from an archive that should replace the installed one."""
+    archive = find_own_archive()
+    if not archive or not installed or archive.resolve().is_relative_to(Path(PREFIX).resolve()):
+        return False
+    if installed == licraft.__version__:  # This may be a new build, or an interrupted upgrade.
+        return Path(PREFIX, "current").exists()
+    return is_newer(licraft.__version__, installed)
+
+
 def is_newer(version: str, other: str) -> bool:
     """Compare two versions. One with a suffix, such as 0.6.0.dev1, precedes its release."""
 
@@ -279,7 +286,7 @@ def stop_local_server(directory: Path) -> None:
         time.sleep(_POLL_S)  # It is not a child of this process.
 
 
-def _move_data_to_system(server: ConfiguredServer) -> None:
+def move_data_to_system(server: ConfiguredServer) -> None:
     """Move the data of a server that has run from the pool directory to the system service."""
     source = server.settings.data_dir
     if source == SYSTEM_DATA_DIR or not has_stored_log(source):

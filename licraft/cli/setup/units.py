@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 SERVER_UNIT = "licraft.service"
@@ -58,7 +58,7 @@ RequiresMountsFor={paths}
 
 [Service]
 ProtectHome=tmpfs
-BindReadOnlyPaths={paths}
+BindReadOnlyPaths={optional}
 """
 
 
@@ -73,9 +73,10 @@ def render_user_server(command: Iterable[str]) -> str:
     return _HEADER + _USER_SERVER.format(command=_quote_words(command))
 
 
-def render_visible_paths(paths: Iterable[Path]) -> str:
+def render_visible_paths(paths: Sequence[Path]) -> str:
     """Return a drop-in that lets the sandboxed server read `paths`."""
-    return _HEADER + _VISIBLE_PATHS.format(paths=_quote_words(map(str, paths)))
+    optional = _quote_words(f"-{path}" for path in paths)  # An archive may replace them later.
+    return _HEADER + _VISIBLE_PATHS.format(optional=optional, paths=_quote_words(map(str, paths)))
 
 
 def _quote_words(words: Iterable[str]) -> str:
