@@ -22,6 +22,7 @@ from licraft.cli.common.terminal.output import print_message
 from licraft.config.addresses import is_loopback
 from licraft.config.settings import MAX_SERVERS, validate_public_url
 from licraft.licensing.keys import load_trusted_keys
+from licraft.offline.connection_file import SUFFIX
 from licraft.provisioning.archive import list_vendor_keys
 from licraft.provisioning.pool_files import (
     DEFAULT_API_PORT,
@@ -160,14 +161,13 @@ def init(
         click.echo(f"it trusts the vendor key {key.fingerprint}, which came with the archive")
     print_next_steps(_build_setup_steps(directory, plan))
     click.echo(
-        f"\nApplications need {directory / 'client.token'}. Give {directory / 'admin.token'} to "
+        f"\nAfter `licraft connect {directory}`, you can omit --dir. "
+        f"Give {directory / 'admin.token'} to "
         f"administrators only.\nKeep the CA key {directory / 'ca.key'} secret: it signs the "
         "certificates of this pool's servers."
     )
     if https and public_url:
         click.echo(f"The load balancer needs {directory / 'ca.crt'} to verify the servers.")
-    elif https:
-        click.echo(f"All clients also need {directory / 'ca.crt'}: set LICRAFT_CA to its path.")
     if not public_url and all(is_loopback(server.host) for server in servers):
         click.echo(
             "Only this machine can reach the pool. To serve other machines, create it with "
@@ -191,13 +191,10 @@ def _mark_witnesses(
 
 
 def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]:
-    """Yield the instructions to print after a new pool's files have been written.
-
-    The last step shows how to run a command with a seat.
-    """
+    """Yield the instructions to print after a new pool's files have been written."""
     licraft = licraft_shell_command()
     urls = [server.api_url for server in plan.servers if not server.witness]
-    ca = [f"export LICRAFT_CA={quote_path(directory.absolute(), 'ca.crt')}"]
+    pool = f"--dir {quote_path(directory.parent, directory.name or '.')}"
     if not (plan.is_site or plan.vendor_keys):
         yield (
             f"Copy the vendor's public key to {directory / 'vendor.pub'}. If you have none, create "
@@ -214,22 +211,12 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
             "docs/operate/load-balancers.rst has configurations for nginx and HAProxy.",
             [],
         )
-    yield (
-        f"{'Set' if plan.units else 'In another terminal, set'} the "
-        f"{'public URL' if plan.public_url else 'server URLs'} and the "
-        "administrator token:",
-        [
-            f"export LICRAFT_SERVERS={plan.public_url or ','.join(urls)}",
-            f'export LICRAFT_TOKEN="$(cat {quote_path(directory, "admin.token")})"',
-            *(ca if plan.servers[0].https and not plan.public_url else []),
-        ],
-    )
     if plan.is_site:
         file = f"{plan.pool}.site"
         yield (
             f"Have the parent's administrator run `licraft site add {plan.pool} > {file}`.\n   "
             "Join the parent with that file, and check the result:",
-            [f"{licraft} site join {file}", f"{licraft} status"],
+            [f"{licraft} site join {file} {pool}", f"{licraft} status {pool}"],
         )
         return
     if plan.vendor_keys:
@@ -242,14 +229,18 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
     yield (
         "Install the vendor's license file. If you have none, create one for 10 seats of `cad`:",
         [
-            f"{licraft} license request > request.txt",
+            f"{licraft} license request {pool} > request.txt",
             f"{licraft} vendor code --key vendor/vendor.key --feature cad --count 10"
             " --pool-key request.txt > cad.code",
             f"{licraft} vendor file --sequence 1 cad.code > cad.lic",
-            f"{licraft} license install cad.lic",
+            f"{licraft} license install cad.lic {pool}",
         ],
     )
     yield (
         "Check the pool's status, and run a command with a seat:",
-        [f"{licraft} status", f"{licraft} exec cad -- echo it works"],
+        [f"{licraft} status {pool}", f"{licraft} exec cad {pool} -- echo it works"],
+    )
+    yield (
+        "Create the connection file, and install it on each desktop with `licraft connect`:",
+        [f"{licraft} pool connection {pool} > {plan.pool}{SUFFIX}"],
     )

@@ -85,6 +85,9 @@ def renew(
         _remind_of_sites(pool, directory / COMBINED_CA_FILE)
     elif was_replacing or _read_ca(directory) != old_ca or (ends and ends > datetime.now(UTC)):
         _remind_of_sites(pool, directory / CA_FILE)
+    uses_https = pool.servers[0].settings.own_server_entry.api.startswith("https:")
+    if uses_https and (was_replacing or _read_ca(directory) != old_ca):
+        click.echo("Replace the desktops' connection files: `licraft pool connection`.")
     click.echo("Back up the pool again: `licraft pool save`.")
 
 

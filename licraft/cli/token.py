@@ -86,6 +86,10 @@ def new(role: str, directory: Path, ca: Path | None) -> None:
     file, *_ = add_token(pool.servers, role)
     print_message(f"the new {role} token is the first line of {file}")
     deployment.run()
+    print_message(
+        "connection files contain the old token: create new ones with `licraft pool connection"
+        f"{' --admin' * (role == 'admin')}`"
+    )
     click.echo(
         f"Give {'clients' if role == 'client' else 'administrators'} the new token: head -n 1 "
         f"{quote_path(file.parent, file.name)}\n`licraft token users` shows who still uses the old "

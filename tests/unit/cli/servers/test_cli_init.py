@@ -43,7 +43,7 @@ def all_settings(directory: Path) -> dict[str, Settings]:
 
 def test_https_gives_each_server_a_certificate_and_an_https_url(tmp_path):
     result = run(tmp_path / "pool", "--https", "--server=a=a.example:1:2", "--server=b=[::1]:3:4")
-    assert f"export LICRAFT_CA={tmp_path}/pool/ca.crt" in result.output
+    assert f"pool connection --dir {tmp_path}/pool > " in result.output
     for name, settings in all_settings(tmp_path / "pool").items():
         assert [each.api for each in settings.servers] == ["https://a.example:1", "https://[::1]:3"]
         assert settings.api.tls.cert == tmp_path / f"pool/{name}-https.crt"
@@ -71,7 +71,7 @@ def test_unknown_or_only_server_cannot_be_a_witness(tmp_path, name, reason):
 def test_a_public_url_is_written_to_every_file_and_used_in_the_next_steps(tmp_path):
     url = "https://gateway.example/licenses"
     result = run(tmp_path / "pool", "--public-url", f"{url}/")
-    assert f"export LICRAFT_SERVERS={url}\n" in result.output
+    assert f"forward {url} to" in result.output
     assert [each.public_url for each in all_settings(tmp_path / "pool").values()] == [url] * 3
     other = load_settings(tmp_path / "pool/alpha.yaml", {"LICRAFT_PUBLIC_URL": "http://other"})
     assert other.public_url == "http://other"
