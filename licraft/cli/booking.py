@@ -236,7 +236,7 @@ def end(pool_options: PoolOptions, job: str, user: str | None) -> None:
     \b
     licraft booking end 4711
     """
-    with pool_options.create_client() as client:
+    with pool_options.create_client_for_all_pools() as client:
         client.end_booking(job, user)
     pool_options.print_result({"ended": job}, f"ended the booking of job {job}")
 

@@ -669,10 +669,11 @@ def _welcome_lines(
     )
     yield f"web UI: {first}"
     yield "try, in another terminal:"
-    licraft, option = (
-        licraft_shell_command(),
-        "" if first.endswith(":7700") else f" --server {first}",
-    )
+    # Without the variable, commands would know only one server, or use an installed connection.
+    urls = ",".join(member.settings.own_server_entry.api for member in members)
+    yield f"  export LICRAFT_SERVERS={urls}"
+    licraft = licraft_shell_command()
+    option = "" if first.endswith(":7700") else f" --server {first}"
     yield f"  {licraft} status{option}"
     feature = next(iter(prices or licensed or SAMPLE_SEATS))
     if prices:

@@ -219,27 +219,29 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
             [f"{licraft} site join {file} {pool}", f"{licraft} status {pool}"],
         )
         return
+    request = f"{licraft} license request {pool} > request.txt"
     if plan.vendor_keys:
-        yield "Send a license request to the vendor:", [f"{licraft} license request > request.txt"]
+        yield "Send a license request to the vendor:", [request]
         yield (
-            "Install the license file that the vendor sends back, and check the result:",
-            [f"{licraft} license install FILE", f"{licraft} status"],
+            "Install the license file that the vendor sends back:",
+            [f"{licraft} license install FILE {pool}"],
         )
-        return
-    yield (
-        "Install the vendor's license file. If you have none, create one for 10 seats of `cad`:",
-        [
-            f"{licraft} license request {pool} > request.txt",
-            f"{licraft} vendor code --key vendor/vendor.key --feature cad --count 10"
-            " --pool-key request.txt > cad.code",
-            f"{licraft} vendor file --sequence 1 cad.code > cad.lic",
-            f"{licraft} license install cad.lic {pool}",
-        ],
-    )
-    yield (
-        "Check the pool's status, and run a command with a seat:",
-        [f"{licraft} status {pool}", f"{licraft} exec cad {pool} -- echo it works"],
-    )
+    else:
+        yield (
+            "Install the vendor's license file. If you have none, create one for 10 seats of "
+            "`cad`:",
+            [
+                request,
+                f"{licraft} vendor code --key vendor/vendor.key --feature cad --count 10"
+                " --pool-key request.txt > cad.code",
+                f"{licraft} vendor file --sequence 1 cad.code > cad.lic",
+                f"{licraft} license install cad.lic {pool}",
+            ],
+        )
+        yield (
+            "Check the pool's status, and run a command with a seat:",
+            [f"{licraft} status {pool}", f"{licraft} exec cad {pool} -- echo it works"],
+        )
     yield (
         "Create the connection file, and install it on each desktop with `licraft connect`:",
         [f"{licraft} pool connection {pool} > {plan.pool}{SUFFIX}"],

@@ -146,7 +146,7 @@ def renew(pool_options: PoolOptions, name: str, days: float | None) -> None:
     licraft offline renew cad
     licraft offline renew cad --days 30
     """
-    with pool_options.create_client() as client:
+    with pool_options.create_client_for_all_pools() as client:
         _print_offline_seat(pool_options, client.renew_offline(name, days))
 
 
@@ -204,7 +204,7 @@ def give_back(
     if everything:
         return _return_all_seats(pool_options)
     name = " ".join(words)
-    with pool_options.create_client() as client:
+    with pool_options.create_client_for_all_pools() as client:
         if for_other:
             client.hand_in_offline(_read_transfer_code(words))
             text = None
@@ -222,23 +222,24 @@ def give_back(
 
 
 def _return_all_seats(pool_options: PoolOptions) -> int:
-    """Check in all offline seats on this machine that belong to the selected pool."""
+    """Check in all offline seats on this machine that belong to the selected pools."""
     from licraft.client._parent_pool import list_pools
 
     returned, failed = [], False
-    with pool_options.create_client() as client:
-        keys = [each.key for each in client._run_blocking(list_pools)]
-        for seat in _open_offline_store().all():
-            if not seat.ours or seat.saved is None or seat.saved.by_text:
-                continue
-            if seat.saved.ticket.pool_key not in ("", *keys):
-                continue
-            try:
-                client.return_offline(seat.id)
-                returned.append(seat.id)
-            except LicraftError as error:
-                failed = True
-                print_message(str(error))
+    for pool in pool_options.list_pools():
+        with pool.create_client() as client:
+            keys = [each.key for each in client._run_blocking(list_pools)]
+            for seat in _open_offline_store().all():
+                if not seat.ours or seat.saved is None or seat.saved.by_text:
+                    continue
+                if seat.saved.ticket.pool_key not in ("", *keys):
+                    continue
+                try:
+                    client.return_offline(seat.id)
+                    returned.append(seat.id)
+                except LicraftError as error:
+                    failed = True
+                    print_message(str(error))
     pool_options.print_result({"returned": returned}, f"{len(returned)} checked in")
     return DENIED if failed else OK
 
@@ -274,7 +275,8 @@ def show(pool_options: PoolOptions, whole_pool: bool) -> None:
         return
     here = _open_offline_store().all()
     if any(seat.old for seat in here):
-        here = asyncio.run(_refresh_local_seats(pool_options))
+        for pool in pool_options.list_pools():
+            here = asyncio.run(_refresh_local_seats(pool))
     if pool_options.as_json:
         print_json([_seat_to_json(seat) for seat in here])
     elif here:

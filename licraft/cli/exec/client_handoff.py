@@ -46,7 +46,7 @@ def create_client_with_identity(
     The client's threads block the signals that `licraft exec` waits for, since a signal delivered
     to one of those threads would kill the process.
     """
-    client = Client(pool_options.urls, pool_options.token, verify=pool_options.verify)
+    client = pool_options.create_client()
 
     async def set_identity(async_client: AsyncClient) -> None:
         async_client.info = ClientInfo(**identity)

@@ -78,7 +78,7 @@ def test_a_token_goes_only_to_the_servers_in_its_file(run, pools, licenses):
     write_file(licenses / "a.licraft", cad, token=sim.client)
     elsewhere = {"LICRAFT_CA": str(sim.directory / "ca.crt")}
     run("status", status=5, LICRAFT_SERVERS=sim.urls["alpha"], **elsewhere)
-    run("lmstat", "-c", sim.urls["alpha"], status=5, **elsewhere)
+    run("lmstat", "-c", sim.urls["alpha"], status=240, **elsewhere)
     write_file(licenses / "b.licraft", sim)
     port = sim.urls["alpha"].rpartition(":")[2]
     assert "Users of sim:" in run("lmstat", "-a", "-c", f"{port}@127.0.0.1")

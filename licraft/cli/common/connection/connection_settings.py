@@ -64,7 +64,9 @@ class PoolOptions:
         """The servers to try, in order."""
         if self.given_urls or self.known is None:
             return self.given_urls or (DEFAULT_URL,)
-        urls = self.known.connection.servers
+        from licraft.offline.saved_servers import list_server_urls
+
+        urls = list_server_urls(self.known.connection)
         if self.directory and not self.source and urls[0].startswith("http:"):
             # Earlier releases used only this address, which may be a tunnel.
             return tuple(dict.fromkeys((*urls, DEFAULT_URL)))
@@ -173,7 +175,23 @@ class PoolOptions:
         """Create a client for the pool. Use the client as a context manager."""
         from licraft.client import Client
 
-        return Client(self.urls, self.token, verify=self.verify)
+        known = self.known
+        if self.given_urls or known is None or not known.source.is_file():
+            return Client(self.urls, self.token, verify=self.verify)
+        # With the path, the client names the file in errors, and follows its replacement.
+        verify = self.verify if self.source or self._added_cas else self.ca
+        return Client(None, self.given_token, verify=verify, connection=known.source)
+
+    def create_client_for_all_pools(self) -> Client:
+        """Create a client that finds a booking or an offline seat in any installed pool."""
+        from licraft.client import Client
+
+        self.takes_seats = True
+        known = [each.known for each in self.list_pools() if each.known]
+        if sum(not each.connection.admin for each in known) < 2:
+            self.takes_seats = False
+            return self.create_client()
+        return Client(None, self.given_token, verify=self.ca)
 
     def print_result(self, response: object, text: str) -> None:
         """Print `response` as JSON if --json was given; otherwise print `text`."""

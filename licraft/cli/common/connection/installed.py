@@ -17,7 +17,7 @@ from licraft.offline.connection_file import (
     read_connection,
 )
 from licraft.offline.license_files import license_directories
-from licraft.util.atomic_files import PRIVATE, write_atomically
+from licraft.util.atomic_files import write_atomically
 
 
 def admin_directory() -> Path:
@@ -63,7 +63,12 @@ def install_connection(connection: PoolConnection, *, all_users: bool = False) -
         earlier = [each for each in files if _is_replaced_by(each, connection)]
         path = _choose_path(directory, connection.pool, SUFFIX, earlier)
         content = format_connection(connection).encode()
-        write_atomically(path, content, 0o644 if all_users else PRIVATE)
+        if all_users:
+            from licraft.provisioning.machine_directory import write_for_all_users
+
+            write_for_all_users(path.name, content)
+        else:
+            write_atomically(path, content)
         for each in set(earlier) - {path}:
             each.unlink()
     return path

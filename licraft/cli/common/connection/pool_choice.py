@@ -12,7 +12,12 @@ from typing import TYPE_CHECKING
 from licraft.cli.common.connection.installed import is_same_pool, list_admin_sources, read_source
 from licraft.cli.common.terminal.messages import print_message
 from licraft.errors import InvalidRequest, LicraftError, NotAuthorized, UnknownFeature
-from licraft.offline.connection_file import VARIABLE, PoolConnection, find_connections
+from licraft.offline.connection_file import (
+    VARIABLE,
+    PoolConnection,
+    find_connections,
+    select_for_token,
+)
 
 if TYPE_CHECKING:
     from licraft.cli.common.connection.connection_settings import PoolOptions
@@ -58,7 +63,9 @@ class PoolFinder:
             raise InvalidRequest("; ".join(problems))
         for problem in () if self.given.as_json else problems:
             print_message(problem)
-        return _select_by_token(known, self.given.given_token)
+        by_path = {str(each.source): each.connection for each in known}
+        allowed = select_for_token(by_path, self.given.given_token)
+        return [each for each in known if str(each.source) in allowed]
 
     def _rate(self, known: KnownPool) -> int:
         if not self.given.features:
@@ -113,13 +120,6 @@ def list_distinct_pools(known: Sequence[KnownPool]) -> list[KnownPool]:
     ]
 
 
-def _select_by_token(known: list[KnownPool], token: str | None) -> list[KnownPool]:
-    """Return the connections to which an explicit token may be sent."""
-    if token is None or not known:
-        return known
-    return [_require_one_pool([each for each in known if each.connection.token == token] or known)]
-
-
 def _choose_pool(
     known: Sequence[KnownPool], rate: Callable[[KnownPool], int], *, takes_seats: bool
 ) -> KnownPool:
@@ -131,10 +131,11 @@ def _choose_pool(
     first = known[0]
     if len(known) == 1 or (first.connection.admin and len(list_distinct_pools(known)) == 1):
         return first
-    from concurrent.futures import ThreadPoolExecutor
-
-    with ThreadPoolExecutor() as threads:
-        points = list(threads.map(rate, known))
+    points = []
+    for each in known:
+        points.append(rate(each))
+        if takes_seats and points[-1] == _LICENSED:
+            return each
     best = [each for each, its in zip(known, points, strict=True) if its == max(points)]
     if takes_seats:
         return best[0]

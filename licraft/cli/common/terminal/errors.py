@@ -66,6 +66,7 @@ QUORUM_HINT = (
 LOST_DATA_HINT = (
     "if the data is lost, see docs/operate/backup.rst; `licraft pool allow-empty` starts afresh"
 )
+_ADMIN_HINT = "use sudo after `licraft setup`, name the pool directory with --dir"
 
 _REMEDIES: tuple[tuple[type[BaseException], str, str], ...] = (
     (NoSeatsAvailable, "", "`licraft holders` shows who holds them, --wait TIME waits for seats"),
@@ -143,6 +144,10 @@ def print_error(error: BaseException) -> None:
         cause = getattr(error, "cause", "") or getattr(error, "code", "")
         steps = (s for kind, key, s in _REMEDIES if isinstance(error, kind) and key in ("", cause))
         step = next(steps, "")
+        if "connection file" in str(error) and ("--server" in step or "--token-file" in step):
+            step = ""  # The client has said what to do about the file.
+        elif getattr(error, "code", "") == "forbidden":
+            step = f"{_ADMIN_HINT}, or {step}"
         print_message(f"{error}; {step}" if step else str(error))
 
 

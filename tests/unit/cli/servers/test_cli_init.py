@@ -19,6 +19,7 @@ from licraft.cli.init import init
 from licraft.config.loading import load_settings
 from licraft.config.settings import Settings
 from licraft.errors import SettingsError
+from licraft.provisioning.directory_connection import read_directory_connection
 from licraft.provisioning.pool_files import (
     DEFAULT_SERVER_NAMES,
     PlannedPool,
@@ -53,8 +54,9 @@ def test_https_gives_each_server_a_certificate_and_an_https_url(tmp_path):
 
 
 def test_witness_gets_the_setting_and_is_not_suggested_to_clients(tmp_path):
-    result = run(tmp_path / "pool", "--witness", "gamma")
-    assert "LICRAFT_SERVERS=http://127.0.0.1:7700,http://127.0.0.1:7701\n" in result.output
+    run(tmp_path / "pool", "--witness", "gamma")
+    connection = read_directory_connection(tmp_path / "pool", admin=False)
+    assert connection.servers == ("http://127.0.0.1:7700", "http://127.0.0.1:7701")
     assert [name for name, s in all_settings(tmp_path / "pool").items() if s.witness] == ["gamma"]
 
 
