@@ -61,7 +61,7 @@ while True:
         ("sh -c 'kill -SEGV $$'", 139, ""),
         ("/nowhere/at/all", 127, "licraft: /nowhere/at/all: command not found\n"),
         ("/", 126, "licraft: /: cannot be run: Permission denied\n"),
-        ("''", 126, "licraft: : cannot be run: execv() arg 2 first element cannot be empty\n"),
+        ("''", 126, "licraft: : cannot be run: execve: argv first element cannot be empty\n"),
     ],
 )
 def test_exec_returns_the_exit_status_of_the_command(pool, command, status, said):

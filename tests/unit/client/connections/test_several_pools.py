@@ -72,7 +72,7 @@ async def test_queries_and_queue_positions_come_from_the_pool_with_the_feature()
     async with two_pools() as (_, second, client), second.client() as other:
         places = []
         async with other.checkout("sim") as seat:
-            assert [each.id for each in await client.own_seats("sim")] == [seat.id]
+            assert [each.checkout for each in await client.own_seats("sim")] == [seat.id]
             waiting = asyncio.create_task(
                 client.checkout("sim", wait=60, on_waiting=lambda place, _: places.append(place))
             )
