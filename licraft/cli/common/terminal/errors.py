@@ -144,10 +144,10 @@ def print_error(error: BaseException) -> None:
         cause = getattr(error, "cause", "") or getattr(error, "code", "")
         steps = (s for kind, key, s in _REMEDIES if isinstance(error, kind) and key in ("", cause))
         step = next(steps, "")
-        if "connection file" in str(error) and ("--server" in step or "--token-file" in step):
-            step = ""  # The client has said what to do about the file.
-        elif getattr(error, "code", "") == "forbidden":
+        if "needs the admin token" in str(error):
             step = f"{_ADMIN_HINT}, or {step}"
+        elif "the connection file" in str(error) and re.search("--server|--token-file", step):
+            step = ""  # The client has said what to do about the file.
         print_message(f"{error}; {step}" if step else str(error))
 
 
