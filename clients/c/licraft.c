@@ -38,6 +38,7 @@
 #include <time.h>
 
 #define MAX_SERVERS 64
+#define MAX_LISTED 16 /* servers in a pool's list, or in a connection file */
 #define URL_SIZE 513
 #define NAME_SIZE 129
 #define ID_SIZE 129
@@ -52,10 +53,11 @@
 #define MAX_FEATURES 100 /* per request */
 #define MAX_ALTERNATIVES 15
 #define REASONS_SIZE 400
-#define ERROR_SIZE 256
+#define ERROR_SIZE 320
 #define SHORTENED_SIZE 256
 #define API_PATH_SIZE 1600 /* has room for a percent-encoded client ID of 128 UTF-8 characters */
 #define PATH_SIZE 4096
+#define SOURCE_SIZE 111 /* how much of a path a message shows */
 #define MAX_RESPONSE (4 << 20)
 #define DAY_S 86400.0
 #define MAX_TTL_S (366 * DAY_S)
@@ -254,6 +256,16 @@ static long base64(const char *from, size_t length, unsigned char *into, size_t 
         into[count++] = (unsigned char)(bits >> held & 0xff);
     }
     return (long)count;
+}
+
+/* The CRC-32 of zlib. */
+static uint32_t crc32_of(const char *bytes, size_t size) {
+    uint32_t crc = 0xffffffff;
+    for (size_t i = 0; i < size; i++) {
+        crc ^= (unsigned char)bytes[i];
+        for (int bit = 0; bit < 8; bit++) crc = crc >> 1 ^ (crc & 1 ? 0xedb88320 : 0);
+    }
+    return ~crc;
 }
 
 
@@ -1230,9 +1242,11 @@ static double uptime_s(void) {
    of this client. */
 struct server {
     struct server *next;
+    struct route *route;
     /* `place` is the priority order: servers listed by a pool, then configured ones. */
     int number, place;
     int given, drained;
+    int uses_system_cas; /* they verified it last time, instead of the connection file's CA */
     int is_site; /* known to be a site's; other servers may then be those of its parent pool */
     /* How many servers of the pool's list have this URL. The URL is *direct* if that is exactly
        one. Any other URL may be a load balancer, where each request can reach another server. */
@@ -1244,6 +1258,37 @@ struct server {
 };
 
 #define UNLISTED 100000
+
+/* The servers that share an access token: those of the settings, or of one connection file. Neither
+   that token nor a seat's token is ever sent to the servers of another route. */
+struct route {
+    struct server *servers, *preferred;
+    int pools;
+    double slowest_s;  /* duration of the slowest recent heartbeat */
+    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
+    intptr_t record_file;
+    size_t record_size;
+    double ca_check_due_s;    /* on the wall clock */
+    licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
+    int ca_warning_pending;   /* the application has not yet fetched the event */
+    char ca_copy[PATH_SIZE];  /* a file with `ca_pem`, if libcurl needs one; see curl_ca.c */
+    FILE *ca_stream;          /* keeps that file alive if it is anonymous */
+    /* The remaining members do not change after the client starts. */
+    struct route *next;
+    int secure;             /* servers that are learned must use HTTPS */
+    char *authorization;    /* a header line, or NULL */
+    char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
+    int has_file_token;     /* no setting has replaced the file's token */
+    char *ca_pem;           /* the file's CA certificates; NULL if it has none, or with `ca_file` */
+    char *list_path;        /* the saved server list, or NULL */
+};
+
+/* The route that has last granted a feature. */
+struct pool_choice {
+    struct pool_choice *next;
+    struct route *route;
+    char feature[FEATURE_SIZE];
+};
 
 /* A background request that outlives the application's call, such as a checkin to retry. */
 struct cleanup {
@@ -1378,32 +1423,26 @@ struct client {
     int closing, closed;
     void *idle[MAX_IDLE_TRANSPORTS]; /* pool of unused transports and their connections */
     int idle_count, sessions;
-    struct server *servers, *preferred;
-    int secure, pools;
+    struct pool_choice *choices;
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
-    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
-    intptr_t record_file;
-    size_t record_size;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */
     thread_id callback_thread;
     licraft_seat *callback_seat;
-    double slowest_s;          /* duration of the slowest recent heartbeat */
     double back_at;            /* when heartbeat processing should next run, unless suspended */
     double away_until, away_s; /* end and duration of the last suspension */
     unsigned long long random_state;
-    licraft_error failure;    /* a settings error, which makes every request fail */
-    double ca_check_due_s;    /* on the wall clock */
-    licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
-    int ca_warning_pending;   /* the application has not yet fetched the event */
+    licraft_error failure; /* a settings error, which makes every request fail */
     /* The remaining members do not change after the client starts. */
     char *given[SETTINGS];
+    struct route *routes; /* at least one, which has no servers if none are configured */
+    char file_problems[REASONS_SIZE]; /* why connection files cannot be used */
     licraft_error unreachable; /* if set, why no pool can be used */
     char id[NONCE_SIZE];
-    char *about, *authorization, *booking, *directory;
+    char *about, *booking, *directory;
     int booking_is_inferred; /* it may not exist, so this machine's offline seats come first */
     char proxy[URL_SIZE];      /* `http://host:port`, or empty */
     char *proxy_authorization; /* a header line, or NULL */
@@ -1421,6 +1460,10 @@ struct client {
 static const char *effective_client_id(const struct client *client) {
     const char *chosen = client->given[CLIENT_ID];
     return chosen && *chosen ? chosen : client->id;
+}
+
+static int has_several_routes(const struct client *client) {
+    return client->routes->next != NULL;
 }
 
 static double min_of(double one, double other) {
@@ -1881,8 +1924,8 @@ static int server_url(const char *from, size_t length, char *into) {
            strspn(host, in_path) == strlen(host);
 }
 
-static struct server *add_server(struct client *client, const char *url) {
-    struct server **at = &client->servers;
+static struct server *add_server(struct route *route, const char *url) {
+    struct server **at = &route->servers;
     int number = 0;
     for (; *at && (*at)->number == number; at = &(*at)->next, number++)
         if (!strcmp((*at)->url, url)) return *at;
@@ -1891,7 +1934,7 @@ static struct server *add_server(struct client *client, const char *url) {
     struct server *server = number < MAX_SERVERS ? calloc(1, sizeof *server) : NULL;
     if (!server) return NULL;
     strcpy(server->url, url);
-    server->number = number;
+    server->route = route, server->number = number;
     server->place = UNLISTED;
     server->next = *at;
     return *at = server;
@@ -1899,9 +1942,9 @@ static struct server *add_server(struct client *client, const char *url) {
 
 /* Free servers that are no longer listed or used, because pools in containers change addresses
    often. Call this only when no session is open, since a session may refer to a server. */
-static void forget_servers(struct client *client) {
-    for (struct server **at = &client->servers, *server; (server = *at);) {
-        int used = server->place != UNLISTED || server->given || server == client->preferred;
+static void forget_servers(struct client *client, struct route *route) {
+    for (struct server **at = &route->servers, *server; (server = *at);) {
+        int used = server->place != UNLISTED || server->given || server == route->preferred;
         for (struct seat *seat = client->seats; seat && !used; seat = seat->next)
             used = seat->home == server;
         for (struct cleanup *cleanup = client->cleanups; cleanup && !used; cleanup = cleanup->next)
@@ -1916,8 +1959,8 @@ static void forget_servers(struct client *client) {
 }
 
 /* Clear a pool's server list, before adding the new list received from `from`. */
-static void clear_server_list(struct client *client, int pool, const struct server *from) {
-    for (struct server *server = client->servers; server; server = server->next) {
+static void clear_server_list(struct route *route, int pool, const struct server *from) {
+    for (struct server *server = route->servers; server; server = server->next) {
         if (server->pool != pool) continue;
         server->place = server->given ? UNLISTED / 2 + server->number : UNLISTED;
         server->pool = from->pool;
@@ -1928,52 +1971,59 @@ static void clear_server_list(struct client *client, int pool, const struct serv
 }
 
 /* Update a pool's server list from a response, if that list is newer. An application may configure
-   several pools, and one pool's list does not affect the others. */
-static void learn_servers(struct client *client, struct server *from, const char *list) {
+   several pools, and one pool's list does not affect the others. Returns whether it was newer. */
+static int learn_servers(struct server *from, const char *list) {
+    struct route *route = from->route;
     double version = json_number(json_member(list, "version"), 0);
     const char *entry = json_first(json_member(list, "list"));
     char url[URL_SIZE], text[URL_SIZE];
     int place = 0;
-    if (!entry || version <= from->version || version > 1e15) return;
-    if (!from->pool) from->pool = ++client->pools;
+    if (!entry || version <= from->version || version > 1e15) return 0;
+    if (!from->pool) from->pool = ++route->pools;
     from->version = version;
-    clear_server_list(client, from->pool, from);
-    for (; entry && place < 16; entry = json_next(entry)) {
+    clear_server_list(route, from->pool, from);
+    for (; entry && place < MAX_LISTED; entry = json_next(entry)) {
         /* If the pool was configured with HTTPS, never send the access token unencrypted. */
         if (!json_string(json_member(entry, "url"), text, sizeof text) ||
-            !server_url(text, strlen(text), url) || (client->secure && strncmp(url, "https", 5)))
+            !server_url(text, strlen(text), url) || (route->secure && strncmp(url, "https", 5)))
             continue;
-        struct server *server = add_server(client, url);
+        struct server *server = add_server(route, url);
         if (!server) continue;
         /* Two servers that list the same third server belong to the same pool. */
         if (server->pool && server->pool != from->pool)
-            clear_server_list(client, server->pool, from);
+            clear_server_list(route, server->pool, from);
         if (server->listed++) { /* a shared URL has no single server's name or state */
             server->drained = *server->name = 0;
             continue;
         }
-        server->place = 16 * from->pool + place++;
+        server->place = MAX_LISTED * from->pool + place++;
         server->pool = from->pool;
         server->version = version;
         server->drained = json_equals(json_member(entry, "state"), "draining");
         json_string(json_member(entry, "name"), server->name, sizeof server->name);
     }
+    /* Forget the servers of a saved list that have left the pool. */
+    for (struct server *server = route->servers; server; server = server->next)
+        if (!server->given && !server->pool) server->place = UNLISTED;
+    return 1;
 }
 
 /* Mark all servers in the pool of `from` as a site's if one is. The caller holds the lock. */
-static void spread_site_mark(struct client *client, struct server *from) {
+static void spread_site_mark(struct server *from) {
+    const struct route *route = from->route;
     if (!from->pool) return;
-    for (struct server *server = client->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next)
         if (server->pool == from->pool) from->is_site |= server->is_site;
-    for (struct server *server = client->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next)
         if (server->pool == from->pool) server->is_site = from->is_site;
 }
 
 /* Return whether a configured server may be in another pool than `own`. */
-static int may_list_other_pool(const struct client *client, const struct server *own) {
+static int may_list_other_pool(const struct server *own) {
+    const struct route *route = own->route;
     int given = 0, others = 0;
     lock();
-    for (const struct server *server = client->servers; server; server = server->next) {
+    for (const struct server *server = route->servers; server; server = server->next) {
         given += server->given;
         others += server->given && server != own && !(own->is_site && server->is_site) &&
                   (!own->pool || server->pool != own->pool);
@@ -1994,11 +2044,13 @@ static int is_https(const char *url) {
 }
 
 #define CA_ADVICE "set LICRAFT_CA, or the application's ca_file, to the pool's ca.crt"
+#define NEW_FILE_ADVICE "get a new copy from your license administrator"
 #define EXPIRED_CERTIFICATE "the server's certificate or this application's ca.crt has expired"
 
 /* One HTTP request. transport.c passes it to one of the transports below. */
 struct request {
     const struct client *client;
+    struct server *server;
     void *call; /* the transport's state; NULL if the request could not be started */
     const char *header; /* an additional header line, or NULL */
     int uses_sockets, done;
@@ -2008,6 +2060,94 @@ struct request {
     struct text certificate; /* the server's DER certificate, if requested and available */
     char failure[ERROR_SIZE];
 };
+
+
+/* ---- Files in the user's state directory ---- */
+
+static void make_parent_directories(char *path) {
+    for (char *at = path; (at = strchr(at + 1, *SLASH)); *at = *SLASH) {
+        *at = 0;
+        make_directory(path);
+    }
+}
+
+/* Return whether no other user has written a file. On Windows, the profile's permissions ensure
+   that. */
+static int is_own_state_file(const char *path) {
+#if defined _WIN32
+    return path_exists(path);
+#else
+    return is_trusted_file(path);
+#endif
+}
+
+static int replace_state_file(const char *path, const char *text) {
+    char temporary[PATH_SIZE];
+    uint32_t unique;
+    if (!random_bytes((unsigned char *)&unique, sizeof unique) ||
+        snprintf(temporary, PATH_SIZE, "%s.%08" PRIx32, path, unique) >= PATH_SIZE)
+        return 0;
+    make_parent_directories(temporary);
+    return replace_public_file(path, temporary, text);
+}
+
+
+/* ---- The saved server list of a connection file ----
+   With it, later programs find a pool that has grown, even while the file's servers are down. The
+   Python client shares these files. Failures here never affect a checkout. */
+
+#define MAX_SAVED_LIST_BYTES (64 * 1024)
+
+static void add_given_urls(struct text *text, const struct route *route) {
+    for (const struct server *server = route->servers; server; server = server->next)
+        if (server->given) add(text, text->size ? "," : ""), add(text, server->url);
+}
+
+/* The access token goes to these servers, so another user's list is ignored. */
+static int read_saved_list(const struct route *route, struct text *into) {
+    return is_own_state_file(route->list_path) &&
+           read_regular_file(route->list_path, MAX_SAVED_LIST_BYTES, 0, into) == WAS_READ;
+}
+
+/* Add the servers that earlier programs have learned. `token` is the one in the connection file. */
+static void load_server_list(struct route *route, const char *token) {
+    struct text key = {0}, path = {0}, saved = {0};
+    char name[20], url[URL_SIZE];
+    add_given_urls(&key, route);
+    size_t length = key.size;
+    add(&key, " "), add(&key, token);
+    if (key.failed) return;
+    snprintf(name, sizeof name, "servers" SLASH "%08" PRIx32, crc32_of(key.data, key.size));
+    add_state_path(&path, name);
+    if ((route->list_path = path.data) && read_saved_list(route, &saved) &&
+        strcspn(saved.data, "\r\n") == length && !memcmp(saved.data, key.data, length)) {
+        const char *at = saved.data + length;
+        for (int i = 0; i < MAX_LISTED && *(at += strspn(at, "\r\n")); i++, at += length) {
+            length = strcspn(at, "\r\n");
+            if (!server_url(at, length, url) || (route->secure && !is_https(url))) continue;
+            struct server *server = add_server(route, url);
+            if (server) server->place = UNLISTED / 2 + server->number;
+        }
+    }
+    free(key.data);
+    free(saved.data);
+}
+
+/* Save the servers that the pool has listed, if they have changed. The caller holds the lock. */
+static void save_server_list(const struct route *route) {
+    struct text text = {0}, saved = {0};
+    if (!route->list_path) return;
+    add_given_urls(&text, route), add(&text, "\n");
+    size_t heading = text.size;
+    for (int place = MAX_LISTED; place < MAX_LISTED * (route->pools + 1); place++)
+        for (const struct server *server = route->servers; server; server = server->next)
+            if (server->place == place && !server->given) add(&text, server->url), add(&text, "\n");
+    if (text.data &&
+        (read_saved_list(route, &saved) ? strcmp(saved.data, text.data) : text.size > heading))
+        replace_state_file(route->list_path, text.data);
+    free(text.data);
+    free(saved.data);
+}
 
 
 /* ---- The HTTP proxy that `proxy` or LICRAFT_PROXY names ----
@@ -2619,6 +2759,7 @@ struct tls {
     int verified;       /* the handshake is complete, and the certificate has passed */
     int closed;         /* by the server */
     const char *ca_pem; /* NULL for the system's trust store */
+    int also_system_cas;
     struct text input, certificate;
     char host[URL_SIZE];
 };
@@ -2690,7 +2831,7 @@ static int is_for_host(const CERT_CONTEXT *shown, const CERT_CHAIN_CONTEXT *chai
 
 /* Check that the server's certificate chains to a trusted CA and is for this host. Sets
    `verified`, or returns an error message. */
-static const char *verify_server(struct tls *tls) {
+static const char *verify_chain(struct tls *tls, const char *ca_pem) {
     CERT_CHAIN_ENGINE_CONFIG only = {0};
     CERT_CHAIN_PARA wanted = {0};
     HCERTCHAINENGINE engine = NULL; /* the default engine uses the system's trust store */
@@ -2703,8 +2844,8 @@ static const char *verify_server(struct tls *tls) {
     wanted.cbSize = sizeof wanted;
     wanted.RequestedUsage.Usage.cUsageIdentifier = 1;
     wanted.RequestedUsage.Usage.rgpszUsageIdentifier = &usage;
-    if ((tls->ca_pem && (!(only.hExclusiveRoot = make_cert_store(tls->ca_pem)) ||
-                         !CertCreateCertificateChainEngine(&only, &engine))) ||
+    if ((ca_pem && (!(only.hExclusiveRoot = make_cert_store(ca_pem)) ||
+                    !CertCreateCertificateChainEngine(&only, &engine))) ||
         sspi->QueryContextAttributesW(&tls->context, SECPKG_ATTR_REMOTE_CERT_CONTEXT,
                                       (void *)&shown) != SEC_E_OK ||
         !shown ||
@@ -2727,6 +2868,11 @@ static const char *verify_server(struct tls *tls) {
     if (shown) CertFreeCertificateContext(shown);
     if (only.hExclusiveRoot) CertCloseStore(only.hExclusiveRoot, 0);
     return error;
+}
+
+static const char *verify_server(struct tls *tls) {
+    const char *error = verify_chain(tls, tls->ca_pem);
+    return error && tls->also_system_cas && !verify_chain(tls, NULL) ? NULL : error;
 }
 
 /* Drop the input that Schannel has processed. One of `buffers` may have the size of the rest. */
@@ -2873,6 +3019,7 @@ struct endpoint {
 
 struct connection {
     struct connection *next;
+    const struct route *route; /* whose CA has verified the server */
     struct endpoint endpoint;
     socket_id socket;
     struct tls *tls; /* NULL for plain HTTP */
@@ -2948,7 +3095,8 @@ static struct connection *take_idle_connection(struct socket_transport *transpor
     for (struct connection **at = &transport->idle, *idle; (idle = *at);) {
         struct watch watch = {idle->socket, 0};
         int stale = clock_s() > idle->idle_since + MAX_IDLE_S || wait_for_sockets(&watch, 1, 0);
-        if (!stale && (strcmp(idle->endpoint.host, call->endpoint.host) ||
+        if (!stale && (idle->route != call->request->server->route ||
+                       strcmp(idle->endpoint.host, call->endpoint.host) ||
                        idle->endpoint.port != call->endpoint.port || !idle->tls != !call->secure)) {
             at = &idle->next;
             continue;
@@ -3002,9 +3150,11 @@ static void add_header(struct text *message, const char *line) {
 
 #if defined _WIN32
 static void begin_handshake(struct socket_call *call) {
-    const char *ca_pem = call->request->client->ca_pem;
+    const char *from_file = call->request->server->route->ca_pem;
+    const char *ca_pem = from_file ? from_file : call->request->client->ca_pem;
     if (!(call->connection->tls = tls_begin(call->endpoint.host, ca_pem, &call->output)))
         fail_socket_call(call, "cannot start a TLS handshake: enable TLS 1.2 in Windows");
+    else call->connection->tls->also_system_cas = from_file != NULL;
 }
 
 /* Ask the proxy for a tunnel to the server. */
@@ -3042,6 +3192,7 @@ static void use_attempt(struct socket_call *call, int attempt) {
         return;
     }
     connection->endpoint = call->endpoint, connection->socket = call->attempts[attempt];
+    connection->route = call->request->server->route;
     call->attempts[attempt] = NO_SOCKET;
     close_attempts(call);
     NET(setsockopt)(connection->socket, IPPROTO_TCP, TCP_NODELAY, (const char *)&on, sizeof on);
@@ -3252,7 +3403,7 @@ static int sockets_send(struct socket_transport *transport, struct request *requ
     add(message, " HTTP/1.1\r\nHost: ");
     add_bytes(message, authority, (size_t)(path - authority));
     add(message, "\r\nAccept: */*\r\nContent-Type: application/json\r\n");
-    add_header(message, client->authorization);
+    add_header(message, request->server->route->authorization);
     add_header(message, request->header);
     if (forwarded) add_header(message, client->proxy_authorization);
     if (body) add_json(message, "Content-Length: #\r\n", (double)strlen(body));
@@ -3423,15 +3574,15 @@ static int library_send(void *it, struct request *request, const struct client *
     char lines[PATH_SIZE];
     wchar_t headers[PATH_SIZE];
     DWORD size = body ? (DWORD)strlen(body) : 0;
-    (void)failed;
+    const char *authorization = request->server->route->authorization;
+    (void)client, (void)failed;
     if (!call) return 0;
     call->request = request, call->owners = 1;
     call->next = transport->calls, transport->calls = call;
     if (body && !(call->body = copy_string(body))) return library_cancel(transport, request), 0;
     snprintf(lines, sizeof lines, "Content-Type: application/json%s%s%s%s",
              request->header ? "\r\n" : "", request->header ? request->header : "",
-             client->authorization ? "\r\n" : "",
-             client->authorization ? client->authorization : "");
+             authorization ? "\r\n" : "", authorization ? authorization : "");
     if (!open_call(transport, call, url) ||
         !WinHttpSendRequest(call->handle, wide(lines, headers), (DWORD)-1, call->body, size, size,
                             (DWORD_PTR)call))
@@ -3649,6 +3800,61 @@ static int load_curl(void) {
 #define load_curl() 1
 #endif
 
+/* ---- Passing the CA certificates of a connection file to libcurl ---- */
+
+#if defined __linux__
+#include <sys/syscall.h>
+#endif
+
+#define CAINFO_BLOB ((CURLoption)40309) /* since 7.77, and not with every TLS library */
+
+static int has_content(const char *path, const char *expected) {
+    struct text found = {0};
+    int is_same = read_regular_file(path, strlen(expected), 1, &found) == WAS_READ &&
+                  !strcmp(found.data, expected);
+    free(found.data);
+    return is_same;
+}
+
+/* Copy the certificates to an anonymous file, which needs no writable directory. */
+static int copy_ca_to_memory_file(struct route *route) {
+#if defined SYS_memfd_create
+    int file = (int)syscall(SYS_memfd_create, "licraft-ca", 1 /* MFD_CLOEXEC */);
+    if (file < 0) return 0;
+    snprintf(route->ca_copy, PATH_SIZE, "/proc/self/fd/%d", file);
+    if (write(file, route->ca_pem, strlen(route->ca_pem)) > 0 &&
+        has_content(route->ca_copy, route->ca_pem) && (route->ca_stream = fdopen(file, "r")))
+        return 1;
+    close(file);
+#endif
+    return *route->ca_copy = 0;
+}
+
+/* Make `route->ca_copy` the path of a file with the certificates. The caller holds the lock. */
+static int copy_ca_to_file(struct route *route) {
+    char *path = route->ca_copy;
+    if (route->ca_stream || (!*path && copy_ca_to_memory_file(route))) return 1;
+    if (!route->list_path || snprintf(path, PATH_SIZE, "%s-%08" PRIx32 ".crt", route->list_path,
+                                      crc32_of(route->ca_pem, strlen(route->ca_pem))) >= PATH_SIZE)
+        return 0;
+    return (is_own_state_file(path) && has_content(path, route->ca_pem)) ||
+           replace_state_file(path, route->ca_pem);
+}
+
+/* Returns 0 if libcurl needs a file, and none can be written. */
+static int set_route_ca(CURL *easy, struct route *route) {
+    struct {
+        void *data;
+        size_t size;
+        unsigned flags;
+    } blob = {route->ca_pem, strlen(route->ca_pem), 0};
+    if (curl_easy_setopt(easy, CAINFO_BLOB, &blob) == CURLE_OK) return 1;
+    lock();
+    int good = copy_ca_to_file(route) && !curl_easy_setopt(easy, CURLOPT_CAINFO, route->ca_copy);
+    unlock();
+    return good;
+}
+
 /* ---- HTTP transport: libcurl ---- */
 
 /* Numeric option values, because the headers may be older than the library. */
@@ -3674,6 +3880,11 @@ struct curl_transport {
 struct http_call {
     CURL *easy;
     struct curl_slist *headers, *proxy_headers;
+    /* A connection file's CA is trusted in addition to the system's, but libcurl cannot combine
+       them. If one rejects the server, the request is restarted with the other. */
+    int uses_system_cas, is_restarted;
+    char url[URL_SIZE + API_PATH_SIZE], first_failure[ERROR_SIZE];
+    const char *body;
 };
 
 /* Initialize libcurl, and return an error message or NULL. It is never cleaned up, because the
@@ -3768,16 +3979,19 @@ static void library_cancel(void *it, struct request *request) {
     request->call = NULL;
 }
 
-/* Start a request. `failed` means that the previous request to this server failed. */
-static int library_send(void *it, struct request *request, const struct client *client,
-                        const char *url, const char *body, int failed) {
+static int start_call(void *it, struct request *request, const char *url, const char *body,
+                      int failed, int uses_system_cas) {
+    const struct client *client = request->client;
+    struct route *route = request->server->route;
     struct curl_transport *transport = it;
     struct http_call *call = request->call = calloc(1, sizeof *call);
     if (!call) return 0;
+    snprintf(call->url, sizeof call->url, "%s", url);
+    call->body = body, call->uses_system_cas = uses_system_cas;
     CURL *easy = call->easy = curl_easy_init();
     call->headers = curl_slist_append(NULL, "Content-Type: application/json");
     if (!easy || !call->headers || !curl_slist_append(call->headers, "Expect:") ||
-        (client->authorization && !curl_slist_append(call->headers, client->authorization)) ||
+        (route->authorization && !curl_slist_append(call->headers, route->authorization)) ||
         (request->header && !curl_slist_append(call->headers, request->header)) ||
         (client->proxy_authorization &&
          !(call->proxy_headers = curl_slist_append(NULL, client->proxy_authorization))))
@@ -3800,13 +4014,19 @@ static int library_send(void *it, struct request *request, const struct client *
     curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, on_response_data);
     curl_easy_setopt(easy, CURLOPT_WRITEDATA, request);
     curl_easy_setopt(easy, CURLOPT_PRIVATE, request);
-    if (client->given[CA_FILE]) {
+    int uses_route_ca = route->ca_pem && is_https(url) && !uses_system_cas;
+    if (uses_route_ca && !set_route_ca(easy, route)) {
+        strcpy(request->failure, "this libcurl needs the pool's CA in a file, and none could be "
+                                 "written: set LICRAFT_CA");
+        return library_cancel(transport, request), 0;
+    }
+    if (client->given[CA_FILE] || uses_route_ca) {
         const char *directory = NULL; /* must not contain any CA certificates */
 #ifndef _WIN32
         /* Since 8.21, libcurl treats NULL as the system's CA directory. */
         if (curl_version_info(CURLVERSION_FIRST)->version_num >= 0x081500) directory = "/sys";
 #endif
-        curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
+        if (!uses_route_ca) curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
         curl_easy_setopt(easy, CURLOPT_CAPATH, directory);
     }
     const char *ca_path = client->given[CA_FILE];
@@ -3829,6 +4049,50 @@ static int library_send(void *it, struct request *request, const struct client *
     return 1;
 }
 
+/* Start a request. `failed` means that the previous request to this server failed. */
+static int library_send(void *it, struct request *request, const struct client *client,
+                        const char *url, const char *body, int failed) {
+    (void)client;
+    lock();
+    int uses_system_cas = request->server->uses_system_cas;
+    unlock();
+    return start_call(it, request, url, body, failed, uses_system_cas);
+}
+
+static int is_verification_failure(CURLcode result) {
+    return (int)result == 60 || (int)result == 77; /* the certificate, or the CAs; names vary */
+}
+
+/* Return whether verification failed for another reason than the host name or the date. */
+static int is_untrusted(const struct request *request, CURLcode result) {
+    return is_verification_failure(result) && !strstr(request->failure, "subject name") &&
+           !strstr(request->failure, "expired") && !strstr(request->failure, "not yet valid");
+}
+
+/* Restart a completed request if the other CAs may verify its server, to which nothing has been
+   sent yet. Returns whether it was restarted. */
+static int try_other_cas(void *it, struct request *request, CURLcode result) {
+    struct http_call *call = request->call, *again;
+    if (call->is_restarted && result == CURLE_OK) {
+        lock();
+        request->server->uses_system_cas = call->uses_system_cas;
+        unlock();
+    }
+    if (!request->server->route->ca_pem || !is_verification_failure(result)) return 0;
+    if (call->is_restarted) {
+        if (is_untrusted(request, result)) strcpy(request->failure, call->first_failure);
+        return 0;
+    }
+    strcpy(call->first_failure, request->failure);
+    start_call(it, request, call->url, call->body, 0, !call->uses_system_cas);
+    again = request->call, request->call = call;
+    if (!again) return 0;
+    strcpy(again->first_failure, call->first_failure);
+    library_cancel(it, request);
+    request->call = again, *request->failure = 0;
+    return again->is_restarted = 1;
+}
+
 /* The server's own certificate is the first of the chain. */
 static void copy_certificate(CURL *easy, struct text *into) {
     struct curl_certinfo *chain = NULL;
@@ -3849,7 +4113,9 @@ static void library_poll(void *it, double seconds) {
         if (message->msg != CURLMSG_DONE) continue;
         CURLcode result = message->data.result;
         curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, (char **)&request);
-        request->done = news = 1;
+        news = 1;
+        if (try_other_cas(it, request, result)) continue;
+        request->done = 1;
         long status = 0, tunnel_status = 0;
         curl_easy_getinfo(message->easy_handle, CURLINFO_RESPONSE_CODE, &status);
         if (result == CURLE_OK || needs_no_body(request, status)) request->status = status;
@@ -3863,7 +4129,8 @@ static void library_poll(void *it, double seconds) {
         /* OpenSSL reports the same error for an expired server certificate and an expired CA. */
         if (strstr(request->failure, "certificate has expired"))
             snprintf(request->failure, ERROR_SIZE, "%s", EXPIRED_CERTIFICATE);
-        if (strstr(request->failure, "unable to get local issuer certificate"))
+        if (strstr(request->failure, "unable to get local issuer certificate") ||
+            (*request->server->route->file && is_untrusted(request, result)))
             snprintf(request->failure, ERROR_SIZE, "its certificate is not trusted: %s", CA_ADVICE);
         if (!*request->failure)
             snprintf(request->failure, ERROR_SIZE, "%s", curl_easy_strerror(result));
@@ -3895,8 +4162,8 @@ static int library_is_resolving(const struct request *request) {
    The library is libcurl or WinHTTP. The client uses its own sockets in these cases:
 
    -DLICRAFT_LOAD_CURL, -DLICRAFT_NO_CURL   for plain HTTP, so that libcurl is optional
-   -DLICRAFT_WINHTTP                        for HTTPS with `ca_file`, and with a proxy; see
-   schannel.c */
+   -DLICRAFT_WINHTTP                        for HTTPS with a private CA, and with a proxy; see
+                                            schannel.c */
 
 /* The connections and the requests in progress of one session. */
 struct transport {
@@ -3920,20 +4187,21 @@ static void begin_transports(void) {
 #endif
 }
 
-static int uses_sockets(const struct client *client, const char *url) {
-    (void)client, (void)url;
+static int uses_sockets(const struct client *client, const struct server *server) {
+    (void)client, (void)server;
 #if defined LICRAFT_WINHTTP
-    return *client->proxy || (is_https(url) && client->given[CA_FILE]);
+    return *client->proxy ||
+           (is_https(server->url) && (client->given[CA_FILE] || server->route->ca_pem));
 #elif defined OWN_SOCKETS
-    return !is_https(url);
+    return !is_https(server->url);
 #else
     return 0;
 #endif
 }
 
-/* Return why this build or this machine cannot send requests to `url`, or NULL if it can. */
-static const char *transport_failure(const struct client *client, const char *url) {
-    return uses_sockets(client, url) ? sockets_failure : library_failure;
+/* Return why this build or this machine cannot send requests to a server, or NULL if it can. */
+static const char *transport_failure(const struct client *client, const struct server *server) {
+    return uses_sockets(client, server) ? sockets_failure : library_failure;
 }
 
 /* Initialize the transports. It is an error if none of the client's servers can be contacted.
@@ -3941,8 +4209,9 @@ static const char *transport_failure(const struct client *client, const char *ur
 static int transport_init(const struct client *client, licraft_error *error) {
     const char *failure = NULL;
     once(begin_transports);
-    for (const struct server *server = client->servers; server; server = server->next)
-        if (!(failure = transport_failure(client, server->url))) break;
+    for (const struct route *route = client->routes; route; route = route->next)
+        for (const struct server *server = route->servers; server; server = server->next)
+            if (!(failure = transport_failure(client, server))) return LICRAFT_OK;
     return failure ? set_error(error, LICRAFT_FAILED, "%s", failure) : LICRAFT_OK;
 }
 
@@ -3995,13 +4264,13 @@ static void transport_disconnect(struct transport *transport) {
 static int transport_send(struct transport *transport, struct request *request,
                           const struct client *client, const char *url, const char *body,
                           int failed) {
-    const char *failure = transport_failure(client, url);
+    const char *failure = transport_failure(client, request->server);
     if (failure) {
         snprintf(request->failure, ERROR_SIZE, "%s", failure);
         return request->done = 1;
     }
 #if defined OWN_SOCKETS
-    if ((request->uses_sockets = uses_sockets(client, url)))
+    if ((request->uses_sockets = uses_sockets(client, request->server)))
         return sockets_send(&transport->sockets, request, client, url, body, failed);
 #endif
     if (transport->reopen_library && !transport->library_calls) {
@@ -4065,7 +4334,7 @@ static const char *request_error(const struct request *request) {
 }
 
 
-/* ---- Warning that the CA certificate in `ca_file` is about to expire ----
+/* ---- Warning that the pool's CA certificate is about to expire ----
    `licraft renew` renews the pool's CA, but cannot update the clients' copies of ca.crt. The Python
    client applies the same rule. */
 
@@ -4113,12 +4382,14 @@ static void begin_ca_check(struct ca_check *check, struct client *client,
                            const struct server *server) {
     const struct der unknown = {NULL, 0};
     memset(check, 0, sizeof *check);
-    if (!client->given[CA_FILE] || !is_https(server->url)) return;
+    const struct route *route = server->route;
+    if (!(client->given[CA_FILE] || route->ca_pem) || !is_https(server->url)) return;
     lock();
-    int due = wall_s() >= client->ca_check_due_s;
+    int due = wall_s() >= route->ca_check_due_s;
     unlock();
     if (!due) return;
-    transport_read_cas(client, &check->pem);
+    if (route->ca_pem) add(&check->pem, route->ca_pem);
+    else transport_read_cas(client, &check->pem);
     struct ca_summary summary = summarize_cas(check->pem.data, unknown, wall_s());
     /* Fetching the certificate can cost a new connection, so do it only if it affects the
        result. */
@@ -4131,20 +4402,22 @@ static void end_ca_check(struct ca_check *check, struct client *client,
     if (check->pem.data && request->status) {
         struct certificate server = {{NULL, 0}, {NULL, 0}, 0, 0};
         double now_s = wall_s();
+        struct route *route = request->server->route;
         char date[32];
         parse_certificate(&request->certificate, &server);
         double expires_s = summarize_cas(check->pem.data, server.issuer, now_s).expires_s;
         lock();
-        if (now_s >= client->ca_check_due_s) { /* another thread may have been faster */
-            client->ca_check_due_s = now_s + CA_INTERVAL_S;
-            client->ca_warning_pending = expires_soon(expires_s, now_s);
-            *client->ca_warning.text = 0;
-            if (client->ca_warning_pending)
+        if (now_s >= route->ca_check_due_s) { /* another thread may have been faster */
+            route->ca_check_due_s = now_s + CA_INTERVAL_S;
+            route->ca_warning_pending = expires_soon(expires_s, now_s);
+            *route->ca_warning.text = 0;
+            if (route->ca_warning_pending)
                 set_error(
-                    &client->ca_warning, 0,
+                    &route->ca_warning, 0,
                     "the certificate authority in %.300s expires on %.10s, and no license server "
-                    "can be reached after that: ask your administrator for the pool's new ca.crt",
-                    client->given[CA_FILE], format_iso_time(expires_s, date));
+                    "can be reached after that: ask your administrator for the pool's new %s",
+                    route->ca_pem ? route->file : client->given[CA_FILE],
+                    format_iso_time(expires_s, date), route->ca_pem ? "connection file" : "ca.crt");
             cond_notify_all(&client->changed);
         }
         unlock();
@@ -4158,6 +4431,7 @@ static void end_ca_check(struct ca_check *check, struct client *client,
 /* A set of connections, used by one thread at a time. */
 struct session {
     struct client *client;
+    struct route *route; /* where requests go that are not about a seat with a home server */
     void *transport;
     int for_heartbeats; /* this session sends the heartbeats */
     int yields;         /* cancel when a seat is due for renewal */
@@ -4209,18 +4483,20 @@ static void session_close(struct session *session) {
     if (unused) transport_close(unused);
     restore_sigpipe(&session->sigpipe_guard);
     lock();
-    if (!--client->sessions) forget_servers(client);
+    if (!--client->sessions)
+        for (struct route *route = client->routes; route; route = route->next)
+            forget_servers(client, route);
     cond_notify_all(&client->changed);
     unlock();
 }
 
 /* Start a POST of `body`, which must outlive the request, or a GET if `body` is NULL. */
-static int request_begin(struct session *session, struct request *request,
-                         const struct server *server, const char *path, const char *body,
-                         int wants_certificate) {
+static int request_begin(struct session *session, struct request *request, struct server *server,
+                         const char *path, const char *body, int wants_certificate) {
     char url[URL_SIZE + API_PATH_SIZE];
     memset(request, 0, sizeof *request);
     request->client = session->client, request->wants_certificate = wants_certificate;
+    request->server = server;
     request->header = body ? session->header : NULL;
     snprintf(url, sizeof url, "%s%s", server->url, path);
     lock();
@@ -4368,10 +4644,41 @@ static const char *proxy_label(const struct client *client) {
     return *client->proxy ? " through the proxy " : "";
 }
 
+/* Return whether a URL is only a host, so that its port may have been forgotten. */
+static int is_missing_port(const char *url) {
+    const char *host = strstr(url, "://") + 3, *bracket = strchr(host, ']');
+    return !strpbrk(bracket ? bracket : host, ":/");
+}
+
 static void set_unreachable(licraft_error *error, const struct client *client,
                             const struct server *server, const char *reason) {
+    const char *file = server->route->file;
+    int trusts_file = *file && !client->given[CA_FILE];
+    licraft_error why;
+    if (trusts_file && strstr(reason, CA_ADVICE))
+        set_error(&why, 0,
+                  "its certificate is not trusted by the connection file %s: " NEW_FILE_ADVICE,
+                  file);
+    else if (trusts_file && !strcmp(reason, EXPIRED_CERTIFICATE))
+        set_error(
+            &why, 0,
+            "its certificate has expired, or the one in the connection file %s: " NEW_FILE_ADVICE,
+            file);
+    else if (!*file && is_missing_port(server->url) && !strstr(reason, "certificate"))
+        set_error(&why, 0, "%s (the URL has no port: try %s:7700)", reason, server->url);
+    else set_error(&why, 0, "%s", reason);
     set_error(error, LICRAFT_UNAVAILABLE, "%s%s%s: %s", server->url, proxy_label(client),
-              client->proxy, reason);
+              client->proxy, why.text);
+}
+
+static void set_unauthorized(licraft_error *error, int code, const struct route *route,
+                             const char *detail) {
+    if (route->has_file_token)
+        set_error(
+            error, code,
+            "the pool does not accept the access token in the connection file %s: " NEW_FILE_ADVICE,
+            route->file);
+    else set_error(error, code, "%s", detail);
 }
 
 /* Only a checkout can be REFERRED, from a site to its parent pool. */
@@ -4416,9 +4723,10 @@ static enum outcome classify_response(struct client *client, struct server *serv
     response->refers = problem && use_parent && *use_parent == 't';
     lock();
     server->failed_at = elsewhere ? clock_s() : 0;
-    if (done || problem) learn_servers(client, server, json_member(response->body, "servers"));
+    if ((done || problem) && learn_servers(server, json_member(response->body, "servers")))
+        save_server_list(server->route);
     server->is_site |= response->refers;
-    spread_site_mark(client, server);
+    spread_site_mark(server);
     unlock();
     if (done) return DONE;
     elsewhere |= response->superseded;
@@ -4428,7 +4736,9 @@ static enum outcome classify_response(struct client *client, struct server *serv
         describe_proxy_status(response->failure, client, response->status);
         response->arrived = 0;
     }
-    if (!elsewhere) set_error(error, known, "%s", detail);
+    if (!elsewhere && response->status == 401)
+        set_unauthorized(error, known, server->route, detail);
+    else if (!elsewhere) set_error(error, known, "%s", detail);
     else if (!response->status || by_proxy)
         set_unreachable(error, client, server, response->failure);
     else if (problem) set_error(error, LICRAFT_UNAVAILABLE, "%s: %s", server->url, detail);
@@ -4464,6 +4774,11 @@ struct server_walk {
     double repeat_until[MAX_SERVERS]; /* 0 if no repeat is planned */
 };
 
+static const struct route *find_walk_route(const struct session *session,
+                                           const struct server_walk *walk) {
+    return walk->home ? walk->home->route : session->route;
+}
+
 static int is_on_side(const struct server *server, enum side side) {
     return side == ANY_POOL || server->is_site == (side == AT_SITE);
 }
@@ -4478,10 +4793,11 @@ static void plan_repeat(struct server_walk *walk, const struct server *server,
 }
 
 /* Return the server with a planned repeat that has had the fewest so far, or NULL. */
-static struct server *next_repeat(struct client *client, struct server_walk *walk) {
+static struct server *next_repeat(const struct session *session, struct server_walk *walk) {
+    const struct route *route = find_walk_route(session, walk);
     struct server *best = NULL;
     lock();
-    for (struct server *server = client->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next)
         if (clock_s() < walk->repeat_until[server->number] && is_on_side(server, walk->side) &&
             walk->repeats[server->number] < (best ? walk->repeats[best->number] : MAX_REPEATS))
             best = server;
@@ -4491,12 +4807,13 @@ static struct server *next_repeat(struct client *client, struct server_walk *wal
 }
 
 /* Return the next server that has not been asked yet, or NULL. */
-static struct server *next_server(struct client *client, struct server_walk *walk) {
+static struct server *next_server(const struct session *session, struct server_walk *walk) {
+    const struct route *route = find_walk_route(session, walk);
     struct server *best = NULL;
     double lowest = 0, now = clock_s();
     lock();
-    struct server *home = walk->home ? walk->home : client->preferred;
-    for (struct server *server = client->servers; server; server = server->next) {
+    struct server *home = walk->home ? walk->home : route->preferred;
+    for (struct server *server = route->servers; server; server = server->next) {
         int suspected = server->failed_at > 0 && now < server->failed_at + walk->suspect_s;
         double rank = server == home && walk->trusted ? -2
                       : suspected                     ? 2 * UNLISTED + server->failed_at
@@ -4535,7 +4852,7 @@ static struct server *next_reachable(struct session *session, struct server_walk
     struct server *servers[MAX_SERVERS], *found = NULL;
     double until = clock_s() + timeout_s;
     int count = 0, left;
-    while (count < MAX_SERVERS && (servers[count] = next_server(session->client, walk))) count++;
+    while (count < MAX_SERVERS && (servers[count] = next_server(session, walk))) count++;
     if (count < 2) return count ? *servers : NULL;
     for (int i = 0; i < count; i++)
         request_begin(session, &probes[i], servers[i], "/healthz", NULL, 0);
@@ -4569,9 +4886,9 @@ static struct server *next_reachable(struct session *session, struct server_walk
    must first pass a health check. */
 static struct server *next_attempt(struct session *session, struct server_walk *walk, int probe,
                                    double timeout_s, char *reasons) {
-    struct server *server = probe ? next_reachable(session, walk, timeout_s, reasons)
-                                  : next_server(session->client, walk);
-    return server ? server : next_repeat(session->client, walk);
+    struct server *server =
+        probe ? next_reachable(session, walk, timeout_s, reasons) : next_server(session, walk);
+    return server ? server : next_repeat(session, walk);
 }
 
 
@@ -5027,7 +5344,7 @@ static void unlock_and_release(struct client *client) {
 }
 
 
-/* ---- A locked file with the client's tokens, from which its seats can be recovered after a crash.
+/* ---- A locked file with a route's tokens, from which its seats can be recovered after a crash.
    licraft/offline/checkout_records.py explains it. Failures here never affect a checkout. ---- */
 
 #define LONG_TTL_S 60.0
@@ -5079,64 +5396,67 @@ static int is_from_this_boot(const char *record) {
            (*boot || max_of(shift_s, -shift_s) < SAME_BOOT_S);
 }
 
-static int create_record(struct client *client) {
+static int create_record(struct route *route) {
     unsigned char bytes[16];
     char name[NONCE_SIZE + 5], path[PATH_SIZE];
     if (!random_bytes(bytes, sizeof bytes)) return 0;
     to_hex(bytes, sizeof bytes, name);
     if (!format_record_path(strcat(name, ".json"), path)) return 0;
-    int locked = lock_file(path, &client->record_file);
+    int locked = lock_file(path, &route->record_file);
     if (locked < 0) {
-        for (char *at = path; (at = strchr(at + 1, *SLASH)); *at = *SLASH) {
-            *at = 0;
-            make_directory(path);
-        }
-        locked = lock_file(path, &client->record_file);
+        make_parent_directories(path);
+        locked = lock_file(path, &route->record_file);
     }
-    client->record_size = 0;
-    if (locked > 0 && (client->record_path = copy_string(path))) return 1;
+    route->record_size = 0;
+    if (locked > 0 && (route->record_path = copy_string(path))) return 1;
     remove_file(path);
-    if (locked > 0) unlock_file(client->record_file);
+    if (locked > 0) unlock_file(route->record_file);
     return 0;
 }
 
-static void remove_record(struct client *client) {
-    if (!client->record_path) return;
-    remove_file(client->record_path);
-    unlock_file(client->record_file);
-    free(client->record_path);
-    client->record_path = NULL;
+static void remove_record(struct route *route) {
+    if (!route->record_path) return;
+    remove_file(route->record_path);
+    unlock_file(route->record_file);
+    free(route->record_path);
+    route->record_path = NULL;
 }
 
 static int needs_record(const struct seat *seat) {
     return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S && !seat->client->closing;
 }
 
-/* Make the record list the client's current seats. The caller holds the lock. */
-static void save_record(struct client *client) {
+static void save_route_record(struct client *client, struct route *route) {
     struct text text = {0};
     char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE];
     int seats = 0, servers = 0;
     for (struct seat *seat = client->seats; seat; seat = seat->next) {
+        if (seat->home->route != route) continue;
         seat->is_recorded = seats < MAX_RECORDED && needs_record(seat);
         if (!seat->is_recorded) continue;
         add_json(&text, seats++ ? "," : "{'seats':[");
         add_json(&text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature,
                  (double)seat->count, seat->home->url, seat->token);
     }
-    if (seats && (client->record_path || create_record(client))) {
+    if (seats && (route->record_path || create_record(route))) {
         add_json(&text, "],'machine':?,'boot':?,'booted':%,'servers':[",
                  read_installation_id(machine), read_boot_id(boot), wall_s() - uptime_s());
-        for (struct server *server = client->servers; server; server = server->next)
+        for (struct server *server = route->servers; server; server = server->next)
             if (server->given) add_json(&text, servers++ ? ",?" : "?", server->url);
         add(&text, "]}");
         /* With padding, one write replaces the content, so a crash cannot leave half of it. */
-        while (!text.failed && text.size < client->record_size) add(&text, " ");
-        client->record_size = text.size;
-        if (text.failed || !write_locked_file(client->record_file, text.data, text.size)) seats = 0;
+        while (!text.failed && text.size < route->record_size) add(&text, " ");
+        route->record_size = text.size;
+        if (text.failed || !write_locked_file(route->record_file, text.data, text.size)) seats = 0;
     }
-    if (!seats) remove_record(client);
+    if (!seats) remove_record(route);
     free(text.data);
+}
+
+/* Make the records list the client's current seats. The caller holds the lock. */
+static void save_record(struct client *client) {
+    for (struct route *route = client->routes; route; route = route->next)
+        save_route_record(client, route);
 }
 
 
@@ -5335,15 +5655,16 @@ static void forget_claim(struct claim *claim) {
 /* Return the heartbeat timeout for the seats' home server, or the longer timeout for another
    server, which may have to contact the home server. At a possible load balancer, the timeout
    leaves time for several more attempts. */
-static double heartbeat_timeout(struct client *client, struct seat **batch, int count,
-                                const struct server *server, int after_failure) {
+static double heartbeat_timeout(struct seat **batch, int count, const struct server *server,
+                                int after_failure) {
     double ttl = MAX_TTL_S, left = MAX_TTL_S, now = clock_s();
     lock();
     for (int i = 0; i < count; i++) {
         ttl = min_of(ttl, batch[i]->ttl);
         left = min_of(left, batch[i]->sent_at + batch[i]->ttl - now);
     }
-    double home_s = max_of(clamp(0.25, ttl / 12, 1), min_of(3 * client->slowest_s, left * 3 / 4));
+    double home_s =
+        max_of(clamp(0.25, ttl / 12, 1), min_of(3 * server->route->slowest_s, left * 3 / 4));
     int at_home = server == batch[0]->home, balancer = server->listed != 1;
     unlock();
     if (balancer) {
@@ -5362,7 +5683,7 @@ static double heartbeat_timeout(struct client *client, struct seat **batch, int 
 static double connect_timeout(struct client *client, const struct seat *seat,
                               const struct server *server) {
     lock();
-    double timeout_s = max_of(1, 3 * client->slowest_s) * (1 + seat->failures);
+    double timeout_s = max_of(1, 3 * server->route->slowest_s) * (1 + seat->failures);
     timeout_s *= 1 + random_fraction(client) / 3;
     int is_urgent = clock_s() > seat->sent_at + seat->ttl / 2;
     if (is_urgent || server == seat->home || server->listed != 1) timeout_s = 0;
@@ -5489,7 +5810,7 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
         json_string(json_member(result, "server"), text, sizeof text);
         /* A client that uses a load balancer may be unable to reach the named server itself. */
         if (server->listed != 1) seat->home = server;
-        for (struct server *other = client->servers; other; other = other->next)
+        for (struct server *other = server->route->servers; other; other = other->next)
             if (server->listed == 1 && *text && !strcmp(other->name, text) &&
                 other->pool == server->pool)
                 seat->home = other;
@@ -5653,7 +5974,7 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
         if (reachable && (at_home || !response.status)) {
             /* After a timeout, double the next timeout. */
             double took = response.status ? response.took_s : timeout_s * 2 / 3;
-            client->slowest_s = max_of(took, client->slowest_s / 2);
+            server->route->slowest_s = max_of(took, server->route->slowest_s / 2);
         }
         unlock();
         free(response.text);
@@ -5673,6 +5994,22 @@ static int count_unrenewed(struct seat **batch, int count, int to_confirm) {
     return found;
 }
 
+/* One thread renews all seats, and a pool that hangs must not cost those of another pool. Return
+   the longest timeout that they allow, and set `is_due` if one of them is waiting for its turn. */
+static double limit_for_other_routes(struct client *client, const struct route *route,
+                                     int *is_due) {
+    double limit_s = FOREVER_S, now = clock_s();
+    if (!has_several_routes(client)) return limit_s;
+    lock();
+    for (const struct seat *seat = client->seats; seat; seat = seat->next) {
+        if (seat->home->route == route || seat->state != HELD) continue;
+        limit_s = min_of(limit_s, seat->ttl / 4);
+        *is_due |= !seat->failures && seat->due_at <= now;
+    }
+    unlock();
+    return limit_s;
+}
+
 /* Renew a batch of seats at their home server, failing over to other servers if necessary. */
 static void renew_batch(struct session *session, struct seat **batch, int count) {
     struct client *client = session->client;
@@ -5685,16 +6022,20 @@ static void renew_batch(struct session *session, struct seat **batch, int count)
     struct server_walk walk = {
         .home = home, .trusted = trusted, .suspect_s = batch[0]->ttl, .deadline = ends_at};
     for (int attempt = 0; count_unrenewed(batch, count, 0); attempt++) {
+        int is_other_due = 0;
+        double limit_s = limit_for_other_routes(client, home->route, &is_other_due);
+        if (attempt && is_other_due) break;
         /* While there is time, skip draining servers, which would soon move the seats again. */
         walk.spare_drained = ends_at - clock_s() > 0.4 * batch[0]->ttl;
         server = left <= 0 ? NULL
                  : balancer && attempt
                      ? next_reachable(session, &walk, clamp(0.25, batch[0]->ttl / 12, 1), NULL)
-                     : next_server(client, &walk);
+                     : next_server(session, &walk);
         /* Once the seats are in backoff, each scheduled retry is a repeat. */
-        if (!server && (!failures || pending)) server = next_repeat(client, &walk);
+        if (!server && (!failures || pending)) server = next_repeat(session, &walk);
         if (!server) break;
-        double timeout_s = heartbeat_timeout(client, batch, count, server, attempt || failures);
+        double timeout_s =
+            min_of(heartbeat_timeout(batch, count, server, attempt || failures), limit_s);
         enum verdict verdict = send_heartbeat(session, &walk, server, batch, count, timeout_s);
         if (verdict == YES && count_unrenewed(batch, count, 1))
             verdict = send_heartbeat(session, &walk, server, batch, count, timeout_s);
@@ -5758,7 +6099,7 @@ static int check_in(struct session *session, struct server *home, const char *bo
                     double timeout_s) {
     struct server_walk walk = {
         .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
-    struct server *server = next_server(session->client, &walk);
+    struct server *server = next_server(session, &walk);
     licraft_error why;
     while (server && !is_canceled(session)) {
         struct response response;
@@ -5921,6 +6262,9 @@ struct feature_count {
 
 struct acquire_request {
     uintptr_t claim;
+    struct route *route;
+    /* Do not wait for an unreachable pool. This is cleared if the pool may have granted seats. */
+    int may_move_on;
     struct feature_count wants[MAX_FEATURES];
     int features;
     int alternatives; /* how many further entries of `wants` may be granted instead of the first */
@@ -6162,7 +6506,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         free_seats(seats);
     } else {
         add_seats(claim, seats);
-        client->preferred = server;
+        server->route->preferred = server;
     }
     unlock();
     return code == LICRAFT_FAILED || code == LICRAFT_NOT_LICENSED ? FINAL : code ? TRY_NEXT : DONE;
@@ -6203,7 +6547,7 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     acquire->retry = *unanswered_at > 0 && may_be_balancer(server);
     char *body = build_checkout_body(session->client, acquire, server, slice_s);
     if (!body) return set_error(&acquire->why, LICRAFT_FAILED, "no memory for a request"), FINAL;
-    if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(session->client, server))
+    if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(server))
         session->header = "Prefer: referral";
     call_server(session, server, path, body, timeout_s, slice_s, response);
     session->header = NULL;
@@ -6260,7 +6604,7 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         if (outcome == FINAL && response.refers) {
             int is_first = !acquire->was_referred++;
             acquire->unanswered_at[server->number] = 0;
-            if (may_list_other_pool(session->client, server)) {
+            if (may_list_other_pool(server)) {
                 acquire->referral = acquire->why;
                 return REFERRED;
             }
@@ -6351,6 +6695,9 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         double left_s = acquire->began + acquire->wait_s - clock_s();
         timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), HEALTH_CHECK_S);
         if (outcome != TRY_NEXT || (!round && acquire->silent)) continue;
+        for (int i = 0; i < MAX_SERVERS; i++)
+            if (acquire->unanswered_at[i] > 0) acquire->may_move_on = 0;
+        if (acquire->may_move_on && !acquire->referral.code) break;
         if (is_canceled(session) || acquire->unproved || pause > left_s) break;
         if (acquire->may_wait_at_site) acquire->referral.code = LICRAFT_OK;
         else if (acquire->unauthorized) break;
@@ -6363,7 +6710,7 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
     acquire->over = 1;
     request_end(session, &acquire->place);
     lock();
-    for (struct server *server = client->servers; server; server = server->next) {
+    for (struct server *server = acquire->route->servers; server; server = server->next) {
         if (acquire->unanswered_at[server->number] <= 0) continue;
         acquire->retry = server->listed != 1, acquire->omits_retry = 0;
         queue_cleanup(client, server, checkout_path(acquire),
@@ -6390,21 +6737,21 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
 #define NOT_EXCHANGED (-1)
 
 /* Return the known server whose URL is this JSON string, or NULL. */
-static struct server *find_recorded_server(struct client *client, const char *url) {
+static struct server *find_recorded_server(const struct route *route, const char *url) {
     lock();
-    struct server *server = client->servers;
+    struct server *server = route->servers;
     while (server && !json_equals(url, server->url)) server = server->next;
     unlock();
     return server;
 }
 
-/* Return a server that this client shares with the record's writer on this machine, or NULL. */
-static struct server *find_common_server(struct client *client, const char *record) {
+/* Return a server that this route shares with the record's writer on this machine, or NULL. */
+static struct server *find_common_server(const struct route *route, const char *record) {
     struct server *server = NULL;
     if (!is_from_this_boot(record)) return NULL;
     for (const char *url = json_first(json_member(record, "servers")); url && !server;
          url = json_next(url))
-        server = find_recorded_server(client, url);
+        server = find_recorded_server(route, url);
     return server;
 }
 
@@ -6424,18 +6771,18 @@ static const char *find_replaceable(const struct acquire_request *acquire, const
 static int exchange_seat(struct session *session, struct acquire_request *acquire,
                          const char *seat) {
     struct acquire_request attempt = *acquire;
-    struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+    struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
     char token[TOKEN_SIZE];
     if (!json_string(json_member(seat, "token"), token, sizeof token)) return NOT_EXCHANGED;
     lock();
-    if (home) session->client->preferred = home;
+    if (home) session->route->preferred = home;
     unlock();
     attempt.instead_of = token;
     attempt.wait_s = attempt.place_at = 0;
     int code = acquire_seats(session, &attempt);
     if (code && code != LICRAFT_UNAVAILABLE) return NOT_EXCHANGED;
-    acquire->why = attempt.why;
-    if (!code || acquire->wait_s <= 0) return code;
+    acquire->why = attempt.why, acquire->may_move_on = attempt.may_move_on;
+    if (!code || acquire->may_move_on || acquire->wait_s <= 0) return code;
     acquire->instead_of = token;
     code = acquire_seats(session, acquire);
     acquire->instead_of = NULL;
@@ -6451,7 +6798,7 @@ static int check_in_recorded(struct session *session, struct server *server, con
     for (; seat && good; seat = json_next(seat)) {
         if (seat == except || !json_string(json_member(seat, "token"), token, sizeof token))
             continue;
-        struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+        struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
         char *body = build_checkin_body(token);
         good = body && !check_in(session, home ? home : server, body, 2 * HANG_S);
         free(body);
@@ -6475,7 +6822,7 @@ static int recover_seats(struct session *session, const struct text *names,
         const char *seats = json_first(json_member(record, "seats"));
         const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
-            seat || !acquire ? find_common_server(session->client, record) : NULL;
+            seat || !acquire ? find_common_server(session->route, record) : NULL;
         if (server && lock_file(path, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
             int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
@@ -6497,9 +6844,10 @@ static int check_out(struct client *client, struct acquire_request *acquire) {
     if (client->unreachable.code) return (acquire->why = client->unreachable).code;
     if (!acquire->instead_of && format_record_path("", directory))
         list_directory(directory, &names);
-    int code = session_open(&session, client)
-                   ? recover_seats(&session, &names, acquire, 1)
-                   : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
+    int is_open = session_open(&session, client);
+    session.route = acquire->route;
+    int code = is_open ? recover_seats(&session, &names, acquire, 1)
+                       : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
     if (code == NOT_EXCHANGED) {
         recover_seats(&session, &names, NULL, 0);
         code = acquire_seats(&session, acquire);
@@ -6530,7 +6878,7 @@ static int check_out_one(struct client *client, struct acquire_request *acquire,
     double now = clock_s();
     one.claim = acquire->claim, one.wants[0] = acquire->wants[index], one.features = 1;
     one.version = acquire->version, one.required = acquire->required;
-    one.booking = acquire->booking;
+    one.booking = acquire->booking, one.route = acquire->route;
     one.legacy = acquire->legacy, one.omits_options = acquire->omits_options;
     /* The time that the request has already waited preserves its queue position. */
     one.began = wait_s > 0 ? acquire->began : now;
@@ -6565,6 +6913,7 @@ static int check_out_any(struct client *client, struct acquire_request *acquire)
     char hopeless[MAX_ALTERNATIVES + 1] = {0};
     int code = check_out(client, acquire), awaited;
     if (!code || !acquire->alternatives || !is_alternatives_rejection(&acquire->why)) return code;
+    acquire->may_move_on = 0;
     for (;;) {
         code = try_each_alternative(client, acquire, hopeless, &awaited);
         double now = clock_s(), left_s = acquire->began + acquire->wait_s - now;
@@ -6576,6 +6925,106 @@ static int check_out_any(struct client *client, struct acquire_request *acquire)
         /* A server does not queue a request that it can never grant, such as a too large one. */
         if (is_denial(code)) hopeless[awaited] = (char)is_early;
         else if (code != LICRAFT_UNAVAILABLE || is_early || left_s <= TURN_S) return code;
+    }
+}
+
+
+/* ---- Choosing among the pools of several connection files ---- */
+
+#define POOL_RETRY_S 2.0 /* pause before a waiting request tries the unreachable pools again */
+
+/* The errors of the pools that could not serve a request. */
+struct pool_failures {
+    licraft_error best;
+    char others[REASONS_SIZE];
+};
+
+/* Return 0 if a result is final. Otherwise the next pool is tried, and the error with the highest
+   rank is reported first. */
+static int rank_pool_failure(int code) {
+    static const int codes[] = {LICRAFT_UNKNOWN_FEATURE, LICRAFT_NOT_AUTHORIZED,
+                                LICRAFT_NOT_LICENSED, LICRAFT_NOT_PROVED, LICRAFT_UNAVAILABLE};
+    for (size_t i = 0; i < sizeof codes / sizeof *codes; i++)
+        if (code == codes[i]) return (int)i + 1;
+    return 0;
+}
+
+static void add_pool_failure(struct pool_failures *failures, const struct client *client,
+                             const struct route *route, const licraft_error *why) {
+    licraft_error labeled = *why;
+    if (has_several_routes(client) && !strstr(why->text, route->file))
+        set_error(&labeled, why->code, "%s: %s", route->file, why->text);
+    int is_best = rank_pool_failure(why->code) > rank_pool_failure(failures->best.code);
+    add_reason(failures->others, is_best ? failures->best.text : labeled.text);
+    if (is_best) failures->best = labeled;
+}
+
+/* Report that no pool has served a request, and name the damaged files. Returns a result code. */
+static int report_pool_failures(const struct pool_failures *failures, const struct client *client,
+                                licraft_error *why) {
+    const char *problems = client->file_problems;
+    int room = (int)sizeof why->text - (*problems ? 3 + (int)min_of(strlen(problems), 240) : 0);
+    return set_error(why, failures->best.code, "%.*s%s%s%s%s", room, failures->best.text,
+                     *problems ? "; " : "", problems, *failures->others ? "; " : "",
+                     failures->others);
+}
+
+/* Iterate over a client's routes, beginning with `first`. Returns NULL after the last. */
+static struct route *next_route(const struct client *client, const struct route *first,
+                                const struct route *previous) {
+    struct route *next = previous == first ? client->routes : previous->next;
+    return next == first ? next->next : next;
+}
+
+/* The caller holds the lock. */
+static struct pool_choice **find_choice(struct client *client, const char *feature) {
+    struct pool_choice **at = &client->choices;
+    while (*at && strcmp((*at)->feature, feature)) at = &(*at)->next;
+    return at;
+}
+
+static struct route *recall_route(struct client *client, const char *feature) {
+    lock();
+    const struct pool_choice *choice = *find_choice(client, feature);
+    struct route *route = choice ? choice->route : client->routes;
+    unlock();
+    return route;
+}
+
+static void remember_route(struct client *client, const char *feature, struct route *route) {
+    if (!has_several_routes(client) || strlen(feature) >= FEATURE_SIZE) return;
+    lock();
+    struct pool_choice **at = find_choice(client, feature);
+    if (*at || (*at = calloc(1, sizeof **at)))
+        strcpy((*at)->feature, feature), (*at)->route = route;
+    unlock();
+}
+
+/* Check out at the first pool that has the features, or only at `acquire->route` if that is set.
+   Returns a result code and sets `acquire->why`. */
+static int check_out_anywhere(struct client *client, struct acquire_request *acquire) {
+    if (acquire->route || client->unreachable.code) return check_out_any(client, acquire);
+    struct route *first = recall_route(client, acquire->wants->feature);
+    for (;;) {
+        struct pool_failures failures = {0};
+        for (struct route *route = first; route; route = next_route(client, first, route)) {
+            struct acquire_request attempt = *acquire;
+            attempt.route = route, attempt.may_move_on = has_several_routes(client);
+            int code = check_out_any(client, &attempt);
+            if (!code) remember_route(client, acquire->wants->feature, route);
+            if (!rank_pool_failure(code)) return acquire->why = attempt.why, code;
+            add_pool_failure(&failures, client, route, &attempt.why);
+            if (code == LICRAFT_UNAVAILABLE && !attempt.may_move_on)
+                return report_pool_failures(&failures, client, &acquire->why);
+        }
+        double left_s = acquire->began + acquire->wait_s - clock_s();
+        lock();
+        int is_live = live_claim(acquire->claim) != NULL;
+        double pause = POOL_RETRY_S * (0.75 + 0.5 * random_fraction(client));
+        unlock();
+        if (failures.best.code != LICRAFT_UNAVAILABLE || left_s <= 0 || !is_live)
+            return report_pool_failures(&failures, client, &acquire->why);
+        sleep_while_live(client, acquire->claim, min_of(pause, left_s));
     }
 }
 
@@ -7810,6 +8259,23 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
     return ticket;
 }
 
+/* Return whether the session's route may get the secret key of a ticket. Among several, it must
+   lead to the pool that the ticket names, if it names one. */
+static int may_have_issued(struct session *session, const struct saved_seat *saved) {
+    struct server_walk walk = {.suspect_s = SUSPECT_S};
+    char key[KEY_SIZE];
+    json_string(json_member(saved->ticket, "pool_key"), key, sizeof key);
+    int is_issuer = !*key || !has_several_routes(session->client);
+    for (struct server *server; !is_issuer && !is_canceled(session) &&
+                                (server = next_attempt(session, &walk, 1, PROBE_S, NULL));) {
+        struct response response;
+        call_server(session, server, "/v1/pool", NULL, PROBE_S, 0, &response);
+        is_issuer = json_equals(json_member(response.body, "pool_key"), key);
+        free(response.text);
+    }
+    return is_issuer;
+}
+
 /* Renew and save offline seats, if a server of their pool is reachable. */
 static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
                         const struct traits *traits) {
@@ -7820,7 +8286,12 @@ static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct 
     begin_saved(&renewed, saved->id);
     if (session_open(&session, client)) {
         session.claim = claim;
-        renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
+        for (struct route *route = client->routes; route && !renewed.signed_text;
+             route = route->next) {
+            session.route = route;
+            if (may_have_issued(&session, saved))
+                renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
+        }
     }
     session_close(&session);
     if (!read_ticket(&renewed, seat, traits, NULL)) save_grant(client, &renewed, saved);
@@ -7940,7 +8411,7 @@ static enum source use_offline(struct client *client, struct acquire_request *ac
     if (!seats) return NO_SOURCE;
     if (choice) {
         acquire->alternatives = choice - 1, acquire->wait_s = 0;
-        is_from_pool = !check_out_any(client, acquire);
+        is_from_pool = !check_out_anywhere(client, acquire);
     }
     lock();
     struct claim *claim = is_from_pool ? NULL : live_claim(acquire->claim);
@@ -8147,21 +8618,27 @@ static char *copy_code(const char *at, const char *dash) {
     return code.data;
 }
 
-static int has_license_suffix(const char *name) {
-    char ending[9];
-    size_t length = strlen(name);
-    to_lower(strcpy(ending, name + (length > 8 ? length - 8 : 0)));
-    return !strcmp(ending, ".lic.txt") || (length >= 4 && !strcmp(strchr(ending, 0) - 4, ".lic"));
+enum file_kind { LICENSE_FILE, CONNECTION_FILE, OTHER_FILE, HIDDEN_FILE };
+
+static int has_suffix(const char *name, const char *suffix) {
+    return strlen(name) >= strlen(suffix) && skip_prefix(strchr(name, 0) - strlen(suffix), suffix);
 }
 
-/* Return the first name after `previous` in a directory listing, or NULL: that of a license file
-   or, if `is_skipped`, of any other file that is not hidden. */
-static const char *next_file_name(const struct text *names, const char *previous, int is_skipped) {
+static enum file_kind classify_file(const char *name) {
+    if (has_suffix(name, ".lic") || has_suffix(name, ".lic.txt")) return LICENSE_FILE;
+    if (*name == '.') return HIDDEN_FILE;
+    return has_suffix(name, ".licraft") || has_suffix(name, ".licraft.txt") ? CONNECTION_FILE
+                                                                            : OTHER_FILE;
+}
+
+/* Return the first name of this kind after `previous` in a directory listing, or NULL. */
+static const char *next_file_name(const struct text *names, const char *previous,
+                                  enum file_kind kind) {
     const char *next = NULL;
     for (size_t at = 0; names->data && at < names->size; at += strlen(names->data + at) + 1) {
         const char *name = names->data + at;
         if (strcmp(name, previous) > 0 && (!next || strcmp(name, next) < 0) &&
-            (has_license_suffix(name) ? !is_skipped : is_skipped && *name != '.'))
+            classify_file(name) == kind)
             next = name;
     }
     return next;
@@ -8352,7 +8829,6 @@ static int advance_trial(const char *name, double now_s, double length_s,
 
 /* ---- Collecting the local licenses for a checkout, and the files that have a problem ---- */
 
-#define SOURCE_SIZE 111      /* how much of a path a message shows */
 #define MAX_SKIPPED_FILES 10 /* how many of the other files in a directory an error may name */
 
 /* Why a file or code cannot be used, starting with what most likely explains a failure. */
@@ -8501,17 +8977,19 @@ static int read_codes(struct license_search *search, const char *source, int is_
     return *first != NULL;
 }
 
+/* The message for each `read_result`. */
+static const char *const read_problems[] = {"",
+                                            "does not exist",
+                                            "is a directory without a readable *.lic file",
+                                            "cannot be read: not a regular file",
+                                            "cannot be read: larger than 1024 KiB",
+                                            "cannot be read: Permission denied",
+                                            "cannot be read"};
+
 static void read_license_file(struct license_search *search, const char *path, int is_named) {
-    static const char *const problems[] = {"",
-                                           "does not exist",
-                                           "is a directory without a readable *.lic file",
-                                           "cannot be read: not a regular file",
-                                           "cannot be read: larger than 1024 KiB",
-                                           "cannot be read: Permission denied",
-                                           "cannot be read"};
     struct text content = {0};
     enum read_result result = read_regular_file(path, MAX_LICENSE_BYTES, 1, &content);
-    if (result) add_finding(search, path, is_named, UNREADABLE, problems[result]);
+    if (result) add_finding(search, path, is_named, UNREADABLE, read_problems[result]);
     else if (!read_codes(search, path, is_named, &content, MAX_EMAIL_DEPTH))
         add_finding(search, path, is_named, DAMAGED,
                     "is damaged or not a license file: it contains no license code");
@@ -8535,14 +9013,14 @@ static void read_license_path(struct license_search *search, const char *path, i
     char file[PATH_SIZE];
     const char *slash = strchr(path, 0)[-1] == *SLASH ? "" : SLASH;
     list_directory(path, &names);
-    const char *name = next_file_name(&names, "", 0);
+    const char *name = next_file_name(&names, "", LICENSE_FILE);
     if (!name && (is_named || (!names.size && is_unreadable_directory(path))))
         read_license_file(search, path, is_named);
-    for (; name; name = next_file_name(&names, name, 0))
+    for (; name; name = next_file_name(&names, name, LICENSE_FILE))
         if (snprintf(file, sizeof file, "%s%s%s", path, slash, name) < PATH_SIZE)
             read_license_file(search, file, is_named);
     name = "";
-    for (int i = 0; i < MAX_SKIPPED_FILES && (name = next_file_name(&names, name, 1)); i++)
+    for (int i = 0; i < MAX_SKIPPED_FILES && (name = next_file_name(&names, name, OTHER_FILE)); i++)
         if (snprintf(file, sizeof file, "%s%s%s", path, slash, name) < PATH_SIZE)
             add_finding(search, file, 0, SKIPPED, "was skipped: its name does not end in .lic");
     free(names.data);
@@ -9216,7 +9694,7 @@ static void run_job(void *it) {
     if (!code && acquire->features) {
         if (!job->lapse && (!acquire->booking || client->booking_is_inferred))
             source = use_offline(client, acquire, failures_text);
-        if (source == NO_SOURCE) code = check_out_any(client, acquire);
+        if (source == NO_SOURCE) code = check_out_anywhere(client, acquire);
     }
     if (code) {
         licraft_error why = acquire->why;
@@ -9289,6 +9767,7 @@ static void reacquire_seat(struct seat *seat) {
         job->acquire.wants->feature = job->names, job->acquire.wants->count = seat->count;
         /* With the old token, a policy that would deny a new checkout allows the replacement. */
         if (seat->home) job->acquire.instead_of = strcpy(job->token, seat->token);
+        if (seat->home) job->acquire.route = seat->home->route;
     }
     start_job(seat->claim, job);
 }
@@ -9496,15 +9975,23 @@ static int take_release_request(struct client *client, licraft_report *report) {
     return 0;
 }
 
-/* Report the CA warning once, on any seat that is held. It never precedes LICRAFT_GRANTED, because
+/* Return the route of a claim's seats, or the first if they have no server. */
+static struct route *find_claim_route(const struct claim *claim) {
+    for (const struct seat *seat = claim->seats; seat; seat = seat->sibling)
+        if (seat->home) return seat->home->route;
+    return claim->client->routes;
+}
+
+/* Report a route's CA warning once, on any of its seats. It never precedes LICRAFT_GRANTED, because
    applications treat the first event other than LICRAFT_QUEUED as the result of their request. */
 static int take_ca_warning(struct client *client, licraft_report *report) {
-    if (!client->ca_warning_pending) return 0;
     for (struct claim *claim = client->claims; claim; claim = claim->next) {
         if (!claim->seats || claim->plain || claim->why.code) continue;
+        struct route *route = find_claim_route(claim);
+        if (!route->ca_warning_pending) continue;
         fill_report(claim, report);
-        report->event = LICRAFT_CA_EXPIRING, client->ca_warning_pending = 0;
-        strcpy(report->text, client->ca_warning.text);
+        report->event = LICRAFT_CA_EXPIRING, route->ca_warning_pending = 0;
+        strcpy(report->text, route->ca_warning.text);
         return 1;
     }
     return 0;
@@ -9515,6 +10002,354 @@ static void copy_report(licraft_report *report, licraft_report *into) {
     if (!into) return;
     report->size = into->size;
     memcpy(into, report, into->size < sizeof *report ? into->size : sizeof *report);
+}
+
+
+/* ---- A route's servers and access token ---- */
+
+#define BEARER_HEADER "Authorization: Bearer "
+
+/* Parse a server list: `http://alpha:7700,http://beta:7700`, or `7700@alpha:@beta` as in other
+   license managers, where an omitted port means 7700. */
+static int read_servers(struct route *route, const char *text, licraft_error *error) {
+    route->secure = 1;
+    for (text += strspn(text, ",; \t\r\n"); *text; text += strspn(text, ",;: \t\r\n")) {
+        size_t length = strcspn(text, ",; \t\r\n");
+        const char *at = memchr(text, '@', length);
+        char url[URL_SIZE], turned[URL_SIZE] = "";
+        if (at && !memchr(text, '/', length)) {
+            length = (size_t)(at - text) + strcspn(at, ",;: \t\r\n");
+            int port = (int)(at - text), host = (int)length - port - 1;
+            if (length < 300 && strspn(text, "0123456789") == (size_t)port)
+                snprintf(turned, sizeof turned, "%.*s:%.*s", host, at + 1, port ? port : 4,
+                         port ? text : "7700");
+        }
+        if (!server_url(at ? turned : text, at ? strlen(turned) : length, url))
+            return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port",
+                             length > 80 ? 80 : (int)length, text);
+        struct server *server = add_server(route, url);
+        if (!server)
+            return set_error(error, LICRAFT_INVALID, "no room for more than %d servers",
+                             MAX_SERVERS);
+        server->given = 1;
+        server->place = UNLISTED / 2 + server->number;
+        route->secure &= is_https(url);
+        text += length;
+    }
+    return LICRAFT_OK;
+}
+
+static int is_valid_token(const char *token, size_t length) {
+    for (size_t i = 0; i < length; i++)
+        if (token[i] <= ' ' || token[i] > '~') return 0;
+    return 1;
+}
+
+static int read_token(struct route *route, const char *token, licraft_error *error) {
+    struct text header = {0};
+    token += strspn(token, " \t\r\n");
+    /* During a rotation, a token file has two lines, and the newer token comes first. */
+    size_t length = strcspn(token, "\n");
+    while (length && strchr(" \t\r\n", token[length - 1])) length--;
+    if (!is_valid_token(token, length))
+        return set_error(
+            error, LICRAFT_INVALID,
+            "the access token is not valid: only printable ASCII characters are allowed");
+    if (!length) return LICRAFT_OK;
+    add(&header, BEARER_HEADER);
+    add_bytes(&header, token, length);
+    route->authorization = header.data;
+    return header.data ? LICRAFT_OK : set_error(error, LICRAFT_FAILED, "no memory for a client");
+}
+
+static void free_routes(struct route *routes) {
+    for (struct route *route; (route = routes); free(route)) {
+        routes = route->next;
+        for (struct server *server; (server = route->servers); free(server))
+            route->servers = server->next;
+        if (route->ca_stream) fclose(route->ca_stream);
+        free(route->authorization);
+        free(route->ca_pem);
+        free(route->list_path);
+    }
+}
+
+
+/* ---- Parsing a connection file, as in licraft/offline/connection_file.py ---- */
+
+#define CONNECTION_BEGIN "BEGINLICRAFTCONNECTION"
+#define CONNECTION_END "ENDLICRAFTCONNECTION"
+
+/* The content of a connection file. `servers` has normalized URLs, each followed by a comma. */
+struct pool_connection {
+    char *pool, *servers, *token, *ca;
+    int is_admin;
+};
+
+/* What the blocks of one file contain. */
+struct connection_scan {
+    struct pool_connection first; /* `pool` is NULL until an intact block is found */
+    int has_block, has_several;
+};
+
+static void free_pool_connection(struct pool_connection *connection) {
+    free(connection->pool), free(connection->servers);
+    free(connection->token), free(connection->ca);
+    memset(connection, 0, sizeof *connection);
+}
+
+static int is_same_connection(const struct pool_connection *one,
+                              const struct pool_connection *other) {
+    return !strcmp(one->pool, other->pool) && !strcmp(one->servers, other->servers) &&
+           !strcmp(one->token, other->token) && !strcmp(one->ca, other->ca) &&
+           one->is_admin == other->is_admin;
+}
+
+/* Decode a string member, which the caller frees. It is "" if missing, and NULL if invalid. */
+static char *copy_string_member(const char *object, const char *name) {
+    const char *value = json_member(object, name);
+    size_t size = value ? (size_t)(skip_value(value, DEPTH) - value) : 1;
+    char *text = malloc(size);
+    if (text && !json_string(value, text, size) && value) return free(text), NULL;
+    return text;
+}
+
+static int is_pool_name(const char *name) {
+    for (const char *at = name; *at; at++)
+        if (!memchr(base64_digits, *at, 62) && (at == name || !strchr("._-", *at))) return 0;
+    return *name && strlen(name) <= 64;
+}
+
+static int has_valid_prefix(const char *url) {
+    static const char *const invalid[] = {"", ".", "..", "v1", NULL};
+    for (const char *at = strstr(url, "://") + 3; (at = strchr(at, '/'));) {
+        at++;
+        if (index_of_word(invalid, at, strcspn(at, "/")) >= 0 || strpbrk(at, "%:[]")) return 0;
+    }
+    return 1;
+}
+
+/* Convert a JSON array to `pool_connection.servers`. Returns NULL if it is invalid. */
+static char *copy_server_urls(const char *array) {
+    struct text list = {0};
+    char text[URL_SIZE], url[URL_SIZE];
+    int count = 0;
+    for (const char *one = json_first(array); one; one = json_next(one)) {
+        if (++count > MAX_LISTED || !json_string(one, text, sizeof text) ||
+            !server_url(text, strlen(text), url) || !has_valid_prefix(url))
+            return free(list.data), NULL;
+        add(&list, url), add(&list, ",");
+    }
+    return list.data;
+}
+
+/* Decode the Base64 digits between the markers. Returns 0 if they are damaged. */
+static int decode_connection(const char *digits, size_t length, struct pool_connection *into) {
+    char checksum[9], *content = calloc(length + 1, 1);
+    long size = content ? base64(digits, length, (unsigned char *)content, length) : 0;
+    if (size <= 8 || length % 4 == 1 || strlen(content) != (size_t)size) return free(content), 0;
+    snprintf(checksum, sizeof checksum, "%08" PRIx32, crc32_of(content + 8, (size_t)size - 8));
+    const char *object = memcmp(checksum, content, 8) ? NULL : json_validate(content + 8);
+    const char *admin = json_member(object, "admin");
+    into->pool = copy_string_member(object, "pool");
+    into->token = copy_string_member(object, "token");
+    into->ca = copy_string_member(object, "ca");
+    into->servers = copy_server_urls(json_member(object, "servers"));
+    into->is_admin = admin && !strncmp(admin, "true", 4);
+    int good = into->pool && into->token && into->ca && into->servers && is_pool_name(into->pool) &&
+               is_valid_token(into->token, strlen(into->token)) &&
+               (!admin || into->is_admin || !strncmp(admin, "false", 5));
+    free(content);
+    return good;
+}
+
+/* Keep only the Base64 digits, without quoted-printable escapes. Dropping the NULs first decodes
+   UTF-16 and UTF-32. The caller frees the result, which is NULL if out of memory. */
+static char *copy_base64_digits(const struct text *content) {
+    char *digits = calloc(content->size + 3, 1), *to = digits;
+    if (!digits) return NULL;
+    for (size_t i = 0; i < content->size; i++)
+        if (content->data[i]) *to++ = content->data[i];
+    for (const char *at = to = digits; *at; at++) {
+        if (*at == '=' && strspn(at + 1, DIGITS "ABCDEF") >= 2) at += 2;
+        else if (strchr(base64_digits, *at)) *to++ = *at;
+    }
+    *to = 0;
+    return digits;
+}
+
+/* Decode the blocks in `content`, and in `depth` levels of email parts. `content` is overwritten.
+ */
+static void scan_connections(struct connection_scan *scan, struct text *content, int depth) {
+    char *digits = content->data ? copy_base64_digits(content) : NULL;
+    if (!digits) return;
+    for (char *at = strstr(digits, CONNECTION_BEGIN), *next; at; at = next) {
+        struct pool_connection found = {0};
+        at += strlen(CONNECTION_BEGIN);
+        if ((next = strstr(at, CONNECTION_BEGIN))) *next = 0;
+        const char *end = strstr(at, CONNECTION_END);
+        int is_intact = decode_connection(at, end ? (size_t)(end - at) : strlen(at), &found);
+        scan->has_block = 1;
+        if (is_intact && !scan->first.pool) {
+            scan->first = found;
+            continue;
+        }
+        scan->has_several |= is_intact && !is_same_connection(&scan->first, &found);
+        free_pool_connection(&found);
+    }
+    free(digits);
+    reduce_to_ascii(content);
+    for (const char *at = depth ? find_email_part(content->data) : NULL, *next; at; at = next) {
+        struct text part = {0};
+        next = find_email_part(at);
+        decode_email_part(at, next ? next : strchr(at, 0), &part);
+        scan_connections(scan, &part, depth - 1);
+        free(part.data);
+    }
+}
+
+/* Read a connection file, however it was saved. Returns NULL, or what is wrong with it. In both
+   cases, the caller frees `into`. */
+static const char *read_connection(const char *path, struct pool_connection *into) {
+    struct connection_scan scan = {0};
+    struct text content = {0};
+    enum read_result result = read_regular_file(path, MAX_LICENSE_BYTES, 1, &content);
+    int is_rich_text = !result && !strncmp(content.data, "{\\rtf", 5);
+    if (!result) scan_connections(&scan, &content, MAX_EMAIL_DEPTH);
+    free(content.data);
+    *into = scan.first;
+    if (result == NO_FILE) return "cannot be read: No such file or directory";
+    if (result) return read_problems[result == A_DIRECTORY ? NOT_REGULAR : result];
+    if (scan.has_several) return "contains several connections: save each in a file of its own";
+    if (into->pool) return NULL;
+    if (is_rich_text) return "was saved as rich text: save it as plain text";
+    return scan.has_block ? "is incomplete or was changed: " NEW_FILE_ADVICE
+                          : "has no line `BEGIN LICRAFT CONNECTION`";
+}
+
+
+/* ---- Finding the connection files, and creating a route for each ---- */
+
+struct found_connection {
+    struct found_connection *next;
+    struct pool_connection content;
+    char source[SOURCE_SIZE];
+    int is_selected;
+};
+
+/* Append a file's connection to `list`, or its problem to `client->file_problems`. */
+static void collect_connection(struct client *client, struct found_connection **list,
+                               const char *path, int is_named) {
+    struct found_connection found = {0};
+    const char *problem = read_connection(path, &found.content);
+    shorten_path(path, found.source);
+    if (!problem && found.content.is_admin && !is_named)
+        problem = "has an administrator's token: remove it from there";
+    while (!problem && *list && !is_same_connection(&(*list)->content, &found.content))
+        list = &(*list)->next;
+    if (!problem && !*list) {
+        if ((*list = malloc(sizeof found))) {
+            **list = found;
+            return;
+        }
+        problem = "cannot be read: out of memory";
+    }
+    if (problem) {
+        licraft_error why;
+        set_error(&why, 0, "the connection file %s %s", found.source, problem);
+        add_reason(client->file_problems, why.text);
+    }
+    free_pool_connection(&found.content);
+}
+
+/* Read the file that $LICRAFT_CONNECTION names, or else the user's files and then the machine's. */
+static struct found_connection *find_connections(struct client *client) {
+    struct found_connection *list = NULL;
+    struct text variable = {0};
+    char path[PATH_SIZE];
+    add_variable(&variable, "LICRAFT_CONNECTION");
+    while (variable.data && variable.size && strchr(BLANKS "\"", variable.data[variable.size - 1]))
+        variable.data[--variable.size] = 0;
+    if (variable.data && variable.size)
+        collect_connection(client, &list, variable.data + strspn(variable.data, BLANKS "\""), 1);
+    for (int is_machine_wide = 0; !variable.size && !variable.failed && is_machine_wide < 2;
+         is_machine_wide++) {
+        struct text directory = {0}, names = {0};
+        add_license_directory(&directory, is_machine_wide);
+        if (directory.data) list_directory(directory.data, &names);
+        for (const char *name = ""; (name = next_file_name(&names, name, CONNECTION_FILE));)
+            if (snprintf(path, sizeof path, "%s" SLASH "%s", directory.data, name) < PATH_SIZE)
+                collect_connection(client, &list, path, 0);
+        free(directory.data);
+        free(names.data);
+    }
+    free(variable.data);
+    return list;
+}
+
+static int have_common_server(const char *urls, const char *others) {
+    for (; *urls; urls = strchr(urls, ',') + 1)
+        for (const char *other = others; *other; other = strchr(other, ',') + 1)
+            if (!strncmp(urls, other, strcspn(urls, ",") + 1)) return 1;
+    return 0;
+}
+
+/* Select `first` and all other files for its pool. Returns their number. */
+static int select_pool(struct found_connection *list, struct found_connection *first) {
+    int count = first->is_selected = 1;
+    for (struct found_connection *other = list; other; other = other->next)
+        if (!other->is_selected &&
+            have_common_server(first->content.servers, other->content.servers))
+            count += select_pool(list, other);
+    return count;
+}
+
+/* Select the files whose servers may get the application's own token. Returns 0 if it is unknown
+   which pool that token belongs to. */
+static int select_for_token(struct found_connection *list, const char *token) {
+    int count = 0, selected = 0;
+    for (struct found_connection *found = list; found; found = found->next, count++)
+        if (!strcmp(found->content.token, token)) selected += select_pool(list, found);
+    return selected || select_pool(list, list) == count;
+}
+
+/* Create the route of a file. `token` replaces the file's own, unless it is NULL. Returns a result
+   code and sets `error`. */
+static int create_file_route(const struct client *client, struct found_connection *found,
+                             const char *token, struct route **into, licraft_error *error) {
+    struct pool_connection *content = &found->content;
+    struct route *route = *into = calloc(1, sizeof *route);
+    if (!route) return set_error(error, LICRAFT_FAILED, "no memory for a client");
+    strcpy(route->file, found->source);
+    route->has_file_token = !token;
+    if (!client->given[CA_FILE] && *content->ca) route->ca_pem = content->ca, content->ca = NULL;
+    int code = read_servers(route, content->servers, error);
+    route->secure = strstr(content->servers, "https://") != NULL;
+    load_server_list(route, content->token);
+    return code ? code : read_token(route, token ? token : content->token, error);
+}
+
+/* Replace the client's route, which has no servers, with those of the connection files, if there
+   are any. Returns a result code and sets `error`. */
+static int use_connection_files(struct client *client, licraft_error *error) {
+    struct found_connection *list = find_connections(client);
+    struct route *routes = NULL, **last = &routes;
+    const char *header = client->routes->authorization;
+    const char *token = header ? header + strlen(BEARER_HEADER) : NULL;
+    int code = LICRAFT_OK, is_ambiguous = list && token && !select_for_token(list, token);
+    if (is_ambiguous)
+        add_reason(client->file_problems,
+                   "an access token is set, but there are connection files for several pools: set "
+                   "LICRAFT_CONNECTION to the file of the token's pool, or unset the token");
+    for (struct found_connection *found; (found = list); free(found)) {
+        list = found->next;
+        if (!code && !is_ambiguous && (!token || found->is_selected))
+            code = create_file_route(client, found, token, last, error);
+        if (*last) last = &(*last)->next;
+        free_pool_connection(&found->content);
+    }
+    if (routes) free_routes(client->routes), client->routes = routes;
+    return code;
 }
 
 
@@ -9547,54 +10382,6 @@ static int set_option(struct client *client, const char *name, const char *value
     free(client->given[which]);
     client->given[which] = text.data;
     return LICRAFT_OK;
-}
-
-/* Parse a server list: `http://alpha:7700,http://beta:7700`, or `7700@alpha:@beta` as in other
-   license managers, where an omitted port means 7700. */
-static int read_servers(struct client *client, const char *text, licraft_error *error) {
-    client->secure = 1;
-    for (text += strspn(text, ",; \t\r\n"); *text; text += strspn(text, ",;: \t\r\n")) {
-        size_t length = strcspn(text, ",; \t\r\n");
-        const char *at = memchr(text, '@', length);
-        char url[URL_SIZE], turned[URL_SIZE] = "";
-        if (at && !memchr(text, '/', length)) {
-            length = (size_t)(at - text) + strcspn(at, ",;: \t\r\n");
-            int port = (int)(at - text), host = (int)length - port - 1;
-            if (length < 300 && strspn(text, "0123456789") == (size_t)port)
-                snprintf(turned, sizeof turned, "%.*s:%.*s", host, at + 1, port ? port : 4,
-                         port ? text : "7700");
-        }
-        if (!server_url(at ? turned : text, at ? strlen(turned) : length, url))
-            return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port",
-                             length > 80 ? 80 : (int)length, text);
-        struct server *server = add_server(client, url);
-        if (!server)
-            return set_error(error, LICRAFT_INVALID, "no room for more than %d servers",
-                             MAX_SERVERS);
-        server->given = 1;
-        server->place = UNLISTED / 2 + server->number;
-        client->secure &= is_https(url);
-        text += length;
-    }
-    return LICRAFT_OK;
-}
-
-static int read_token(struct client *client, const char *token, licraft_error *error) {
-    struct text header = {0};
-    token += strspn(token, " \t\r\n");
-    /* During a rotation, a token file has two lines, and the newer token comes first. */
-    size_t length = strcspn(token, "\n");
-    while (length && strchr(" \t\r\n", token[length - 1])) length--;
-    for (size_t i = 0; i < length; i++)
-        if (token[i] <= ' ' || token[i] > '~')
-            return set_error(
-                error, LICRAFT_INVALID,
-                "the access token is not valid: only printable ASCII characters are allowed");
-    if (!length) return LICRAFT_OK;
-    add(&header, "Authorization: Bearer ");
-    add_bytes(&header, token, length);
-    client->authorization = header.data;
-    return header.data ? LICRAFT_OK : set_error(error, LICRAFT_FAILED, "no memory for a client");
 }
 
 static void add_user(struct text *text) {
@@ -9668,7 +10455,8 @@ static int apply_settings(struct client *client, licraft_error *error) {
         !random_bytes((unsigned char *)&client->random_state, sizeof client->random_state))
         return set_error(error, LICRAFT_FAILED,
                          "cannot get random numbers from the operating system");
-    if (!fill_default_settings(client))
+    struct route *route = client->routes = calloc(1, sizeof *route);
+    if (!route || !fill_default_settings(client))
         return set_error(error, LICRAFT_FAILED, "no memory for a client");
     client->grace_s = min_of(json_number(given[GRACE], 0), 1e9);
     client->proves = given[VENDOR_KEY] != NULL;
@@ -9679,10 +10467,14 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (given[CA_FILE] && !transport_check_ca(client))
         return set_error(error, LICRAFT_INVALID, "ca_file %s: cannot be read%s", given[CA_FILE],
                          ca_source);
-    if (given[SERVERS] && (code = read_servers(client, given[SERVERS], error))) return code;
-    if (given[ACCESS_TOKEN] && (code = read_token(client, given[ACCESS_TOKEN], error))) return code;
+    if (given[SERVERS] && (code = read_servers(route, given[SERVERS], error))) return code;
+    if (given[ACCESS_TOKEN] && (code = read_token(route, given[ACCESS_TOKEN], error))) return code;
     if (given[PROXY] && (code = read_proxy(client, given[PROXY], proxy_source, error))) return code;
-    if (transport_init(client, &client->unreachable) || client->servers) return LICRAFT_OK;
+    if (!route->servers && (code = use_connection_files(client, error))) return code;
+    if (transport_init(client, &client->unreachable) || client->routes->servers) return LICRAFT_OK;
+    if (*client->file_problems)
+        return set_error(&client->unreachable, LICRAFT_INVALID, "%s", client->file_problems),
+               LICRAFT_OK;
     struct text license = {0};
     set_error(&client->unreachable, LICRAFT_INVALID,
               "no license server is configured: set LICRAFT_SERVERS%s",
@@ -9789,8 +10581,9 @@ static void destroy_client(struct client *client) {
         }
     unlock();
     while (client->idle_count) transport_close(client->idle[--client->idle_count]);
-    for (struct server *server; (server = client->servers); free(server))
-        client->servers = server->next;
+    free_routes(client->routes);
+    for (struct pool_choice *choice; (choice = client->choices); free(choice))
+        client->choices = choice->next;
     for (struct cleanup *cleanup; (cleanup = client->cleanups); free(cleanup)) {
         client->cleanups = cleanup->next;
         free(cleanup->body);
@@ -9798,7 +10591,6 @@ static void destroy_client(struct client *client) {
     for (struct job *job; (job = client->jobs); free_job(job)) client->jobs = job->next;
     for (int i = 0; i < SETTINGS; i++) free(client->given[i]);
     free(client->about);
-    free(client->authorization);
     free(client->proxy_authorization);
     free(client->booking);
     free(client->directory);
@@ -10023,7 +10815,7 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
         struct license_search search;
         begin_search(&search, client, version, NULL);
         code = use_local(&search, &acquire);
-        if (!code && acquire.features && check_out(client, &acquire))
+        if (!code && acquire.features && check_out_anywhere(client, &acquire))
             explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
         end_search(&search);
     }
@@ -10193,14 +10985,15 @@ static const char *seat_property(const struct seat *seat, const char *name, char
         return *made && json_string(json_member(seat->options, name + 7), *made, size) ? *made
                                                                                        : NULL;
     }
-    const char *text = !strcmp(name, "id")           ? seat->id
-                       : !strcmp(name, "feature")    ? seat->feature
-                       : !strcmp(name, "version")    ? seat->version
-                       : !strcmp(name, "expires")    ? seat->last_day
-                       : !strcmp(name, "until")      ? seat->until
-                       : !strcmp(name, "shortened")  ? seat->shortened
-                       : !strcmp(name, "ca_warning") ? seat->client->ca_warning.text
-                                                     : "";
+    const char *text = !strcmp(name, "id")          ? seat->id
+                       : !strcmp(name, "feature")   ? seat->feature
+                       : !strcmp(name, "version")   ? seat->version
+                       : !strcmp(name, "expires")   ? seat->last_day
+                       : !strcmp(name, "until")     ? seat->until
+                       : !strcmp(name, "shortened") ? seat->shortened
+                       : !strcmp(name, "ca_warning")
+                           ? find_claim_route(seat->claim)->ca_warning.text
+                           : "";
     return *text ? text : NULL;
 }
 
@@ -10351,9 +11144,9 @@ static void read_pool(struct offline_call *call, struct server *server, const ch
     json_string(parent, call->parent, sizeof call->parent);
     lock();
     server->is_site = 1;
-    spread_site_mark(call->client, server);
+    spread_site_mark(server);
     unlock();
-    call->lists_parent = may_list_other_pool(call->client, server);
+    call->lists_parent = may_list_other_pool(server);
 }
 
 /* Send a request to one server, and record the outcome in `call`. */
@@ -10441,13 +11234,20 @@ static void choose_side(struct offline_call *call, enum side side) {
     if (*call->site_key) call->side = side, call->server = NULL;
 }
 
+static void choose_route(struct offline_call *call, struct route *route) {
+    if (call->session.route == route) return;
+    call->session.route = route, call->server = NULL, call->side = ANY_POOL;
+    call->lists_parent = call->unknown = *call->pool_key = *call->site_key = 0;
+}
+
 /* Prefer the first server if it responds promptly. A site is listed before its parent, and only the
    site says that the two belong together. */
 static void prefer_first_server(struct offline_call *call) {
     struct server_walk walk = {.suspect_s = SUSPECT_S};
-    struct server *first = call->client->unreachable.code ? NULL : next_server(call->client, &walk);
+    struct server *first =
+        call->client->unreachable.code ? NULL : next_server(&call->session, &walk);
     struct response response;
-    if (!first || !may_list_other_pool(call->client, first)) return;
+    if (!first || !may_list_other_pool(first)) return;
     call_server(&call->session, first, "/healthz", NULL, PROBE_S, -1, &response);
     if (response.status) call->server = first;
     free(response.text);
@@ -10474,6 +11274,22 @@ static int choose_issuing_pool(struct offline_call *call, const struct saved_sea
     choose_side(call, at_site ? AT_SITE : AT_PARENT);
     return at_site || json_equals(key, call->pool_key) ||
            (call->lists_parent && json_equals(json_member(saved->ticket, "pool"), call->parent));
+}
+
+/* Choose the first route, from `route` on, whose pool may have issued a ticket. No other pool may
+   get the ticket's secret key. Returns a result code. */
+static int choose_issuing_route(struct offline_call *call, const struct saved_seat *saved,
+                                struct route *route) {
+    struct pool_failures failures = {0};
+    if (!has_several_routes(call->client)) return LICRAFT_OK;
+    for (; route; route = route->next) {
+        choose_route(call, route);
+        if (fetch_pool_key(call)) add_pool_failure(&failures, call->client, route, &call->why);
+        else if (choose_issuing_pool(call, saved)) return LICRAFT_OK;
+    }
+    if (failures.best.code) return report_pool_failures(&failures, call->client, &call->why);
+    strcpy(call->denial, "not_found");
+    return set_error(&call->why, LICRAFT_DENIED, "no connection file is for the pool of this seat");
 }
 
 /* Request the seats that an `.asked` file describes. `about` is the client's unclosed JSON object.
@@ -10535,8 +11351,14 @@ static int is_own_seat(const struct offline_call *call, const struct saved_seat 
 
 /* Send the return of seats that are marked `.returning`. Returns a result code. */
 static int complete_return(struct offline_call *call, const struct saved_seat *saved) {
-    call->side = ANY_POOL, call->server = NULL; /* the previous seats may be another pool's */
-    int code = send_return(call, saved->id, saved->ticket);
+    int code;
+    for (struct route *route = call->client->routes;
+         !(code = choose_issuing_route(call, saved, route));) {
+        call->side = ANY_POOL, call->server = NULL; /* the previous seats may be another pool's */
+        code = send_return(call, saved->id, saved->ticket);
+        int is_elsewhere = code == LICRAFT_NOT_AUTHORIZED || !strcmp(call->denial, "not_found");
+        if (!code || !is_elsewhere || !(route = call->session.route->next)) break;
+    }
     if (!code) mark_returned(call->client, saved->id);
     return code;
 }
@@ -10596,6 +11418,7 @@ static int finish_operation(struct offline_call *call, const struct saved_seat *
    pool did not respond, and otherwise LICRAFT_OK. */
 static int finish_interrupted(struct offline_call *call) {
     static const char *const endings[] = {".returned", ".returning", ".asked"};
+    struct route *route = call->session.route;
     int code = LICRAFT_OK;
     for (int i = 0; i < 3; i++) {
         struct saved_walk walk = {call->client, endings[i], {0}, 0};
@@ -10603,8 +11426,10 @@ static int finish_interrupted(struct offline_call *call) {
         while (next_saved(&walk, &saved)) {
             if (i < 2 && offline_time_left(&saved) <= 0)
                 forget_if_expired(call->client, saved.id, endings[i]);
-            else if (i > 0 && !saved.by_text && code != LICRAFT_UNAVAILABLE)
+            else if (i > 0 && !saved.by_text && code != LICRAFT_UNAVAILABLE &&
+                     may_have_issued(&call->session, &saved))
                 code = finish_operation(call, &saved, endings[i]);
+            choose_route(call, route);
         }
     }
     return code == LICRAFT_UNAVAILABLE ? code : LICRAFT_OK;
@@ -10838,6 +11663,7 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
     struct saved_seat saved = {0};
     int code, has_seats = 0;
     if ((code = fetch_pool_key(call)) || (code = finish_interrupted(call))) return code;
+    if ((code = fetch_pool_key(call))) return code; /* a return may have used another route */
     while (next_saved(&walk, &saved)) {
         if (has_seats || !is_for_feature(&saved, order->seat.feature) ||
             !is_own_seat(call, &saved) || !choose_issuing_pool(call, &saved))
@@ -10848,6 +11674,28 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
         has_seats = !code || (strcmp(call->denial, "removed") && strcmp(call->denial, "not_found"));
     }
     return has_seats ? code : take_from_best_pool(call, order);
+}
+
+/* Like `take_offline`, at the pool from which this machine has the feature, or else at the first
+   that has it. */
+static int take_offline_anywhere(struct offline_call *call, struct offline_order *order) {
+    struct client *client = call->client;
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    struct pool_failures failures = {0};
+    struct route *first = recall_route(client, order->seat.feature);
+    if (client->unreachable.code) return (call->why = client->unreachable).code;
+    while (has_several_routes(client) && next_saved(&walk, &saved))
+        if (is_for_feature(&saved, order->seat.feature) && is_own_seat(call, &saved) &&
+            !choose_issuing_route(call, &saved, client->routes))
+            first = call->session.route;
+    for (struct route *route = first; route; route = next_route(client, first, route)) {
+        choose_route(call, route);
+        int code = take_offline(call, order);
+        if (!rank_pool_failure(code) || call->unknown) return code;
+        add_pool_failure(&failures, client, route, &call->why);
+    }
+    return report_pool_failures(&failures, client, &call->why);
 }
 
 /* Start the client and open a session. Returns a result code. Always call `end_offline_call`. */
@@ -10872,8 +11720,9 @@ static int begin_offline_call(struct offline_call *call, licraft_client *handle,
         return set_error(&call->why, LICRAFT_FAILED,
                          "this user has no home directory for offline seats; set LICRAFT_OFFLINE");
     find_traits(&call->traits, "");
-    if (call->client->unreachable.code || session_open(&call->session, call->client))
-        return LICRAFT_OK;
+    int is_open = call->client->unreachable.code || session_open(&call->session, call->client);
+    call->session.route = call->client->routes;
+    if (is_open) return LICRAFT_OK;
     return set_error(&call->why, LICRAFT_FAILED, "no memory for connections");
 }
 
@@ -10910,7 +11759,7 @@ int32_t licraft_offline_take(licraft_client *handle, const char *feature, int32_
         order.version = version && *version ? version : NULL, order.seconds = (double)seconds;
         order.seat.client = call.client, order.seat.count = count;
         strcpy(order.seat.feature, feature);
-        code = take_offline(&call, &order);
+        code = take_offline_anywhere(&call, &order);
     }
     empty_report(&report, LICRAFT_GRANTED);
     report.left_ms = report.ttl_ms = (int64_t)(order.seat.ttl * 1000);

@@ -38,6 +38,7 @@
 #include <time.h>
 
 #define MAX_SERVERS 64
+#define MAX_LISTED 16 /* servers in a pool's list, or in a connection file */
 #define URL_SIZE 513
 #define NAME_SIZE 129
 #define ID_SIZE 129
@@ -52,10 +53,11 @@
 #define MAX_FEATURES 100 /* per request */
 #define MAX_ALTERNATIVES 15
 #define REASONS_SIZE 400
-#define ERROR_SIZE 256
+#define ERROR_SIZE 320
 #define SHORTENED_SIZE 256
 #define API_PATH_SIZE 1600 /* has room for a percent-encoded client ID of 128 UTF-8 characters */
 #define PATH_SIZE 4096
+#define SOURCE_SIZE 111 /* how much of a path a message shows */
 #define MAX_RESPONSE (4 << 20)
 #define DAY_S 86400.0
 #define MAX_TTL_S (366 * DAY_S)
@@ -115,6 +117,10 @@ enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_AC
 
 #include "servers.c"
 
+#include "state_files.c"
+
+#include "saved_servers.c"
+
 #include "proxy.c"
 
 #if defined LICRAFT_WINHTTP || defined LICRAFT_LOAD_CURL || defined LICRAFT_NO_CURL
@@ -143,6 +149,7 @@ enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_AC
 #include <curl/curl.h>
 #define load_curl() 1
 #endif
+#include "curl_ca.c"
 #include "curl.c"
 #endif
 
@@ -173,6 +180,8 @@ enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_AC
 #include "crash_recovery.c"
 
 #include "alternatives.c"
+
+#include "pool_choice.c"
 
 #include "license_expiry.c"
 
@@ -205,6 +214,12 @@ enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_AC
 #include "jobs.c"
 
 #include "events.c"
+
+#include "routes.c"
+
+#include "connection_files.c"
+
+#include "connection_search.c"
 
 #include "settings.c"
 

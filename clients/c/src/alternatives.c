@@ -15,7 +15,7 @@ static int check_out_one(struct client *client, struct acquire_request *acquire,
     double now = clock_s();
     one.claim = acquire->claim, one.wants[0] = acquire->wants[index], one.features = 1;
     one.version = acquire->version, one.required = acquire->required;
-    one.booking = acquire->booking;
+    one.booking = acquire->booking, one.route = acquire->route;
     one.legacy = acquire->legacy, one.omits_options = acquire->omits_options;
     /* The time that the request has already waited preserves its queue position. */
     one.began = wait_s > 0 ? acquire->began : now;
@@ -50,6 +50,7 @@ static int check_out_any(struct client *client, struct acquire_request *acquire)
     char hopeless[MAX_ALTERNATIVES + 1] = {0};
     int code = check_out(client, acquire), awaited;
     if (!code || !acquire->alternatives || !is_alternatives_rejection(&acquire->why)) return code;
+    acquire->may_move_on = 0;
     for (;;) {
         code = try_each_alternative(client, acquire, hopeless, &awaited);
         double now = clock_s(), left_s = acquire->began + acquire->wait_s - now;

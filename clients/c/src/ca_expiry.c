@@ -1,4 +1,4 @@
-/* ---- Warning that the CA certificate in `ca_file` is about to expire ----
+/* ---- Warning that the pool's CA certificate is about to expire ----
    `licraft renew` renews the pool's CA, but cannot update the clients' copies of ca.crt. The Python
    client applies the same rule. */
 
@@ -46,12 +46,14 @@ static void begin_ca_check(struct ca_check *check, struct client *client,
                            const struct server *server) {
     const struct der unknown = {NULL, 0};
     memset(check, 0, sizeof *check);
-    if (!client->given[CA_FILE] || !is_https(server->url)) return;
+    const struct route *route = server->route;
+    if (!(client->given[CA_FILE] || route->ca_pem) || !is_https(server->url)) return;
     lock();
-    int due = wall_s() >= client->ca_check_due_s;
+    int due = wall_s() >= route->ca_check_due_s;
     unlock();
     if (!due) return;
-    transport_read_cas(client, &check->pem);
+    if (route->ca_pem) add(&check->pem, route->ca_pem);
+    else transport_read_cas(client, &check->pem);
     struct ca_summary summary = summarize_cas(check->pem.data, unknown, wall_s());
     /* Fetching the certificate can cost a new connection, so do it only if it affects the
        result. */
@@ -64,20 +66,22 @@ static void end_ca_check(struct ca_check *check, struct client *client,
     if (check->pem.data && request->status) {
         struct certificate server = {{NULL, 0}, {NULL, 0}, 0, 0};
         double now_s = wall_s();
+        struct route *route = request->server->route;
         char date[32];
         parse_certificate(&request->certificate, &server);
         double expires_s = summarize_cas(check->pem.data, server.issuer, now_s).expires_s;
         lock();
-        if (now_s >= client->ca_check_due_s) { /* another thread may have been faster */
-            client->ca_check_due_s = now_s + CA_INTERVAL_S;
-            client->ca_warning_pending = expires_soon(expires_s, now_s);
-            *client->ca_warning.text = 0;
-            if (client->ca_warning_pending)
+        if (now_s >= route->ca_check_due_s) { /* another thread may have been faster */
+            route->ca_check_due_s = now_s + CA_INTERVAL_S;
+            route->ca_warning_pending = expires_soon(expires_s, now_s);
+            *route->ca_warning.text = 0;
+            if (route->ca_warning_pending)
                 set_error(
-                    &client->ca_warning, 0,
+                    &route->ca_warning, 0,
                     "the certificate authority in %.300s expires on %.10s, and no license server "
-                    "can be reached after that: ask your administrator for the pool's new ca.crt",
-                    client->given[CA_FILE], format_iso_time(expires_s, date));
+                    "can be reached after that: ask your administrator for the pool's new %s",
+                    route->ca_pem ? route->file : client->given[CA_FILE],
+                    format_iso_time(expires_s, date), route->ca_pem ? "connection file" : "ca.crt");
             cond_notify_all(&client->changed);
         }
         unlock();

@@ -1,4 +1,4 @@
-/* ---- A locked file with the client's tokens, from which its seats can be recovered after a crash.
+/* ---- A locked file with a route's tokens, from which its seats can be recovered after a crash.
    licraft/offline/checkout_records.py explains it. Failures here never affect a checkout. ---- */
 
 #define LONG_TTL_S 60.0
@@ -50,62 +50,65 @@ static int is_from_this_boot(const char *record) {
            (*boot || max_of(shift_s, -shift_s) < SAME_BOOT_S);
 }
 
-static int create_record(struct client *client) {
+static int create_record(struct route *route) {
     unsigned char bytes[16];
     char name[NONCE_SIZE + 5], path[PATH_SIZE];
     if (!random_bytes(bytes, sizeof bytes)) return 0;
     to_hex(bytes, sizeof bytes, name);
     if (!format_record_path(strcat(name, ".json"), path)) return 0;
-    int locked = lock_file(path, &client->record_file);
+    int locked = lock_file(path, &route->record_file);
     if (locked < 0) {
-        for (char *at = path; (at = strchr(at + 1, *SLASH)); *at = *SLASH) {
-            *at = 0;
-            make_directory(path);
-        }
-        locked = lock_file(path, &client->record_file);
+        make_parent_directories(path);
+        locked = lock_file(path, &route->record_file);
     }
-    client->record_size = 0;
-    if (locked > 0 && (client->record_path = copy_string(path))) return 1;
+    route->record_size = 0;
+    if (locked > 0 && (route->record_path = copy_string(path))) return 1;
     remove_file(path);
-    if (locked > 0) unlock_file(client->record_file);
+    if (locked > 0) unlock_file(route->record_file);
     return 0;
 }
 
-static void remove_record(struct client *client) {
-    if (!client->record_path) return;
-    remove_file(client->record_path);
-    unlock_file(client->record_file);
-    free(client->record_path);
-    client->record_path = NULL;
+static void remove_record(struct route *route) {
+    if (!route->record_path) return;
+    remove_file(route->record_path);
+    unlock_file(route->record_file);
+    free(route->record_path);
+    route->record_path = NULL;
 }
 
 static int needs_record(const struct seat *seat) {
     return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S && !seat->client->closing;
 }
 
-/* Make the record list the client's current seats. The caller holds the lock. */
-static void save_record(struct client *client) {
+static void save_route_record(struct client *client, struct route *route) {
     struct text text = {0};
     char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE];
     int seats = 0, servers = 0;
     for (struct seat *seat = client->seats; seat; seat = seat->next) {
+        if (seat->home->route != route) continue;
         seat->is_recorded = seats < MAX_RECORDED && needs_record(seat);
         if (!seat->is_recorded) continue;
         add_json(&text, seats++ ? "," : "{'seats':[");
         add_json(&text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature,
                  (double)seat->count, seat->home->url, seat->token);
     }
-    if (seats && (client->record_path || create_record(client))) {
+    if (seats && (route->record_path || create_record(route))) {
         add_json(&text, "],'machine':?,'boot':?,'booted':%,'servers':[",
                  read_installation_id(machine), read_boot_id(boot), wall_s() - uptime_s());
-        for (struct server *server = client->servers; server; server = server->next)
+        for (struct server *server = route->servers; server; server = server->next)
             if (server->given) add_json(&text, servers++ ? ",?" : "?", server->url);
         add(&text, "]}");
         /* With padding, one write replaces the content, so a crash cannot leave half of it. */
-        while (!text.failed && text.size < client->record_size) add(&text, " ");
-        client->record_size = text.size;
-        if (text.failed || !write_locked_file(client->record_file, text.data, text.size)) seats = 0;
+        while (!text.failed && text.size < route->record_size) add(&text, " ");
+        route->record_size = text.size;
+        if (text.failed || !write_locked_file(route->record_file, text.data, text.size)) seats = 0;
     }
-    if (!seats) remove_record(client);
+    if (!seats) remove_record(route);
     free(text.data);
+}
+
+/* Make the records list the client's current seats. The caller holds the lock. */
+static void save_record(struct client *client) {
+    for (struct route *route = client->routes; route; route = route->next)
+        save_route_record(client, route);
 }

@@ -7,6 +7,9 @@ struct feature_count {
 
 struct acquire_request {
     uintptr_t claim;
+    struct route *route;
+    /* Do not wait for an unreachable pool. This is cleared if the pool may have granted seats. */
+    int may_move_on;
     struct feature_count wants[MAX_FEATURES];
     int features;
     int alternatives; /* how many further entries of `wants` may be granted instead of the first */
@@ -248,7 +251,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         free_seats(seats);
     } else {
         add_seats(claim, seats);
-        client->preferred = server;
+        server->route->preferred = server;
     }
     unlock();
     return code == LICRAFT_FAILED || code == LICRAFT_NOT_LICENSED ? FINAL : code ? TRY_NEXT : DONE;
@@ -289,7 +292,7 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     acquire->retry = *unanswered_at > 0 && may_be_balancer(server);
     char *body = build_checkout_body(session->client, acquire, server, slice_s);
     if (!body) return set_error(&acquire->why, LICRAFT_FAILED, "no memory for a request"), FINAL;
-    if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(session->client, server))
+    if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(server))
         session->header = "Prefer: referral";
     call_server(session, server, path, body, timeout_s, slice_s, response);
     session->header = NULL;
@@ -346,7 +349,7 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         if (outcome == FINAL && response.refers) {
             int is_first = !acquire->was_referred++;
             acquire->unanswered_at[server->number] = 0;
-            if (may_list_other_pool(session->client, server)) {
+            if (may_list_other_pool(server)) {
                 acquire->referral = acquire->why;
                 return REFERRED;
             }
@@ -437,6 +440,9 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         double left_s = acquire->began + acquire->wait_s - clock_s();
         timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), HEALTH_CHECK_S);
         if (outcome != TRY_NEXT || (!round && acquire->silent)) continue;
+        for (int i = 0; i < MAX_SERVERS; i++)
+            if (acquire->unanswered_at[i] > 0) acquire->may_move_on = 0;
+        if (acquire->may_move_on && !acquire->referral.code) break;
         if (is_canceled(session) || acquire->unproved || pause > left_s) break;
         if (acquire->may_wait_at_site) acquire->referral.code = LICRAFT_OK;
         else if (acquire->unauthorized) break;
@@ -449,7 +455,7 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
     acquire->over = 1;
     request_end(session, &acquire->place);
     lock();
-    for (struct server *server = client->servers; server; server = server->next) {
+    for (struct server *server = acquire->route->servers; server; server = server->next) {
         if (acquire->unanswered_at[server->number] <= 0) continue;
         acquire->retry = server->listed != 1, acquire->omits_retry = 0;
         queue_cleanup(client, server, checkout_path(acquire),

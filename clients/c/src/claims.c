@@ -44,7 +44,7 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
         struct license_search search;
         begin_search(&search, client, version, NULL);
         code = use_local(&search, &acquire);
-        if (!code && acquire.features && check_out(client, &acquire))
+        if (!code && acquire.features && check_out_anywhere(client, &acquire))
             explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
         end_search(&search);
     }
@@ -214,14 +214,15 @@ static const char *seat_property(const struct seat *seat, const char *name, char
         return *made && json_string(json_member(seat->options, name + 7), *made, size) ? *made
                                                                                        : NULL;
     }
-    const char *text = !strcmp(name, "id")           ? seat->id
-                       : !strcmp(name, "feature")    ? seat->feature
-                       : !strcmp(name, "version")    ? seat->version
-                       : !strcmp(name, "expires")    ? seat->last_day
-                       : !strcmp(name, "until")      ? seat->until
-                       : !strcmp(name, "shortened")  ? seat->shortened
-                       : !strcmp(name, "ca_warning") ? seat->client->ca_warning.text
-                                                     : "";
+    const char *text = !strcmp(name, "id")          ? seat->id
+                       : !strcmp(name, "feature")   ? seat->feature
+                       : !strcmp(name, "version")   ? seat->version
+                       : !strcmp(name, "expires")   ? seat->last_day
+                       : !strcmp(name, "until")     ? seat->until
+                       : !strcmp(name, "shortened") ? seat->shortened
+                       : !strcmp(name, "ca_warning")
+                           ? find_claim_route(seat->claim)->ca_warning.text
+                           : "";
     return *text ? text : NULL;
 }
 

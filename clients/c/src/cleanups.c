@@ -5,7 +5,7 @@ static int check_in(struct session *session, struct server *home, const char *bo
                     double timeout_s) {
     struct server_walk walk = {
         .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
-    struct server *server = next_server(session->client, &walk);
+    struct server *server = next_server(session, &walk);
     licraft_error why;
     while (server && !is_canceled(session)) {
         struct response response;

@@ -4,9 +4,11 @@
    of this client. */
 struct server {
     struct server *next;
+    struct route *route;
     /* `place` is the priority order: servers listed by a pool, then configured ones. */
     int number, place;
     int given, drained;
+    int uses_system_cas; /* they verified it last time, instead of the connection file's CA */
     int is_site; /* known to be a site's; other servers may then be those of its parent pool */
     /* How many servers of the pool's list have this URL. The URL is *direct* if that is exactly
        one. Any other URL may be a load balancer, where each request can reach another server. */
@@ -18,6 +20,37 @@ struct server {
 };
 
 #define UNLISTED 100000
+
+/* The servers that share an access token: those of the settings, or of one connection file. Neither
+   that token nor a seat's token is ever sent to the servers of another route. */
+struct route {
+    struct server *servers, *preferred;
+    int pools;
+    double slowest_s;  /* duration of the slowest recent heartbeat */
+    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
+    intptr_t record_file;
+    size_t record_size;
+    double ca_check_due_s;    /* on the wall clock */
+    licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
+    int ca_warning_pending;   /* the application has not yet fetched the event */
+    char ca_copy[PATH_SIZE];  /* a file with `ca_pem`, if libcurl needs one; see curl_ca.c */
+    FILE *ca_stream;          /* keeps that file alive if it is anonymous */
+    /* The remaining members do not change after the client starts. */
+    struct route *next;
+    int secure;             /* servers that are learned must use HTTPS */
+    char *authorization;    /* a header line, or NULL */
+    char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
+    int has_file_token;     /* no setting has replaced the file's token */
+    char *ca_pem;           /* the file's CA certificates; NULL if it has none, or with `ca_file` */
+    char *list_path;        /* the saved server list, or NULL */
+};
+
+/* The route that has last granted a feature. */
+struct pool_choice {
+    struct pool_choice *next;
+    struct route *route;
+    char feature[FEATURE_SIZE];
+};
 
 /* A background request that outlives the application's call, such as a checkin to retry. */
 struct cleanup {
@@ -152,32 +185,26 @@ struct client {
     int closing, closed;
     void *idle[MAX_IDLE_TRANSPORTS]; /* pool of unused transports and their connections */
     int idle_count, sessions;
-    struct server *servers, *preferred;
-    int secure, pools;
+    struct pool_choice *choices;
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
-    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
-    intptr_t record_file;
-    size_t record_size;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */
     thread_id callback_thread;
     licraft_seat *callback_seat;
-    double slowest_s;          /* duration of the slowest recent heartbeat */
     double back_at;            /* when heartbeat processing should next run, unless suspended */
     double away_until, away_s; /* end and duration of the last suspension */
     unsigned long long random_state;
-    licraft_error failure;    /* a settings error, which makes every request fail */
-    double ca_check_due_s;    /* on the wall clock */
-    licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
-    int ca_warning_pending;   /* the application has not yet fetched the event */
+    licraft_error failure; /* a settings error, which makes every request fail */
     /* The remaining members do not change after the client starts. */
     char *given[SETTINGS];
+    struct route *routes; /* at least one, which has no servers if none are configured */
+    char file_problems[REASONS_SIZE]; /* why connection files cannot be used */
     licraft_error unreachable; /* if set, why no pool can be used */
     char id[NONCE_SIZE];
-    char *about, *authorization, *booking, *directory;
+    char *about, *booking, *directory;
     int booking_is_inferred; /* it may not exist, so this machine's offline seats come first */
     char proxy[URL_SIZE];      /* `http://host:port`, or empty */
     char *proxy_authorization; /* a header line, or NULL */
@@ -195,6 +222,10 @@ struct client {
 static const char *effective_client_id(const struct client *client) {
     const char *chosen = client->given[CLIENT_ID];
     return chosen && *chosen ? chosen : client->id;
+}
+
+static int has_several_routes(const struct client *client) {
+    return client->routes->next != NULL;
 }
 
 static double min_of(double one, double other) {

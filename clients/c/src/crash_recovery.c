@@ -3,21 +3,21 @@
 #define NOT_EXCHANGED (-1)
 
 /* Return the known server whose URL is this JSON string, or NULL. */
-static struct server *find_recorded_server(struct client *client, const char *url) {
+static struct server *find_recorded_server(const struct route *route, const char *url) {
     lock();
-    struct server *server = client->servers;
+    struct server *server = route->servers;
     while (server && !json_equals(url, server->url)) server = server->next;
     unlock();
     return server;
 }
 
-/* Return a server that this client shares with the record's writer on this machine, or NULL. */
-static struct server *find_common_server(struct client *client, const char *record) {
+/* Return a server that this route shares with the record's writer on this machine, or NULL. */
+static struct server *find_common_server(const struct route *route, const char *record) {
     struct server *server = NULL;
     if (!is_from_this_boot(record)) return NULL;
     for (const char *url = json_first(json_member(record, "servers")); url && !server;
          url = json_next(url))
-        server = find_recorded_server(client, url);
+        server = find_recorded_server(route, url);
     return server;
 }
 
@@ -37,18 +37,18 @@ static const char *find_replaceable(const struct acquire_request *acquire, const
 static int exchange_seat(struct session *session, struct acquire_request *acquire,
                          const char *seat) {
     struct acquire_request attempt = *acquire;
-    struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+    struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
     char token[TOKEN_SIZE];
     if (!json_string(json_member(seat, "token"), token, sizeof token)) return NOT_EXCHANGED;
     lock();
-    if (home) session->client->preferred = home;
+    if (home) session->route->preferred = home;
     unlock();
     attempt.instead_of = token;
     attempt.wait_s = attempt.place_at = 0;
     int code = acquire_seats(session, &attempt);
     if (code && code != LICRAFT_UNAVAILABLE) return NOT_EXCHANGED;
-    acquire->why = attempt.why;
-    if (!code || acquire->wait_s <= 0) return code;
+    acquire->why = attempt.why, acquire->may_move_on = attempt.may_move_on;
+    if (!code || acquire->may_move_on || acquire->wait_s <= 0) return code;
     acquire->instead_of = token;
     code = acquire_seats(session, acquire);
     acquire->instead_of = NULL;
@@ -64,7 +64,7 @@ static int check_in_recorded(struct session *session, struct server *server, con
     for (; seat && good; seat = json_next(seat)) {
         if (seat == except || !json_string(json_member(seat, "token"), token, sizeof token))
             continue;
-        struct server *home = find_recorded_server(session->client, json_member(seat, "url"));
+        struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
         char *body = build_checkin_body(token);
         good = body && !check_in(session, home ? home : server, body, 2 * HANG_S);
         free(body);
@@ -88,7 +88,7 @@ static int recover_seats(struct session *session, const struct text *names,
         const char *seats = json_first(json_member(record, "seats"));
         const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
-            seat || !acquire ? find_common_server(session->client, record) : NULL;
+            seat || !acquire ? find_common_server(session->route, record) : NULL;
         if (server && lock_file(path, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
             int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
@@ -110,9 +110,10 @@ static int check_out(struct client *client, struct acquire_request *acquire) {
     if (client->unreachable.code) return (acquire->why = client->unreachable).code;
     if (!acquire->instead_of && format_record_path("", directory))
         list_directory(directory, &names);
-    int code = session_open(&session, client)
-                   ? recover_seats(&session, &names, acquire, 1)
-                   : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
+    int is_open = session_open(&session, client);
+    session.route = acquire->route;
+    int code = is_open ? recover_seats(&session, &names, acquire, 1)
+                       : set_error(&acquire->why, LICRAFT_FAILED, "no memory for connections");
     if (code == NOT_EXCHANGED) {
         recover_seats(&session, &names, NULL, 0);
         code = acquire_seats(&session, acquire);

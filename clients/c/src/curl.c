@@ -23,6 +23,11 @@ struct curl_transport {
 struct http_call {
     CURL *easy;
     struct curl_slist *headers, *proxy_headers;
+    /* A connection file's CA is trusted in addition to the system's, but libcurl cannot combine
+       them. If one rejects the server, the request is restarted with the other. */
+    int uses_system_cas, is_restarted;
+    char url[URL_SIZE + API_PATH_SIZE], first_failure[ERROR_SIZE];
+    const char *body;
 };
 
 /* Initialize libcurl, and return an error message or NULL. It is never cleaned up, because the
@@ -117,16 +122,19 @@ static void library_cancel(void *it, struct request *request) {
     request->call = NULL;
 }
 
-/* Start a request. `failed` means that the previous request to this server failed. */
-static int library_send(void *it, struct request *request, const struct client *client,
-                        const char *url, const char *body, int failed) {
+static int start_call(void *it, struct request *request, const char *url, const char *body,
+                      int failed, int uses_system_cas) {
+    const struct client *client = request->client;
+    struct route *route = request->server->route;
     struct curl_transport *transport = it;
     struct http_call *call = request->call = calloc(1, sizeof *call);
     if (!call) return 0;
+    snprintf(call->url, sizeof call->url, "%s", url);
+    call->body = body, call->uses_system_cas = uses_system_cas;
     CURL *easy = call->easy = curl_easy_init();
     call->headers = curl_slist_append(NULL, "Content-Type: application/json");
     if (!easy || !call->headers || !curl_slist_append(call->headers, "Expect:") ||
-        (client->authorization && !curl_slist_append(call->headers, client->authorization)) ||
+        (route->authorization && !curl_slist_append(call->headers, route->authorization)) ||
         (request->header && !curl_slist_append(call->headers, request->header)) ||
         (client->proxy_authorization &&
          !(call->proxy_headers = curl_slist_append(NULL, client->proxy_authorization))))
@@ -149,13 +157,19 @@ static int library_send(void *it, struct request *request, const struct client *
     curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, on_response_data);
     curl_easy_setopt(easy, CURLOPT_WRITEDATA, request);
     curl_easy_setopt(easy, CURLOPT_PRIVATE, request);
-    if (client->given[CA_FILE]) {
+    int uses_route_ca = route->ca_pem && is_https(url) && !uses_system_cas;
+    if (uses_route_ca && !set_route_ca(easy, route)) {
+        strcpy(request->failure, "this libcurl needs the pool's CA in a file, and none could be "
+                                 "written: set LICRAFT_CA");
+        return library_cancel(transport, request), 0;
+    }
+    if (client->given[CA_FILE] || uses_route_ca) {
         const char *directory = NULL; /* must not contain any CA certificates */
 #ifndef _WIN32
         /* Since 8.21, libcurl treats NULL as the system's CA directory. */
         if (curl_version_info(CURLVERSION_FIRST)->version_num >= 0x081500) directory = "/sys";
 #endif
-        curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
+        if (!uses_route_ca) curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
         curl_easy_setopt(easy, CURLOPT_CAPATH, directory);
     }
     const char *ca_path = client->given[CA_FILE];
@@ -178,6 +192,50 @@ static int library_send(void *it, struct request *request, const struct client *
     return 1;
 }
 
+/* Start a request. `failed` means that the previous request to this server failed. */
+static int library_send(void *it, struct request *request, const struct client *client,
+                        const char *url, const char *body, int failed) {
+    (void)client;
+    lock();
+    int uses_system_cas = request->server->uses_system_cas;
+    unlock();
+    return start_call(it, request, url, body, failed, uses_system_cas);
+}
+
+static int is_verification_failure(CURLcode result) {
+    return (int)result == 60 || (int)result == 77; /* the certificate, or the CAs; names vary */
+}
+
+/* Return whether verification failed for another reason than the host name or the date. */
+static int is_untrusted(const struct request *request, CURLcode result) {
+    return is_verification_failure(result) && !strstr(request->failure, "subject name") &&
+           !strstr(request->failure, "expired") && !strstr(request->failure, "not yet valid");
+}
+
+/* Restart a completed request if the other CAs may verify its server, to which nothing has been
+   sent yet. Returns whether it was restarted. */
+static int try_other_cas(void *it, struct request *request, CURLcode result) {
+    struct http_call *call = request->call, *again;
+    if (call->is_restarted && result == CURLE_OK) {
+        lock();
+        request->server->uses_system_cas = call->uses_system_cas;
+        unlock();
+    }
+    if (!request->server->route->ca_pem || !is_verification_failure(result)) return 0;
+    if (call->is_restarted) {
+        if (is_untrusted(request, result)) strcpy(request->failure, call->first_failure);
+        return 0;
+    }
+    strcpy(call->first_failure, request->failure);
+    start_call(it, request, call->url, call->body, 0, !call->uses_system_cas);
+    again = request->call, request->call = call;
+    if (!again) return 0;
+    strcpy(again->first_failure, call->first_failure);
+    library_cancel(it, request);
+    request->call = again, *request->failure = 0;
+    return again->is_restarted = 1;
+}
+
 /* The server's own certificate is the first of the chain. */
 static void copy_certificate(CURL *easy, struct text *into) {
     struct curl_certinfo *chain = NULL;
@@ -198,7 +256,9 @@ static void library_poll(void *it, double seconds) {
         if (message->msg != CURLMSG_DONE) continue;
         CURLcode result = message->data.result;
         curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, (char **)&request);
-        request->done = news = 1;
+        news = 1;
+        if (try_other_cas(it, request, result)) continue;
+        request->done = 1;
         long status = 0, tunnel_status = 0;
         curl_easy_getinfo(message->easy_handle, CURLINFO_RESPONSE_CODE, &status);
         if (result == CURLE_OK || needs_no_body(request, status)) request->status = status;
@@ -212,7 +272,8 @@ static void library_poll(void *it, double seconds) {
         /* OpenSSL reports the same error for an expired server certificate and an expired CA. */
         if (strstr(request->failure, "certificate has expired"))
             snprintf(request->failure, ERROR_SIZE, "%s", EXPIRED_CERTIFICATE);
-        if (strstr(request->failure, "unable to get local issuer certificate"))
+        if (strstr(request->failure, "unable to get local issuer certificate") ||
+            (*request->server->route->file && is_untrusted(request, result)))
             snprintf(request->failure, ERROR_SIZE, "its certificate is not trusted: %s", CA_ADVICE);
         if (!*request->failure)
             snprintf(request->failure, ERROR_SIZE, "%s", curl_easy_strerror(result));

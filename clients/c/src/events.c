@@ -135,15 +135,23 @@ static int take_release_request(struct client *client, licraft_report *report) {
     return 0;
 }
 
-/* Report the CA warning once, on any seat that is held. It never precedes LICRAFT_GRANTED, because
+/* Return the route of a claim's seats, or the first if they have no server. */
+static struct route *find_claim_route(const struct claim *claim) {
+    for (const struct seat *seat = claim->seats; seat; seat = seat->sibling)
+        if (seat->home) return seat->home->route;
+    return claim->client->routes;
+}
+
+/* Report a route's CA warning once, on any of its seats. It never precedes LICRAFT_GRANTED, because
    applications treat the first event other than LICRAFT_QUEUED as the result of their request. */
 static int take_ca_warning(struct client *client, licraft_report *report) {
-    if (!client->ca_warning_pending) return 0;
     for (struct claim *claim = client->claims; claim; claim = claim->next) {
         if (!claim->seats || claim->plain || claim->why.code) continue;
+        struct route *route = find_claim_route(claim);
+        if (!route->ca_warning_pending) continue;
         fill_report(claim, report);
-        report->event = LICRAFT_CA_EXPIRING, client->ca_warning_pending = 0;
-        strcpy(report->text, client->ca_warning.text);
+        report->event = LICRAFT_CA_EXPIRING, route->ca_warning_pending = 0;
+        strcpy(report->text, route->ca_warning.text);
         return 1;
     }
     return 0;

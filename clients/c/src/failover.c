@@ -22,6 +22,11 @@ struct server_walk {
     double repeat_until[MAX_SERVERS]; /* 0 if no repeat is planned */
 };
 
+static const struct route *find_walk_route(const struct session *session,
+                                           const struct server_walk *walk) {
+    return walk->home ? walk->home->route : session->route;
+}
+
 static int is_on_side(const struct server *server, enum side side) {
     return side == ANY_POOL || server->is_site == (side == AT_SITE);
 }
@@ -36,10 +41,11 @@ static void plan_repeat(struct server_walk *walk, const struct server *server,
 }
 
 /* Return the server with a planned repeat that has had the fewest so far, or NULL. */
-static struct server *next_repeat(struct client *client, struct server_walk *walk) {
+static struct server *next_repeat(const struct session *session, struct server_walk *walk) {
+    const struct route *route = find_walk_route(session, walk);
     struct server *best = NULL;
     lock();
-    for (struct server *server = client->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next)
         if (clock_s() < walk->repeat_until[server->number] && is_on_side(server, walk->side) &&
             walk->repeats[server->number] < (best ? walk->repeats[best->number] : MAX_REPEATS))
             best = server;
@@ -49,12 +55,13 @@ static struct server *next_repeat(struct client *client, struct server_walk *wal
 }
 
 /* Return the next server that has not been asked yet, or NULL. */
-static struct server *next_server(struct client *client, struct server_walk *walk) {
+static struct server *next_server(const struct session *session, struct server_walk *walk) {
+    const struct route *route = find_walk_route(session, walk);
     struct server *best = NULL;
     double lowest = 0, now = clock_s();
     lock();
-    struct server *home = walk->home ? walk->home : client->preferred;
-    for (struct server *server = client->servers; server; server = server->next) {
+    struct server *home = walk->home ? walk->home : route->preferred;
+    for (struct server *server = route->servers; server; server = server->next) {
         int suspected = server->failed_at > 0 && now < server->failed_at + walk->suspect_s;
         double rank = server == home && walk->trusted ? -2
                       : suspected                     ? 2 * UNLISTED + server->failed_at
@@ -93,7 +100,7 @@ static struct server *next_reachable(struct session *session, struct server_walk
     struct server *servers[MAX_SERVERS], *found = NULL;
     double until = clock_s() + timeout_s;
     int count = 0, left;
-    while (count < MAX_SERVERS && (servers[count] = next_server(session->client, walk))) count++;
+    while (count < MAX_SERVERS && (servers[count] = next_server(session, walk))) count++;
     if (count < 2) return count ? *servers : NULL;
     for (int i = 0; i < count; i++)
         request_begin(session, &probes[i], servers[i], "/healthz", NULL, 0);
@@ -127,7 +134,7 @@ static struct server *next_reachable(struct session *session, struct server_walk
    must first pass a health check. */
 static struct server *next_attempt(struct session *session, struct server_walk *walk, int probe,
                                    double timeout_s, char *reasons) {
-    struct server *server = probe ? next_reachable(session, walk, timeout_s, reasons)
-                                  : next_server(session->client, walk);
-    return server ? server : next_repeat(session->client, walk);
+    struct server *server =
+        probe ? next_reachable(session, walk, timeout_s, reasons) : next_server(session, walk);
+    return server ? server : next_repeat(session, walk);
 }

@@ -3,15 +3,16 @@
 /* Return the heartbeat timeout for the seats' home server, or the longer timeout for another
    server, which may have to contact the home server. At a possible load balancer, the timeout
    leaves time for several more attempts. */
-static double heartbeat_timeout(struct client *client, struct seat **batch, int count,
-                                const struct server *server, int after_failure) {
+static double heartbeat_timeout(struct seat **batch, int count, const struct server *server,
+                                int after_failure) {
     double ttl = MAX_TTL_S, left = MAX_TTL_S, now = clock_s();
     lock();
     for (int i = 0; i < count; i++) {
         ttl = min_of(ttl, batch[i]->ttl);
         left = min_of(left, batch[i]->sent_at + batch[i]->ttl - now);
     }
-    double home_s = max_of(clamp(0.25, ttl / 12, 1), min_of(3 * client->slowest_s, left * 3 / 4));
+    double home_s =
+        max_of(clamp(0.25, ttl / 12, 1), min_of(3 * server->route->slowest_s, left * 3 / 4));
     int at_home = server == batch[0]->home, balancer = server->listed != 1;
     unlock();
     if (balancer) {
@@ -30,7 +31,7 @@ static double heartbeat_timeout(struct client *client, struct seat **batch, int 
 static double connect_timeout(struct client *client, const struct seat *seat,
                               const struct server *server) {
     lock();
-    double timeout_s = max_of(1, 3 * client->slowest_s) * (1 + seat->failures);
+    double timeout_s = max_of(1, 3 * server->route->slowest_s) * (1 + seat->failures);
     timeout_s *= 1 + random_fraction(client) / 3;
     int is_urgent = clock_s() > seat->sent_at + seat->ttl / 2;
     if (is_urgent || server == seat->home || server->listed != 1) timeout_s = 0;
@@ -157,7 +158,7 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
         json_string(json_member(result, "server"), text, sizeof text);
         /* A client that uses a load balancer may be unable to reach the named server itself. */
         if (server->listed != 1) seat->home = server;
-        for (struct server *other = client->servers; other; other = other->next)
+        for (struct server *other = server->route->servers; other; other = other->next)
             if (server->listed == 1 && *text && !strcmp(other->name, text) &&
                 other->pool == server->pool)
                 seat->home = other;
@@ -321,7 +322,7 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
         if (reachable && (at_home || !response.status)) {
             /* After a timeout, double the next timeout. */
             double took = response.status ? response.took_s : timeout_s * 2 / 3;
-            client->slowest_s = max_of(took, client->slowest_s / 2);
+            server->route->slowest_s = max_of(took, server->route->slowest_s / 2);
         }
         unlock();
         free(response.text);
@@ -341,6 +342,22 @@ static int count_unrenewed(struct seat **batch, int count, int to_confirm) {
     return found;
 }
 
+/* One thread renews all seats, and a pool that hangs must not cost those of another pool. Return
+   the longest timeout that they allow, and set `is_due` if one of them is waiting for its turn. */
+static double limit_for_other_routes(struct client *client, const struct route *route,
+                                     int *is_due) {
+    double limit_s = FOREVER_S, now = clock_s();
+    if (!has_several_routes(client)) return limit_s;
+    lock();
+    for (const struct seat *seat = client->seats; seat; seat = seat->next) {
+        if (seat->home->route == route || seat->state != HELD) continue;
+        limit_s = min_of(limit_s, seat->ttl / 4);
+        *is_due |= !seat->failures && seat->due_at <= now;
+    }
+    unlock();
+    return limit_s;
+}
+
 /* Renew a batch of seats at their home server, failing over to other servers if necessary. */
 static void renew_batch(struct session *session, struct seat **batch, int count) {
     struct client *client = session->client;
@@ -353,16 +370,20 @@ static void renew_batch(struct session *session, struct seat **batch, int count)
     struct server_walk walk = {
         .home = home, .trusted = trusted, .suspect_s = batch[0]->ttl, .deadline = ends_at};
     for (int attempt = 0; count_unrenewed(batch, count, 0); attempt++) {
+        int is_other_due = 0;
+        double limit_s = limit_for_other_routes(client, home->route, &is_other_due);
+        if (attempt && is_other_due) break;
         /* While there is time, skip draining servers, which would soon move the seats again. */
         walk.spare_drained = ends_at - clock_s() > 0.4 * batch[0]->ttl;
         server = left <= 0 ? NULL
                  : balancer && attempt
                      ? next_reachable(session, &walk, clamp(0.25, batch[0]->ttl / 12, 1), NULL)
-                     : next_server(client, &walk);
+                     : next_server(session, &walk);
         /* Once the seats are in backoff, each scheduled retry is a repeat. */
-        if (!server && (!failures || pending)) server = next_repeat(client, &walk);
+        if (!server && (!failures || pending)) server = next_repeat(session, &walk);
         if (!server) break;
-        double timeout_s = heartbeat_timeout(client, batch, count, server, attempt || failures);
+        double timeout_s =
+            min_of(heartbeat_timeout(batch, count, server, attempt || failures), limit_s);
         enum verdict verdict = send_heartbeat(session, &walk, server, batch, count, timeout_s);
         if (verdict == YES && count_unrenewed(batch, count, 1))
             verdict = send_heartbeat(session, &walk, server, batch, count, timeout_s);

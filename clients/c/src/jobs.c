@@ -49,7 +49,7 @@ static void run_job(void *it) {
     if (!code && acquire->features) {
         if (!job->lapse && (!acquire->booking || client->booking_is_inferred))
             source = use_offline(client, acquire, failures_text);
-        if (source == NO_SOURCE) code = check_out_any(client, acquire);
+        if (source == NO_SOURCE) code = check_out_anywhere(client, acquire);
     }
     if (code) {
         licraft_error why = acquire->why;
@@ -122,6 +122,7 @@ static void reacquire_seat(struct seat *seat) {
         job->acquire.wants->feature = job->names, job->acquire.wants->count = seat->count;
         /* With the old token, a policy that would deny a new checkout allows the replacement. */
         if (seat->home) job->acquire.instead_of = strcpy(job->token, seat->token);
+        if (seat->home) job->acquire.route = seat->home->route;
     }
     start_job(seat->claim, job);
 }

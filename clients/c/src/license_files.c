@@ -84,21 +84,27 @@ static char *copy_code(const char *at, const char *dash) {
     return code.data;
 }
 
-static int has_license_suffix(const char *name) {
-    char ending[9];
-    size_t length = strlen(name);
-    to_lower(strcpy(ending, name + (length > 8 ? length - 8 : 0)));
-    return !strcmp(ending, ".lic.txt") || (length >= 4 && !strcmp(strchr(ending, 0) - 4, ".lic"));
+enum file_kind { LICENSE_FILE, CONNECTION_FILE, OTHER_FILE, HIDDEN_FILE };
+
+static int has_suffix(const char *name, const char *suffix) {
+    return strlen(name) >= strlen(suffix) && skip_prefix(strchr(name, 0) - strlen(suffix), suffix);
 }
 
-/* Return the first name after `previous` in a directory listing, or NULL: that of a license file
-   or, if `is_skipped`, of any other file that is not hidden. */
-static const char *next_file_name(const struct text *names, const char *previous, int is_skipped) {
+static enum file_kind classify_file(const char *name) {
+    if (has_suffix(name, ".lic") || has_suffix(name, ".lic.txt")) return LICENSE_FILE;
+    if (*name == '.') return HIDDEN_FILE;
+    return has_suffix(name, ".licraft") || has_suffix(name, ".licraft.txt") ? CONNECTION_FILE
+                                                                            : OTHER_FILE;
+}
+
+/* Return the first name of this kind after `previous` in a directory listing, or NULL. */
+static const char *next_file_name(const struct text *names, const char *previous,
+                                  enum file_kind kind) {
     const char *next = NULL;
     for (size_t at = 0; names->data && at < names->size; at += strlen(names->data + at) + 1) {
         const char *name = names->data + at;
         if (strcmp(name, previous) > 0 && (!next || strcmp(name, next) < 0) &&
-            (has_license_suffix(name) ? !is_skipped : is_skipped && *name != '.'))
+            classify_file(name) == kind)
             next = name;
     }
     return next;

@@ -93,8 +93,9 @@ static void destroy_client(struct client *client) {
         }
     unlock();
     while (client->idle_count) transport_close(client->idle[--client->idle_count]);
-    for (struct server *server; (server = client->servers); free(server))
-        client->servers = server->next;
+    free_routes(client->routes);
+    for (struct pool_choice *choice; (choice = client->choices); free(choice))
+        client->choices = choice->next;
     for (struct cleanup *cleanup; (cleanup = client->cleanups); free(cleanup)) {
         client->cleanups = cleanup->next;
         free(cleanup->body);
@@ -102,7 +103,6 @@ static void destroy_client(struct client *client) {
     for (struct job *job; (job = client->jobs); free_job(job)) client->jobs = job->next;
     for (int i = 0; i < SETTINGS; i++) free(client->given[i]);
     free(client->about);
-    free(client->authorization);
     free(client->proxy_authorization);
     free(client->booking);
     free(client->directory);

@@ -1,6 +1,5 @@
 /* ---- Collecting the local licenses for a checkout, and the files that have a problem ---- */
 
-#define SOURCE_SIZE 111      /* how much of a path a message shows */
 #define MAX_SKIPPED_FILES 10 /* how many of the other files in a directory an error may name */
 
 /* Why a file or code cannot be used, starting with what most likely explains a failure. */
@@ -149,17 +148,19 @@ static int read_codes(struct license_search *search, const char *source, int is_
     return *first != NULL;
 }
 
+/* The message for each `read_result`. */
+static const char *const read_problems[] = {"",
+                                            "does not exist",
+                                            "is a directory without a readable *.lic file",
+                                            "cannot be read: not a regular file",
+                                            "cannot be read: larger than 1024 KiB",
+                                            "cannot be read: Permission denied",
+                                            "cannot be read"};
+
 static void read_license_file(struct license_search *search, const char *path, int is_named) {
-    static const char *const problems[] = {"",
-                                           "does not exist",
-                                           "is a directory without a readable *.lic file",
-                                           "cannot be read: not a regular file",
-                                           "cannot be read: larger than 1024 KiB",
-                                           "cannot be read: Permission denied",
-                                           "cannot be read"};
     struct text content = {0};
     enum read_result result = read_regular_file(path, MAX_LICENSE_BYTES, 1, &content);
-    if (result) add_finding(search, path, is_named, UNREADABLE, problems[result]);
+    if (result) add_finding(search, path, is_named, UNREADABLE, read_problems[result]);
     else if (!read_codes(search, path, is_named, &content, MAX_EMAIL_DEPTH))
         add_finding(search, path, is_named, DAMAGED,
                     "is damaged or not a license file: it contains no license code");
@@ -183,14 +184,14 @@ static void read_license_path(struct license_search *search, const char *path, i
     char file[PATH_SIZE];
     const char *slash = strchr(path, 0)[-1] == *SLASH ? "" : SLASH;
     list_directory(path, &names);
-    const char *name = next_file_name(&names, "", 0);
+    const char *name = next_file_name(&names, "", LICENSE_FILE);
     if (!name && (is_named || (!names.size && is_unreadable_directory(path))))
         read_license_file(search, path, is_named);
-    for (; name; name = next_file_name(&names, name, 0))
+    for (; name; name = next_file_name(&names, name, LICENSE_FILE))
         if (snprintf(file, sizeof file, "%s%s%s", path, slash, name) < PATH_SIZE)
             read_license_file(search, file, is_named);
     name = "";
-    for (int i = 0; i < MAX_SKIPPED_FILES && (name = next_file_name(&names, name, 1)); i++)
+    for (int i = 0; i < MAX_SKIPPED_FILES && (name = next_file_name(&names, name, OTHER_FILE)); i++)
         if (snprintf(file, sizeof file, "%s%s%s", path, slash, name) < PATH_SIZE)
             add_finding(search, file, 0, SKIPPED, "was skipped: its name does not end in .lic");
     free(names.data);

@@ -225,6 +225,23 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
     return ticket;
 }
 
+/* Return whether the session's route may get the secret key of a ticket. Among several, it must
+   lead to the pool that the ticket names, if it names one. */
+static int may_have_issued(struct session *session, const struct saved_seat *saved) {
+    struct server_walk walk = {.suspect_s = SUSPECT_S};
+    char key[KEY_SIZE];
+    json_string(json_member(saved->ticket, "pool_key"), key, sizeof key);
+    int is_issuer = !*key || !has_several_routes(session->client);
+    for (struct server *server; !is_issuer && !is_canceled(session) &&
+                                (server = next_attempt(session, &walk, 1, PROBE_S, NULL));) {
+        struct response response;
+        call_server(session, server, "/v1/pool", NULL, PROBE_S, 0, &response);
+        is_issuer = json_equals(json_member(response.body, "pool_key"), key);
+        free(response.text);
+    }
+    return is_issuer;
+}
+
 /* Renew and save offline seats, if a server of their pool is reachable. */
 static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
                         const struct traits *traits) {
@@ -235,7 +252,12 @@ static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct 
     begin_saved(&renewed, saved->id);
     if (session_open(&session, client)) {
         session.claim = claim;
-        renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
+        for (struct route *route = client->routes; route && !renewed.signed_text;
+             route = route->next) {
+            session.route = route;
+            if (may_have_issued(&session, saved))
+                renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
+        }
     }
     session_close(&session);
     if (!read_ticket(&renewed, seat, traits, NULL)) save_grant(client, &renewed, saved);
@@ -355,7 +377,7 @@ static enum source use_offline(struct client *client, struct acquire_request *ac
     if (!seats) return NO_SOURCE;
     if (choice) {
         acquire->alternatives = choice - 1, acquire->wait_s = 0;
-        is_from_pool = !check_out_any(client, acquire);
+        is_from_pool = !check_out_anywhere(client, acquire);
     }
     lock();
     struct claim *claim = is_from_pool ? NULL : live_claim(acquire->claim);

@@ -167,6 +167,7 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
     struct saved_seat saved = {0};
     int code, has_seats = 0;
     if ((code = fetch_pool_key(call)) || (code = finish_interrupted(call))) return code;
+    if ((code = fetch_pool_key(call))) return code; /* a return may have used another route */
     while (next_saved(&walk, &saved)) {
         if (has_seats || !is_for_feature(&saved, order->seat.feature) ||
             !is_own_seat(call, &saved) || !choose_issuing_pool(call, &saved))
@@ -177,6 +178,28 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
         has_seats = !code || (strcmp(call->denial, "removed") && strcmp(call->denial, "not_found"));
     }
     return has_seats ? code : take_from_best_pool(call, order);
+}
+
+/* Like `take_offline`, at the pool from which this machine has the feature, or else at the first
+   that has it. */
+static int take_offline_anywhere(struct offline_call *call, struct offline_order *order) {
+    struct client *client = call->client;
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    struct pool_failures failures = {0};
+    struct route *first = recall_route(client, order->seat.feature);
+    if (client->unreachable.code) return (call->why = client->unreachable).code;
+    while (has_several_routes(client) && next_saved(&walk, &saved))
+        if (is_for_feature(&saved, order->seat.feature) && is_own_seat(call, &saved) &&
+            !choose_issuing_route(call, &saved, client->routes))
+            first = call->session.route;
+    for (struct route *route = first; route; route = next_route(client, first, route)) {
+        choose_route(call, route);
+        int code = take_offline(call, order);
+        if (!rank_pool_failure(code) || call->unknown) return code;
+        add_pool_failure(&failures, client, route, &call->why);
+    }
+    return report_pool_failures(&failures, client, &call->why);
 }
 
 /* Start the client and open a session. Returns a result code. Always call `end_offline_call`. */
@@ -201,8 +224,9 @@ static int begin_offline_call(struct offline_call *call, licraft_client *handle,
         return set_error(&call->why, LICRAFT_FAILED,
                          "this user has no home directory for offline seats; set LICRAFT_OFFLINE");
     find_traits(&call->traits, "");
-    if (call->client->unreachable.code || session_open(&call->session, call->client))
-        return LICRAFT_OK;
+    int is_open = call->client->unreachable.code || session_open(&call->session, call->client);
+    call->session.route = call->client->routes;
+    if (is_open) return LICRAFT_OK;
     return set_error(&call->why, LICRAFT_FAILED, "no memory for connections");
 }
 
@@ -239,7 +263,7 @@ int32_t licraft_offline_take(licraft_client *handle, const char *feature, int32_
         order.version = version && *version ? version : NULL, order.seconds = (double)seconds;
         order.seat.client = call.client, order.seat.count = count;
         strcpy(order.seat.feature, feature);
-        code = take_offline(&call, &order);
+        code = take_offline_anywhere(&call, &order);
     }
     empty_report(&report, LICRAFT_GRANTED);
     report.left_ms = report.ttl_ms = (int64_t)(order.seat.ttl * 1000);

@@ -32,9 +32,9 @@ static void read_pool(struct offline_call *call, struct server *server, const ch
     json_string(parent, call->parent, sizeof call->parent);
     lock();
     server->is_site = 1;
-    spread_site_mark(call->client, server);
+    spread_site_mark(server);
     unlock();
-    call->lists_parent = may_list_other_pool(call->client, server);
+    call->lists_parent = may_list_other_pool(server);
 }
 
 /* Send a request to one server, and record the outcome in `call`. */
@@ -122,13 +122,20 @@ static void choose_side(struct offline_call *call, enum side side) {
     if (*call->site_key) call->side = side, call->server = NULL;
 }
 
+static void choose_route(struct offline_call *call, struct route *route) {
+    if (call->session.route == route) return;
+    call->session.route = route, call->server = NULL, call->side = ANY_POOL;
+    call->lists_parent = call->unknown = *call->pool_key = *call->site_key = 0;
+}
+
 /* Prefer the first server if it responds promptly. A site is listed before its parent, and only the
    site says that the two belong together. */
 static void prefer_first_server(struct offline_call *call) {
     struct server_walk walk = {.suspect_s = SUSPECT_S};
-    struct server *first = call->client->unreachable.code ? NULL : next_server(call->client, &walk);
+    struct server *first =
+        call->client->unreachable.code ? NULL : next_server(&call->session, &walk);
     struct response response;
-    if (!first || !may_list_other_pool(call->client, first)) return;
+    if (!first || !may_list_other_pool(first)) return;
     call_server(&call->session, first, "/healthz", NULL, PROBE_S, -1, &response);
     if (response.status) call->server = first;
     free(response.text);
@@ -155,6 +162,22 @@ static int choose_issuing_pool(struct offline_call *call, const struct saved_sea
     choose_side(call, at_site ? AT_SITE : AT_PARENT);
     return at_site || json_equals(key, call->pool_key) ||
            (call->lists_parent && json_equals(json_member(saved->ticket, "pool"), call->parent));
+}
+
+/* Choose the first route, from `route` on, whose pool may have issued a ticket. No other pool may
+   get the ticket's secret key. Returns a result code. */
+static int choose_issuing_route(struct offline_call *call, const struct saved_seat *saved,
+                                struct route *route) {
+    struct pool_failures failures = {0};
+    if (!has_several_routes(call->client)) return LICRAFT_OK;
+    for (; route; route = route->next) {
+        choose_route(call, route);
+        if (fetch_pool_key(call)) add_pool_failure(&failures, call->client, route, &call->why);
+        else if (choose_issuing_pool(call, saved)) return LICRAFT_OK;
+    }
+    if (failures.best.code) return report_pool_failures(&failures, call->client, &call->why);
+    strcpy(call->denial, "not_found");
+    return set_error(&call->why, LICRAFT_DENIED, "no connection file is for the pool of this seat");
 }
 
 /* Request the seats that an `.asked` file describes. `about` is the client's unclosed JSON object.

@@ -25,8 +25,14 @@ static int is_own_seat(const struct offline_call *call, const struct saved_seat 
 
 /* Send the return of seats that are marked `.returning`. Returns a result code. */
 static int complete_return(struct offline_call *call, const struct saved_seat *saved) {
-    call->side = ANY_POOL, call->server = NULL; /* the previous seats may be another pool's */
-    int code = send_return(call, saved->id, saved->ticket);
+    int code;
+    for (struct route *route = call->client->routes;
+         !(code = choose_issuing_route(call, saved, route));) {
+        call->side = ANY_POOL, call->server = NULL; /* the previous seats may be another pool's */
+        code = send_return(call, saved->id, saved->ticket);
+        int is_elsewhere = code == LICRAFT_NOT_AUTHORIZED || !strcmp(call->denial, "not_found");
+        if (!code || !is_elsewhere || !(route = call->session.route->next)) break;
+    }
     if (!code) mark_returned(call->client, saved->id);
     return code;
 }
@@ -86,6 +92,7 @@ static int finish_operation(struct offline_call *call, const struct saved_seat *
    pool did not respond, and otherwise LICRAFT_OK. */
 static int finish_interrupted(struct offline_call *call) {
     static const char *const endings[] = {".returned", ".returning", ".asked"};
+    struct route *route = call->session.route;
     int code = LICRAFT_OK;
     for (int i = 0; i < 3; i++) {
         struct saved_walk walk = {call->client, endings[i], {0}, 0};
@@ -93,8 +100,10 @@ static int finish_interrupted(struct offline_call *call) {
         while (next_saved(&walk, &saved)) {
             if (i < 2 && offline_time_left(&saved) <= 0)
                 forget_if_expired(call->client, saved.id, endings[i]);
-            else if (i > 0 && !saved.by_text && code != LICRAFT_UNAVAILABLE)
+            else if (i > 0 && !saved.by_text && code != LICRAFT_UNAVAILABLE &&
+                     may_have_issued(&call->session, &saved))
                 code = finish_operation(call, &saved, endings[i]);
+            choose_route(call, route);
         }
     }
     return code == LICRAFT_UNAVAILABLE ? code : LICRAFT_OK;

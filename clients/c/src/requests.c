@@ -3,6 +3,7 @@
 /* A set of connections, used by one thread at a time. */
 struct session {
     struct client *client;
+    struct route *route; /* where requests go that are not about a seat with a home server */
     void *transport;
     int for_heartbeats; /* this session sends the heartbeats */
     int yields;         /* cancel when a seat is due for renewal */
@@ -54,18 +55,20 @@ static void session_close(struct session *session) {
     if (unused) transport_close(unused);
     restore_sigpipe(&session->sigpipe_guard);
     lock();
-    if (!--client->sessions) forget_servers(client);
+    if (!--client->sessions)
+        for (struct route *route = client->routes; route; route = route->next)
+            forget_servers(client, route);
     cond_notify_all(&client->changed);
     unlock();
 }
 
 /* Start a POST of `body`, which must outlive the request, or a GET if `body` is NULL. */
-static int request_begin(struct session *session, struct request *request,
-                         const struct server *server, const char *path, const char *body,
-                         int wants_certificate) {
+static int request_begin(struct session *session, struct request *request, struct server *server,
+                         const char *path, const char *body, int wants_certificate) {
     char url[URL_SIZE + API_PATH_SIZE];
     memset(request, 0, sizeof *request);
     request->client = session->client, request->wants_certificate = wants_certificate;
+    request->server = server;
     request->header = body ? session->header : NULL;
     snprintf(url, sizeof url, "%s%s", server->url, path);
     lock();
@@ -213,10 +216,41 @@ static const char *proxy_label(const struct client *client) {
     return *client->proxy ? " through the proxy " : "";
 }
 
+/* Return whether a URL is only a host, so that its port may have been forgotten. */
+static int is_missing_port(const char *url) {
+    const char *host = strstr(url, "://") + 3, *bracket = strchr(host, ']');
+    return !strpbrk(bracket ? bracket : host, ":/");
+}
+
 static void set_unreachable(licraft_error *error, const struct client *client,
                             const struct server *server, const char *reason) {
+    const char *file = server->route->file;
+    int trusts_file = *file && !client->given[CA_FILE];
+    licraft_error why;
+    if (trusts_file && strstr(reason, CA_ADVICE))
+        set_error(&why, 0,
+                  "its certificate is not trusted by the connection file %s: " NEW_FILE_ADVICE,
+                  file);
+    else if (trusts_file && !strcmp(reason, EXPIRED_CERTIFICATE))
+        set_error(
+            &why, 0,
+            "its certificate has expired, or the one in the connection file %s: " NEW_FILE_ADVICE,
+            file);
+    else if (!*file && is_missing_port(server->url) && !strstr(reason, "certificate"))
+        set_error(&why, 0, "%s (the URL has no port: try %s:7700)", reason, server->url);
+    else set_error(&why, 0, "%s", reason);
     set_error(error, LICRAFT_UNAVAILABLE, "%s%s%s: %s", server->url, proxy_label(client),
-              client->proxy, reason);
+              client->proxy, why.text);
+}
+
+static void set_unauthorized(licraft_error *error, int code, const struct route *route,
+                             const char *detail) {
+    if (route->has_file_token)
+        set_error(
+            error, code,
+            "the pool does not accept the access token in the connection file %s: " NEW_FILE_ADVICE,
+            route->file);
+    else set_error(error, code, "%s", detail);
 }
 
 /* Only a checkout can be REFERRED, from a site to its parent pool. */
@@ -261,9 +295,10 @@ static enum outcome classify_response(struct client *client, struct server *serv
     response->refers = problem && use_parent && *use_parent == 't';
     lock();
     server->failed_at = elsewhere ? clock_s() : 0;
-    if (done || problem) learn_servers(client, server, json_member(response->body, "servers"));
+    if ((done || problem) && learn_servers(server, json_member(response->body, "servers")))
+        save_server_list(server->route);
     server->is_site |= response->refers;
-    spread_site_mark(client, server);
+    spread_site_mark(server);
     unlock();
     if (done) return DONE;
     elsewhere |= response->superseded;
@@ -273,7 +308,9 @@ static enum outcome classify_response(struct client *client, struct server *serv
         describe_proxy_status(response->failure, client, response->status);
         response->arrived = 0;
     }
-    if (!elsewhere) set_error(error, known, "%s", detail);
+    if (!elsewhere && response->status == 401)
+        set_unauthorized(error, known, server->route, detail);
+    else if (!elsewhere) set_error(error, known, "%s", detail);
     else if (!response->status || by_proxy)
         set_unreachable(error, client, server, response->failure);
     else if (problem) set_error(error, LICRAFT_UNAVAILABLE, "%s: %s", server->url, detail);

@@ -25,6 +25,7 @@ struct tls {
     int verified;       /* the handshake is complete, and the certificate has passed */
     int closed;         /* by the server */
     const char *ca_pem; /* NULL for the system's trust store */
+    int also_system_cas;
     struct text input, certificate;
     char host[URL_SIZE];
 };
@@ -96,7 +97,7 @@ static int is_for_host(const CERT_CONTEXT *shown, const CERT_CHAIN_CONTEXT *chai
 
 /* Check that the server's certificate chains to a trusted CA and is for this host. Sets
    `verified`, or returns an error message. */
-static const char *verify_server(struct tls *tls) {
+static const char *verify_chain(struct tls *tls, const char *ca_pem) {
     CERT_CHAIN_ENGINE_CONFIG only = {0};
     CERT_CHAIN_PARA wanted = {0};
     HCERTCHAINENGINE engine = NULL; /* the default engine uses the system's trust store */
@@ -109,8 +110,8 @@ static const char *verify_server(struct tls *tls) {
     wanted.cbSize = sizeof wanted;
     wanted.RequestedUsage.Usage.cUsageIdentifier = 1;
     wanted.RequestedUsage.Usage.rgpszUsageIdentifier = &usage;
-    if ((tls->ca_pem && (!(only.hExclusiveRoot = make_cert_store(tls->ca_pem)) ||
-                         !CertCreateCertificateChainEngine(&only, &engine))) ||
+    if ((ca_pem && (!(only.hExclusiveRoot = make_cert_store(ca_pem)) ||
+                    !CertCreateCertificateChainEngine(&only, &engine))) ||
         sspi->QueryContextAttributesW(&tls->context, SECPKG_ATTR_REMOTE_CERT_CONTEXT,
                                       (void *)&shown) != SEC_E_OK ||
         !shown ||
@@ -133,6 +134,11 @@ static const char *verify_server(struct tls *tls) {
     if (shown) CertFreeCertificateContext(shown);
     if (only.hExclusiveRoot) CertCloseStore(only.hExclusiveRoot, 0);
     return error;
+}
+
+static const char *verify_server(struct tls *tls) {
+    const char *error = verify_chain(tls, tls->ca_pem);
+    return error && tls->also_system_cas && !verify_chain(tls, NULL) ? NULL : error;
 }
 
 /* Drop the input that Schannel has processed. One of `buffers` may have the size of the rest. */

@@ -26,8 +26,8 @@ static int server_url(const char *from, size_t length, char *into) {
            strspn(host, in_path) == strlen(host);
 }
 
-static struct server *add_server(struct client *client, const char *url) {
-    struct server **at = &client->servers;
+static struct server *add_server(struct route *route, const char *url) {
+    struct server **at = &route->servers;
     int number = 0;
     for (; *at && (*at)->number == number; at = &(*at)->next, number++)
         if (!strcmp((*at)->url, url)) return *at;
@@ -36,7 +36,7 @@ static struct server *add_server(struct client *client, const char *url) {
     struct server *server = number < MAX_SERVERS ? calloc(1, sizeof *server) : NULL;
     if (!server) return NULL;
     strcpy(server->url, url);
-    server->number = number;
+    server->route = route, server->number = number;
     server->place = UNLISTED;
     server->next = *at;
     return *at = server;
@@ -44,9 +44,9 @@ static struct server *add_server(struct client *client, const char *url) {
 
 /* Free servers that are no longer listed or used, because pools in containers change addresses
    often. Call this only when no session is open, since a session may refer to a server. */
-static void forget_servers(struct client *client) {
-    for (struct server **at = &client->servers, *server; (server = *at);) {
-        int used = server->place != UNLISTED || server->given || server == client->preferred;
+static void forget_servers(struct client *client, struct route *route) {
+    for (struct server **at = &route->servers, *server; (server = *at);) {
+        int used = server->place != UNLISTED || server->given || server == route->preferred;
         for (struct seat *seat = client->seats; seat && !used; seat = seat->next)
             used = seat->home == server;
         for (struct cleanup *cleanup = client->cleanups; cleanup && !used; cleanup = cleanup->next)
@@ -61,8 +61,8 @@ static void forget_servers(struct client *client) {
 }
 
 /* Clear a pool's server list, before adding the new list received from `from`. */
-static void clear_server_list(struct client *client, int pool, const struct server *from) {
-    for (struct server *server = client->servers; server; server = server->next) {
+static void clear_server_list(struct route *route, int pool, const struct server *from) {
+    for (struct server *server = route->servers; server; server = server->next) {
         if (server->pool != pool) continue;
         server->place = server->given ? UNLISTED / 2 + server->number : UNLISTED;
         server->pool = from->pool;
@@ -73,52 +73,59 @@ static void clear_server_list(struct client *client, int pool, const struct serv
 }
 
 /* Update a pool's server list from a response, if that list is newer. An application may configure
-   several pools, and one pool's list does not affect the others. */
-static void learn_servers(struct client *client, struct server *from, const char *list) {
+   several pools, and one pool's list does not affect the others. Returns whether it was newer. */
+static int learn_servers(struct server *from, const char *list) {
+    struct route *route = from->route;
     double version = json_number(json_member(list, "version"), 0);
     const char *entry = json_first(json_member(list, "list"));
     char url[URL_SIZE], text[URL_SIZE];
     int place = 0;
-    if (!entry || version <= from->version || version > 1e15) return;
-    if (!from->pool) from->pool = ++client->pools;
+    if (!entry || version <= from->version || version > 1e15) return 0;
+    if (!from->pool) from->pool = ++route->pools;
     from->version = version;
-    clear_server_list(client, from->pool, from);
-    for (; entry && place < 16; entry = json_next(entry)) {
+    clear_server_list(route, from->pool, from);
+    for (; entry && place < MAX_LISTED; entry = json_next(entry)) {
         /* If the pool was configured with HTTPS, never send the access token unencrypted. */
         if (!json_string(json_member(entry, "url"), text, sizeof text) ||
-            !server_url(text, strlen(text), url) || (client->secure && strncmp(url, "https", 5)))
+            !server_url(text, strlen(text), url) || (route->secure && strncmp(url, "https", 5)))
             continue;
-        struct server *server = add_server(client, url);
+        struct server *server = add_server(route, url);
         if (!server) continue;
         /* Two servers that list the same third server belong to the same pool. */
         if (server->pool && server->pool != from->pool)
-            clear_server_list(client, server->pool, from);
+            clear_server_list(route, server->pool, from);
         if (server->listed++) { /* a shared URL has no single server's name or state */
             server->drained = *server->name = 0;
             continue;
         }
-        server->place = 16 * from->pool + place++;
+        server->place = MAX_LISTED * from->pool + place++;
         server->pool = from->pool;
         server->version = version;
         server->drained = json_equals(json_member(entry, "state"), "draining");
         json_string(json_member(entry, "name"), server->name, sizeof server->name);
     }
+    /* Forget the servers of a saved list that have left the pool. */
+    for (struct server *server = route->servers; server; server = server->next)
+        if (!server->given && !server->pool) server->place = UNLISTED;
+    return 1;
 }
 
 /* Mark all servers in the pool of `from` as a site's if one is. The caller holds the lock. */
-static void spread_site_mark(struct client *client, struct server *from) {
+static void spread_site_mark(struct server *from) {
+    const struct route *route = from->route;
     if (!from->pool) return;
-    for (struct server *server = client->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next)
         if (server->pool == from->pool) from->is_site |= server->is_site;
-    for (struct server *server = client->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next)
         if (server->pool == from->pool) server->is_site = from->is_site;
 }
 
 /* Return whether a configured server may be in another pool than `own`. */
-static int may_list_other_pool(const struct client *client, const struct server *own) {
+static int may_list_other_pool(const struct server *own) {
+    const struct route *route = own->route;
     int given = 0, others = 0;
     lock();
-    for (const struct server *server = client->servers; server; server = server->next) {
+    for (const struct server *server = route->servers; server; server = server->next) {
         given += server->given;
         others += server->given && server != own && !(own->is_site && server->is_site) &&
                   (!own->pool || server->pool != own->pool);
@@ -139,11 +146,13 @@ static int is_https(const char *url) {
 }
 
 #define CA_ADVICE "set LICRAFT_CA, or the application's ca_file, to the pool's ca.crt"
+#define NEW_FILE_ADVICE "get a new copy from your license administrator"
 #define EXPIRED_CERTIFICATE "the server's certificate or this application's ca.crt has expired"
 
 /* One HTTP request. transport.c passes it to one of the transports below. */
 struct request {
     const struct client *client;
+    struct server *server;
     void *call; /* the transport's state; NULL if the request could not be started */
     const char *header; /* an additional header line, or NULL */
     int uses_sockets, done;

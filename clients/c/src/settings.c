@@ -29,54 +29,6 @@ static int set_option(struct client *client, const char *name, const char *value
     return LICRAFT_OK;
 }
 
-/* Parse a server list: `http://alpha:7700,http://beta:7700`, or `7700@alpha:@beta` as in other
-   license managers, where an omitted port means 7700. */
-static int read_servers(struct client *client, const char *text, licraft_error *error) {
-    client->secure = 1;
-    for (text += strspn(text, ",; \t\r\n"); *text; text += strspn(text, ",;: \t\r\n")) {
-        size_t length = strcspn(text, ",; \t\r\n");
-        const char *at = memchr(text, '@', length);
-        char url[URL_SIZE], turned[URL_SIZE] = "";
-        if (at && !memchr(text, '/', length)) {
-            length = (size_t)(at - text) + strcspn(at, ",;: \t\r\n");
-            int port = (int)(at - text), host = (int)length - port - 1;
-            if (length < 300 && strspn(text, "0123456789") == (size_t)port)
-                snprintf(turned, sizeof turned, "%.*s:%.*s", host, at + 1, port ? port : 4,
-                         port ? text : "7700");
-        }
-        if (!server_url(at ? turned : text, at ? strlen(turned) : length, url))
-            return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port",
-                             length > 80 ? 80 : (int)length, text);
-        struct server *server = add_server(client, url);
-        if (!server)
-            return set_error(error, LICRAFT_INVALID, "no room for more than %d servers",
-                             MAX_SERVERS);
-        server->given = 1;
-        server->place = UNLISTED / 2 + server->number;
-        client->secure &= is_https(url);
-        text += length;
-    }
-    return LICRAFT_OK;
-}
-
-static int read_token(struct client *client, const char *token, licraft_error *error) {
-    struct text header = {0};
-    token += strspn(token, " \t\r\n");
-    /* During a rotation, a token file has two lines, and the newer token comes first. */
-    size_t length = strcspn(token, "\n");
-    while (length && strchr(" \t\r\n", token[length - 1])) length--;
-    for (size_t i = 0; i < length; i++)
-        if (token[i] <= ' ' || token[i] > '~')
-            return set_error(
-                error, LICRAFT_INVALID,
-                "the access token is not valid: only printable ASCII characters are allowed");
-    if (!length) return LICRAFT_OK;
-    add(&header, "Authorization: Bearer ");
-    add_bytes(&header, token, length);
-    client->authorization = header.data;
-    return header.data ? LICRAFT_OK : set_error(error, LICRAFT_FAILED, "no memory for a client");
-}
-
 static void add_user(struct text *text) {
     static const char *const names[] = {"LOGNAME", "USER", "LNAME", "USERNAME"};
     for (size_t i = 0; i < sizeof names / sizeof *names; i++)
@@ -148,7 +100,8 @@ static int apply_settings(struct client *client, licraft_error *error) {
         !random_bytes((unsigned char *)&client->random_state, sizeof client->random_state))
         return set_error(error, LICRAFT_FAILED,
                          "cannot get random numbers from the operating system");
-    if (!fill_default_settings(client))
+    struct route *route = client->routes = calloc(1, sizeof *route);
+    if (!route || !fill_default_settings(client))
         return set_error(error, LICRAFT_FAILED, "no memory for a client");
     client->grace_s = min_of(json_number(given[GRACE], 0), 1e9);
     client->proves = given[VENDOR_KEY] != NULL;
@@ -159,10 +112,14 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (given[CA_FILE] && !transport_check_ca(client))
         return set_error(error, LICRAFT_INVALID, "ca_file %s: cannot be read%s", given[CA_FILE],
                          ca_source);
-    if (given[SERVERS] && (code = read_servers(client, given[SERVERS], error))) return code;
-    if (given[ACCESS_TOKEN] && (code = read_token(client, given[ACCESS_TOKEN], error))) return code;
+    if (given[SERVERS] && (code = read_servers(route, given[SERVERS], error))) return code;
+    if (given[ACCESS_TOKEN] && (code = read_token(route, given[ACCESS_TOKEN], error))) return code;
     if (given[PROXY] && (code = read_proxy(client, given[PROXY], proxy_source, error))) return code;
-    if (transport_init(client, &client->unreachable) || client->servers) return LICRAFT_OK;
+    if (!route->servers && (code = use_connection_files(client, error))) return code;
+    if (transport_init(client, &client->unreachable) || client->routes->servers) return LICRAFT_OK;
+    if (*client->file_problems)
+        return set_error(&client->unreachable, LICRAFT_INVALID, "%s", client->file_problems),
+               LICRAFT_OK;
     struct text license = {0};
     set_error(&client->unreachable, LICRAFT_INVALID,
               "no license server is configured: set LICRAFT_SERVERS%s",

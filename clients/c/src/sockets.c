@@ -14,6 +14,7 @@ struct endpoint {
 
 struct connection {
     struct connection *next;
+    const struct route *route; /* whose CA has verified the server */
     struct endpoint endpoint;
     socket_id socket;
     struct tls *tls; /* NULL for plain HTTP */
@@ -89,7 +90,8 @@ static struct connection *take_idle_connection(struct socket_transport *transpor
     for (struct connection **at = &transport->idle, *idle; (idle = *at);) {
         struct watch watch = {idle->socket, 0};
         int stale = clock_s() > idle->idle_since + MAX_IDLE_S || wait_for_sockets(&watch, 1, 0);
-        if (!stale && (strcmp(idle->endpoint.host, call->endpoint.host) ||
+        if (!stale && (idle->route != call->request->server->route ||
+                       strcmp(idle->endpoint.host, call->endpoint.host) ||
                        idle->endpoint.port != call->endpoint.port || !idle->tls != !call->secure)) {
             at = &idle->next;
             continue;
@@ -143,9 +145,11 @@ static void add_header(struct text *message, const char *line) {
 
 #if defined _WIN32
 static void begin_handshake(struct socket_call *call) {
-    const char *ca_pem = call->request->client->ca_pem;
+    const char *from_file = call->request->server->route->ca_pem;
+    const char *ca_pem = from_file ? from_file : call->request->client->ca_pem;
     if (!(call->connection->tls = tls_begin(call->endpoint.host, ca_pem, &call->output)))
         fail_socket_call(call, "cannot start a TLS handshake: enable TLS 1.2 in Windows");
+    else call->connection->tls->also_system_cas = from_file != NULL;
 }
 
 /* Ask the proxy for a tunnel to the server. */
@@ -183,6 +187,7 @@ static void use_attempt(struct socket_call *call, int attempt) {
         return;
     }
     connection->endpoint = call->endpoint, connection->socket = call->attempts[attempt];
+    connection->route = call->request->server->route;
     call->attempts[attempt] = NO_SOCKET;
     close_attempts(call);
     NET(setsockopt)(connection->socket, IPPROTO_TCP, TCP_NODELAY, (const char *)&on, sizeof on);
@@ -393,7 +398,7 @@ static int sockets_send(struct socket_transport *transport, struct request *requ
     add(message, " HTTP/1.1\r\nHost: ");
     add_bytes(message, authority, (size_t)(path - authority));
     add(message, "\r\nAccept: */*\r\nContent-Type: application/json\r\n");
-    add_header(message, client->authorization);
+    add_header(message, request->server->route->authorization);
     add_header(message, request->header);
     if (forwarded) add_header(message, client->proxy_authorization);
     if (body) add_json(message, "Content-Length: #\r\n", (double)strlen(body));

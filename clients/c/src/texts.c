@@ -166,3 +166,13 @@ static long base64(const char *from, size_t length, unsigned char *into, size_t 
     }
     return (long)count;
 }
+
+/* The CRC-32 of zlib. */
+static uint32_t crc32_of(const char *bytes, size_t size) {
+    uint32_t crc = 0xffffffff;
+    for (size_t i = 0; i < size; i++) {
+        crc ^= (unsigned char)bytes[i];
+        for (int bit = 0; bit < 8; bit++) crc = crc >> 1 ^ (crc & 1 ? 0xedb88320 : 0);
+    }
+    return ~crc;
+}

@@ -2,8 +2,8 @@
    The library is libcurl or WinHTTP. The client uses its own sockets in these cases:
 
    -DLICRAFT_LOAD_CURL, -DLICRAFT_NO_CURL   for plain HTTP, so that libcurl is optional
-   -DLICRAFT_WINHTTP                        for HTTPS with `ca_file`, and with a proxy; see
-   schannel.c */
+   -DLICRAFT_WINHTTP                        for HTTPS with a private CA, and with a proxy; see
+                                            schannel.c */
 
 /* The connections and the requests in progress of one session. */
 struct transport {
@@ -27,20 +27,21 @@ static void begin_transports(void) {
 #endif
 }
 
-static int uses_sockets(const struct client *client, const char *url) {
-    (void)client, (void)url;
+static int uses_sockets(const struct client *client, const struct server *server) {
+    (void)client, (void)server;
 #if defined LICRAFT_WINHTTP
-    return *client->proxy || (is_https(url) && client->given[CA_FILE]);
+    return *client->proxy ||
+           (is_https(server->url) && (client->given[CA_FILE] || server->route->ca_pem));
 #elif defined OWN_SOCKETS
-    return !is_https(url);
+    return !is_https(server->url);
 #else
     return 0;
 #endif
 }
 
-/* Return why this build or this machine cannot send requests to `url`, or NULL if it can. */
-static const char *transport_failure(const struct client *client, const char *url) {
-    return uses_sockets(client, url) ? sockets_failure : library_failure;
+/* Return why this build or this machine cannot send requests to a server, or NULL if it can. */
+static const char *transport_failure(const struct client *client, const struct server *server) {
+    return uses_sockets(client, server) ? sockets_failure : library_failure;
 }
 
 /* Initialize the transports. It is an error if none of the client's servers can be contacted.
@@ -48,8 +49,9 @@ static const char *transport_failure(const struct client *client, const char *ur
 static int transport_init(const struct client *client, licraft_error *error) {
     const char *failure = NULL;
     once(begin_transports);
-    for (const struct server *server = client->servers; server; server = server->next)
-        if (!(failure = transport_failure(client, server->url))) break;
+    for (const struct route *route = client->routes; route; route = route->next)
+        for (const struct server *server = route->servers; server; server = server->next)
+            if (!(failure = transport_failure(client, server))) return LICRAFT_OK;
     return failure ? set_error(error, LICRAFT_FAILED, "%s", failure) : LICRAFT_OK;
 }
 
@@ -102,13 +104,13 @@ static void transport_disconnect(struct transport *transport) {
 static int transport_send(struct transport *transport, struct request *request,
                           const struct client *client, const char *url, const char *body,
                           int failed) {
-    const char *failure = transport_failure(client, url);
+    const char *failure = transport_failure(client, request->server);
     if (failure) {
         snprintf(request->failure, ERROR_SIZE, "%s", failure);
         return request->done = 1;
     }
 #if defined OWN_SOCKETS
-    if ((request->uses_sockets = uses_sockets(client, url)))
+    if ((request->uses_sockets = uses_sockets(client, request->server)))
         return sockets_send(&transport->sockets, request, client, url, body, failed);
 #endif
     if (transport->reopen_library && !transport->library_calls) {

@@ -149,15 +149,15 @@ static int library_send(void *it, struct request *request, const struct client *
     char lines[PATH_SIZE];
     wchar_t headers[PATH_SIZE];
     DWORD size = body ? (DWORD)strlen(body) : 0;
-    (void)failed;
+    const char *authorization = request->server->route->authorization;
+    (void)client, (void)failed;
     if (!call) return 0;
     call->request = request, call->owners = 1;
     call->next = transport->calls, transport->calls = call;
     if (body && !(call->body = copy_string(body))) return library_cancel(transport, request), 0;
     snprintf(lines, sizeof lines, "Content-Type: application/json%s%s%s%s",
              request->header ? "\r\n" : "", request->header ? request->header : "",
-             client->authorization ? "\r\n" : "",
-             client->authorization ? client->authorization : "");
+             authorization ? "\r\n" : "", authorization ? authorization : "");
     if (!open_call(transport, call, url) ||
         !WinHttpSendRequest(call->handle, wide(lines, headers), (DWORD)-1, call->body, size, size,
                             (DWORD_PTR)call))

@@ -149,7 +149,7 @@ static void read_everything(struct client *client, struct seat *seat, const char
     struct response response = {0};
     struct acquire_request acquire = {0};
     licraft_error why;
-    struct server *home = client->servers;
+    struct server *home = client->routes->servers;
     unsigned char key[32] = {0};
     response.status = pick(2) ? 200 : 503;
     response.body = json_validate(text);
@@ -190,10 +190,10 @@ static void read_everything(struct client *client, struct seat *seat, const char
     free_job(job);
     read_vendor_keys(client, text);
     verify_site_delegation(json_member(response.body, "proof"), "cad", key);
-    read_servers(client, text, &why);
-    free(client->authorization);
-    client->authorization = NULL;
-    read_token(client, text, &why);
+    read_servers(client->routes, text, &why);
+    free(client->routes->authorization);
+    client->routes->authorization = NULL;
+    read_token(client->routes, text, &why);
 }
 
 static void fuzz(unsigned long long seed, long rounds) {
@@ -228,8 +228,8 @@ static void answer_late(const char *text) {
     struct seat *seat = calloc(1, sizeof *seat);
     if (!seat) exit(1);
     seat->client = client, seat->ttl = 60, seat->sent_at = clock_s() - 61;
-    seat->home = client->servers, strcpy(seat->token, "a|alpha|1");
-    apply_heartbeat_result(client, seat, client->servers, json_validate(text), clock_s() - 2);
+    seat->home = client->routes->servers, strcpy(seat->token, "a|alpha|1");
+    apply_heartbeat_result(client, seat, client->routes->servers, json_validate(text), clock_s() - 2);
     printf("%s, %s, %s\n", seat->state == HELD ? "held" : "lost",
            seat->confirm == 0 ? "not confirmed" : "confirmed",
            client->cleanups->next ? "given back again" : "given back");
@@ -244,10 +244,10 @@ static void answer_lapsed(const char *text) {
     struct seat *seat = calloc(1, sizeof *seat);
     if (!claim || !seat) exit(1);
     client->grace_s = 10;
-    seat->client = client, seat->home = client->servers;
+    seat->client = client, seat->home = client->routes->servers;
     seat->ttl = 60, seat->sent_at = clock_s() - 61;
     add_seats(claim, seat);
-    apply_heartbeat_result(client, seat, client->servers, json_validate(text), clock_s() - 2);
+    apply_heartbeat_result(client, seat, client->routes->servers, json_validate(text), clock_s() - 2);
     printf("%s, %s\n",
            claim_time_left(claim) > 0 ? "held"
            : claim->why.code          ? "lost"
@@ -285,7 +285,7 @@ static void grant_late(const char *text) {
         response.status = 201, response.body = json_validate(text), response.sent_at = clock_s();
         client->references = 1;
         client->closing = !before;
-        int code = accept_grant(&line, &acquire, client->servers, &response) == DONE
+        int code = accept_grant(&line, &acquire, client->routes->servers, &response) == DONE
                        ? 0
                        : acquire.why.code;
         licraft_error why;
@@ -307,16 +307,16 @@ static void move_often(const char *url) {
                  "{\"version\":%d,\"list\":[{\"url\":\"http://10.0.0.%d:7700\"}]}", i, i);
         if (i == 200) sprintf(text, "{\"version\":%d,\"list\":[{\"url\":\"%s\"}]}", i, url);
         session_open(&line, client);
-        learn_servers(client, client->servers, text);
+        learn_servers(client->routes->servers, text);
         session_close(&line);
     }
-    for (struct server *server = client->servers; server; server = server->next) puts(server->url);
+    for (struct server *server = client->routes->servers; server; server = server->next) puts(server->url);
     destroy_client(client);
 }
 
 static void show_servers(const char *text) {
     struct client *client = open_client(text);
-    for (struct server *server = client->servers; server; server = server->next) puts(server->url);
+    for (struct server *server = client->routes->servers; server; server = server->next) puts(server->url);
     destroy_client(client);
 }
 
@@ -419,8 +419,8 @@ static void follow_ca_warning(const char *renewed) {
         licraft_seat *seat = licraft_checkout(handle, "cad", 1, 60, NULL, NULL);
         if (!seat) exit(1);
         licraft_text(seat, NULL, "ca_warning", text, sizeof text);
-        printf("%d %s\n", client->ca_warning_pending, text);
-        client->ca_warning_pending = 0;
+        printf("%d %s\n", client->routes->ca_warning_pending, text);
+        client->routes->ca_warning_pending = 0;
         licraft_checkin(seat);
     }
     licraft_close(handle);
@@ -486,6 +486,24 @@ static void parse_proxies(void) {
     }
 }
 
+/* For each path in the input, print the connection in that file as JSON, or its problem. */
+static void parse_connection_files(void) {
+    char path[PATH_SIZE];
+    while (fgets(path, sizeof path, stdin)) {
+        struct pool_connection found;
+        struct text said = {0};
+        path[strcspn(path, "\n")] = 0;
+        const char *problem = read_connection(path, &found);
+        if (problem) add_json(&said, "?", problem);
+        else
+            add_json(&said, "[?,?,?,?,#]", found.pool, found.servers, found.token, found.ca,
+                     (double)found.is_admin);
+        puts(said.data);
+        free(said.data);
+        free_pool_connection(&found);
+    }
+}
+
 int main(int count, char **arguments) {
     char line[20000], text[20000];
     if (count > 2) {
@@ -499,6 +517,7 @@ int main(int count, char **arguments) {
         else if (!strcmp(part, "versions")) compare_versions();
         else if (!strcmp(part, "durations")) parse_durations();
         else if (!strcmp(part, "proxies")) parse_proxies();
+        else if (!strcmp(part, "connections")) parse_connection_files();
         else if (!strcmp(part, "traits")) show_traits(with);
         else if (!strcmp(part, "machines")) compare_machines();
         else if (!strcmp(part, "tickets")) compare_tickets(with);

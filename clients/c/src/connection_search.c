@@ -1,0 +1,123 @@
+/* ---- Finding the connection files, and creating a route for each ---- */
+
+struct found_connection {
+    struct found_connection *next;
+    struct pool_connection content;
+    char source[SOURCE_SIZE];
+    int is_selected;
+};
+
+/* Append a file's connection to `list`, or its problem to `client->file_problems`. */
+static void collect_connection(struct client *client, struct found_connection **list,
+                               const char *path, int is_named) {
+    struct found_connection found = {0};
+    const char *problem = read_connection(path, &found.content);
+    shorten_path(path, found.source);
+    if (!problem && found.content.is_admin && !is_named)
+        problem = "has an administrator's token: remove it from there";
+    while (!problem && *list && !is_same_connection(&(*list)->content, &found.content))
+        list = &(*list)->next;
+    if (!problem && !*list) {
+        if ((*list = malloc(sizeof found))) {
+            **list = found;
+            return;
+        }
+        problem = "cannot be read: out of memory";
+    }
+    if (problem) {
+        licraft_error why;
+        set_error(&why, 0, "the connection file %s %s", found.source, problem);
+        add_reason(client->file_problems, why.text);
+    }
+    free_pool_connection(&found.content);
+}
+
+/* Read the file that $LICRAFT_CONNECTION names, or else the user's files and then the machine's. */
+static struct found_connection *find_connections(struct client *client) {
+    struct found_connection *list = NULL;
+    struct text variable = {0};
+    char path[PATH_SIZE];
+    add_variable(&variable, "LICRAFT_CONNECTION");
+    while (variable.data && variable.size && strchr(BLANKS "\"", variable.data[variable.size - 1]))
+        variable.data[--variable.size] = 0;
+    if (variable.data && variable.size)
+        collect_connection(client, &list, variable.data + strspn(variable.data, BLANKS "\""), 1);
+    for (int is_machine_wide = 0; !variable.size && !variable.failed && is_machine_wide < 2;
+         is_machine_wide++) {
+        struct text directory = {0}, names = {0};
+        add_license_directory(&directory, is_machine_wide);
+        if (directory.data) list_directory(directory.data, &names);
+        for (const char *name = ""; (name = next_file_name(&names, name, CONNECTION_FILE));)
+            if (snprintf(path, sizeof path, "%s" SLASH "%s", directory.data, name) < PATH_SIZE)
+                collect_connection(client, &list, path, 0);
+        free(directory.data);
+        free(names.data);
+    }
+    free(variable.data);
+    return list;
+}
+
+static int have_common_server(const char *urls, const char *others) {
+    for (; *urls; urls = strchr(urls, ',') + 1)
+        for (const char *other = others; *other; other = strchr(other, ',') + 1)
+            if (!strncmp(urls, other, strcspn(urls, ",") + 1)) return 1;
+    return 0;
+}
+
+/* Select `first` and all other files for its pool. Returns their number. */
+static int select_pool(struct found_connection *list, struct found_connection *first) {
+    int count = first->is_selected = 1;
+    for (struct found_connection *other = list; other; other = other->next)
+        if (!other->is_selected &&
+            have_common_server(first->content.servers, other->content.servers))
+            count += select_pool(list, other);
+    return count;
+}
+
+/* Select the files whose servers may get the application's own token. Returns 0 if it is unknown
+   which pool that token belongs to. */
+static int select_for_token(struct found_connection *list, const char *token) {
+    int count = 0, selected = 0;
+    for (struct found_connection *found = list; found; found = found->next, count++)
+        if (!strcmp(found->content.token, token)) selected += select_pool(list, found);
+    return selected || select_pool(list, list) == count;
+}
+
+/* Create the route of a file. `token` replaces the file's own, unless it is NULL. Returns a result
+   code and sets `error`. */
+static int create_file_route(const struct client *client, struct found_connection *found,
+                             const char *token, struct route **into, licraft_error *error) {
+    struct pool_connection *content = &found->content;
+    struct route *route = *into = calloc(1, sizeof *route);
+    if (!route) return set_error(error, LICRAFT_FAILED, "no memory for a client");
+    strcpy(route->file, found->source);
+    route->has_file_token = !token;
+    if (!client->given[CA_FILE] && *content->ca) route->ca_pem = content->ca, content->ca = NULL;
+    int code = read_servers(route, content->servers, error);
+    route->secure = strstr(content->servers, "https://") != NULL;
+    load_server_list(route, content->token);
+    return code ? code : read_token(route, token ? token : content->token, error);
+}
+
+/* Replace the client's route, which has no servers, with those of the connection files, if there
+   are any. Returns a result code and sets `error`. */
+static int use_connection_files(struct client *client, licraft_error *error) {
+    struct found_connection *list = find_connections(client);
+    struct route *routes = NULL, **last = &routes;
+    const char *header = client->routes->authorization;
+    const char *token = header ? header + strlen(BEARER_HEADER) : NULL;
+    int code = LICRAFT_OK, is_ambiguous = list && token && !select_for_token(list, token);
+    if (is_ambiguous)
+        add_reason(client->file_problems,
+                   "an access token is set, but there are connection files for several pools: set "
+                   "LICRAFT_CONNECTION to the file of the token's pool, or unset the token");
+    for (struct found_connection *found; (found = list); free(found)) {
+        list = found->next;
+        if (!code && !is_ambiguous && (!token || found->is_selected))
+            code = create_file_route(client, found, token, last, error);
+        if (*last) last = &(*last)->next;
+        free_pool_connection(&found->content);
+    }
+    if (routes) free_routes(client->routes), client->routes = routes;
+    return code;
+}

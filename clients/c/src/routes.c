@@ -1,0 +1,68 @@
+/* ---- A route's servers and access token ---- */
+
+#define BEARER_HEADER "Authorization: Bearer "
+
+/* Parse a server list: `http://alpha:7700,http://beta:7700`, or `7700@alpha:@beta` as in other
+   license managers, where an omitted port means 7700. */
+static int read_servers(struct route *route, const char *text, licraft_error *error) {
+    route->secure = 1;
+    for (text += strspn(text, ",; \t\r\n"); *text; text += strspn(text, ",;: \t\r\n")) {
+        size_t length = strcspn(text, ",; \t\r\n");
+        const char *at = memchr(text, '@', length);
+        char url[URL_SIZE], turned[URL_SIZE] = "";
+        if (at && !memchr(text, '/', length)) {
+            length = (size_t)(at - text) + strcspn(at, ",;: \t\r\n");
+            int port = (int)(at - text), host = (int)length - port - 1;
+            if (length < 300 && strspn(text, "0123456789") == (size_t)port)
+                snprintf(turned, sizeof turned, "%.*s:%.*s", host, at + 1, port ? port : 4,
+                         port ? text : "7700");
+        }
+        if (!server_url(at ? turned : text, at ? strlen(turned) : length, url))
+            return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port",
+                             length > 80 ? 80 : (int)length, text);
+        struct server *server = add_server(route, url);
+        if (!server)
+            return set_error(error, LICRAFT_INVALID, "no room for more than %d servers",
+                             MAX_SERVERS);
+        server->given = 1;
+        server->place = UNLISTED / 2 + server->number;
+        route->secure &= is_https(url);
+        text += length;
+    }
+    return LICRAFT_OK;
+}
+
+static int is_valid_token(const char *token, size_t length) {
+    for (size_t i = 0; i < length; i++)
+        if (token[i] <= ' ' || token[i] > '~') return 0;
+    return 1;
+}
+
+static int read_token(struct route *route, const char *token, licraft_error *error) {
+    struct text header = {0};
+    token += strspn(token, " \t\r\n");
+    /* During a rotation, a token file has two lines, and the newer token comes first. */
+    size_t length = strcspn(token, "\n");
+    while (length && strchr(" \t\r\n", token[length - 1])) length--;
+    if (!is_valid_token(token, length))
+        return set_error(
+            error, LICRAFT_INVALID,
+            "the access token is not valid: only printable ASCII characters are allowed");
+    if (!length) return LICRAFT_OK;
+    add(&header, BEARER_HEADER);
+    add_bytes(&header, token, length);
+    route->authorization = header.data;
+    return header.data ? LICRAFT_OK : set_error(error, LICRAFT_FAILED, "no memory for a client");
+}
+
+static void free_routes(struct route *routes) {
+    for (struct route *route; (route = routes); free(route)) {
+        routes = route->next;
+        for (struct server *server; (server = route->servers); free(server))
+            route->servers = server->next;
+        if (route->ca_stream) fclose(route->ca_stream);
+        free(route->authorization);
+        free(route->ca_pem);
+        free(route->list_path);
+    }
+}
