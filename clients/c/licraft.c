@@ -2071,13 +2071,15 @@ static void make_parent_directories(char *path) {
     }
 }
 
-/* Return whether no other user has written a file. On Windows, the profile's permissions ensure
-   that. */
+/* Return whether no other user can have written a file. On Windows, the profile's permissions
+   ensure that. */
 static int is_own_state_file(const char *path) {
 #if defined _WIN32
     return path_exists(path);
 #else
-    return is_trusted_file(path);
+    struct stat about;
+    return *path == '/' && !lstat(path, &about) && about.st_uid == geteuid() &&
+           !(about.st_mode & 022);
 #endif
 }
 
@@ -2120,10 +2122,11 @@ static void load_server_list(struct route *route, const char *token) {
     snprintf(name, sizeof name, "servers" SLASH "%08" PRIx32, crc32_of(key.data, key.size));
     add_state_path(&path, name);
     if ((route->list_path = path.data) && read_saved_list(route, &saved) &&
-        strcspn(saved.data, "\r\n") == length && !memcmp(saved.data, key.data, length)) {
+        strcspn(saved.data, "\n") == length && !memcmp(saved.data, key.data, length)) {
         const char *at = saved.data + length;
-        for (int i = 0; i < MAX_LISTED && *(at += strspn(at, "\r\n")); i++, at += length) {
-            length = strcspn(at, "\r\n");
+        for (int i = 0; i < MAX_LISTED && *(at += strspn(at, "\n")); i++, at += length) {
+            length = strcspn(at, "\n");
+            if (!at[length]) break; /* the line is incomplete */
             if (!server_url(at, length, url) || (route->secure && !is_https(url))) continue;
             struct server *server = add_server(route, url);
             if (server) server->place = UNLISTED / 2 + server->number;
@@ -4656,16 +4659,17 @@ static void set_unreachable(licraft_error *error, const struct client *client,
     int trusts_file = *file && !client->given[CA_FILE];
     licraft_error why;
     if (trusts_file && strstr(reason, CA_ADVICE))
-        set_error(&why, 0,
-                  "its certificate is not trusted by the connection file %s: " NEW_FILE_ADVICE,
-                  file);
+        set_error(
+            &why, 0,
+            "its certificate is not signed by the CA in the connection file %s: " NEW_FILE_ADVICE,
+            file);
     else if (trusts_file && !strcmp(reason, EXPIRED_CERTIFICATE))
         set_error(
             &why, 0,
             "its certificate has expired, or the one in the connection file %s: " NEW_FILE_ADVICE,
             file);
     else if (!*file && is_missing_port(server->url) && !strstr(reason, "certificate"))
-        set_error(&why, 0, "%s (the URL has no port: try %s:7700)", reason, server->url);
+        set_error(&why, 0, "%s (the URL has no port; license servers usually use 7700)", reason);
     else set_error(&why, 0, "%s", reason);
     set_error(error, LICRAFT_UNAVAILABLE, "%s%s%s: %s", server->url, proxy_label(client),
               client->proxy, why.text);
@@ -4674,10 +4678,9 @@ static void set_unreachable(licraft_error *error, const struct client *client,
 static void set_unauthorized(licraft_error *error, int code, const struct route *route,
                              const char *detail) {
     if (route->has_file_token)
-        set_error(
-            error, code,
-            "the pool does not accept the access token in the connection file %s: " NEW_FILE_ADVICE,
-            route->file);
+        set_error(error, code,
+                  "the pool rejects the access token in the connection file %s: " NEW_FILE_ADVICE,
+                  route->file);
     else set_error(error, code, "%s", detail);
 }
 
@@ -9448,15 +9451,21 @@ static void add_problem(struct text *list, const struct finding *found, size_t r
     add(list, list->size ? "; " : ""), add(list, line);
 }
 
-static void add_where_to_put_a_license(struct text *list) {
+static void add_how_to_connect(struct text *text) {
     struct text directory = {0};
     char path[SOURCE_SIZE];
     add_license_directory(&directory, 0);
     if (!directory.data) add_license_directory(&directory, 1);
-    add(list, "no license file was found. Put one in ");
-    add(list, shorten_path(directory.data ? directory.data : "", path));
-    add(list, ", or set LICRAFT_LICENSE to its path, or LICRAFT_SERVERS to a license server");
+    add(text, "put your administrator's connection file (.licraft) in ");
+    add(text, shorten_path(directory.data ? directory.data : "", path));
+    add(text, ", or set LICRAFT_SERVERS");
     free(directory.data);
+}
+
+static void add_where_to_put_a_license(struct text *list) {
+    add(list, "no license file was found. For a license server, ");
+    add_how_to_connect(list);
+    add(list, ". For a license of your own, put it there, or set LICRAFT_LICENSE");
 }
 
 /* Append `part`, shortened to at most `room` bytes. */
@@ -9527,7 +9536,14 @@ static void explain_failure(struct license_search *search, struct acquire_reques
     struct text names = {0};
     for (int i = 0; i < acquire->features + acquire->alternatives; i++)
         add(&names, i ? ", " : "no license for "), add(&names, acquire->wants[i].feature);
-    describe_problems(search, 1, names.data ? names.data : "", ": ", room, why);
+    const char *files = search->client->file_problems;
+    int has_problem = 0;
+    for (const struct finding *found = search->findings; found; found = found->next)
+        has_problem |= found->cause != NO_CAUSE;
+    if (*files) add(&names, ": "), add(&names, files);
+    if (*files && !has_problem) set_error(why, why->code, "%s", names.data ? names.data : files);
+    else
+        describe_problems(search, 1, names.data ? names.data : "", *files ? "; " : ": ", room, why);
     free(names.data);
 }
 
@@ -10009,6 +10025,17 @@ static void copy_report(licraft_report *report, licraft_report *into) {
 
 #define BEARER_HEADER "Authorization: Bearer "
 
+static int reject_server(const char *text, size_t length, licraft_error *error) {
+    int shown = length > 80 ? 80 : (int)length;
+    if (strcspn(text, ":/@") < length)
+        return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port", shown,
+                         text);
+    return set_error(
+        error, LICRAFT_INVALID,
+        "server `%.*s`: expected a URL with scheme and port, such as https://%.*s:7700", shown,
+        text, shown, text);
+}
+
 /* Parse a server list: `http://alpha:7700,http://beta:7700`, or `7700@alpha:@beta` as in other
    license managers, where an omitted port means 7700. */
 static int read_servers(struct route *route, const char *text, licraft_error *error) {
@@ -10024,9 +10051,12 @@ static int read_servers(struct route *route, const char *text, licraft_error *er
                 snprintf(turned, sizeof turned, "%.*s:%.*s", host, at + 1, port ? port : 4,
                          port ? text : "7700");
         }
-        if (!server_url(at ? turned : text, at ? strlen(turned) : length, url))
-            return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port",
-                             length > 80 ? 80 : (int)length, text);
+        const char *fragment = memchr(text, '#', length); /* as in the web UI's address */
+        size_t url_length = fragment && fragment > text && !strncmp(fragment - 1, "/#/", 3)
+                                ? (size_t)(fragment - text)
+                                : length;
+        if (!server_url(at ? turned : text, at ? strlen(turned) : url_length, url))
+            return reject_server(text, length, error);
         struct server *server = add_server(route, url);
         if (!server)
             return set_error(error, LICRAFT_INVALID, "no room for more than %d servers",
@@ -10234,7 +10264,6 @@ struct found_connection {
     struct found_connection *next;
     struct pool_connection content;
     char source[SOURCE_SIZE];
-    int is_selected;
 };
 
 /* Append a file's connection to `list`, or its problem to `client->file_problems`. */
@@ -10294,23 +10323,11 @@ static int have_common_server(const char *urls, const char *others) {
     return 0;
 }
 
-/* Select `first` and all other files for its pool. Returns their number. */
-static int select_pool(struct found_connection *list, struct found_connection *first) {
-    int count = first->is_selected = 1;
-    for (struct found_connection *other = list; other; other = other->next)
-        if (!other->is_selected &&
-            have_common_server(first->content.servers, other->content.servers))
-            count += select_pool(list, other);
-    return count;
-}
-
-/* Select the files whose servers may get the application's own token. Returns 0 if it is unknown
-   which pool that token belongs to. */
-static int select_for_token(struct found_connection *list, const char *token) {
-    int count = 0, selected = 0;
-    for (struct found_connection *found = list; found; found = found->next, count++)
-        if (!strcmp(found->content.token, token)) selected += select_pool(list, found);
-    return selected || select_pool(list, list) == count;
+static int is_one_pool(const struct found_connection *list) {
+    for (; list; list = list->next)
+        for (const struct found_connection *other = list->next; other; other = other->next)
+            if (!have_common_server(list->content.servers, other->content.servers)) return 0;
+    return 1;
 }
 
 /* Create the route of a file. `token` replaces the file's own, unless it is NULL. Returns a result
@@ -10321,7 +10338,7 @@ static int create_file_route(const struct client *client, struct found_connectio
     struct route *route = *into = calloc(1, sizeof *route);
     if (!route) return set_error(error, LICRAFT_FAILED, "no memory for a client");
     strcpy(route->file, found->source);
-    route->has_file_token = !token;
+    route->has_file_token = !token || !strcmp(token, content->token);
     if (!client->given[CA_FILE] && *content->ca) route->ca_pem = content->ca, content->ca = NULL;
     int code = read_servers(route, content->servers, error);
     route->secure = strstr(content->servers, "https://") != NULL;
@@ -10336,19 +10353,20 @@ static int use_connection_files(struct client *client, licraft_error *error) {
     struct route *routes = NULL, **last = &routes;
     const char *header = client->routes->authorization;
     const char *token = header ? header + strlen(BEARER_HEADER) : NULL;
-    int code = LICRAFT_OK, is_ambiguous = list && token && !select_for_token(list, token);
-    if (is_ambiguous)
-        add_reason(client->file_problems,
-                   "an access token is set, but there are connection files for several pools: set "
-                   "LICRAFT_CONNECTION to the file of the token's pool, or unset the token");
+    /* The application's own token goes only to a pool that it certainly belongs to. */
+    int code = LICRAFT_OK, uses_all = !token || is_one_pool(list);
     for (struct found_connection *found; (found = list); free(found)) {
         list = found->next;
-        if (!code && !is_ambiguous && (!token || found->is_selected))
+        if (!code && (uses_all || !strcmp(found->content.token, token)))
             code = create_file_route(client, found, token, last, error);
         if (*last) last = &(*last)->next;
         free_pool_connection(&found->content);
     }
     if (routes) free_routes(client->routes), client->routes = routes;
+    else if (!uses_all)
+        add_reason(client->file_problems,
+                   "an access token is given, but this computer has connection files for several "
+                   "pools: remove the token, or set LICRAFT_CONNECTION to one of them");
     return code;
 }
 
@@ -10475,13 +10493,15 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (*client->file_problems)
         return set_error(&client->unreachable, LICRAFT_INVALID, "%s", client->file_problems),
                LICRAFT_OK;
-    struct text license = {0};
-    set_error(&client->unreachable, LICRAFT_INVALID,
-              "no license server is configured: set LICRAFT_SERVERS%s",
+    struct text license = {0}, advice = {0};
+    add_how_to_connect(&advice);
+    set_error(&client->unreachable, LICRAFT_INVALID, "no license server is configured: %s%s",
+              advice.data ? advice.data : "set LICRAFT_SERVERS",
               !client->proves && add_variable(&license, "LICRAFT_LICENSE")
                   ? ". LICRAFT_LICENSE is used only by a program that sets `vendor_key`"
                   : "");
     free(license.data);
+    free(advice.data);
     return LICRAFT_OK;
 }
 

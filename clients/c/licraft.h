@@ -84,7 +84,7 @@ enum {
     LICRAFT_QUEUED = 7,  /* the request is queued, and its position (`place`) changed */
     /* Another user is asking for the seat, or the pool will soon end it: show `text`. */
     LICRAFT_ASKED = 8,
-    /* The CA certificate in `ca_file` expires within 30 days: show or log `text`. The seat remains
+    /* The pool's CA certificate expires within 30 days: show or log `text`. The seat remains
        valid. A client reports this event at most once a day, after LICRAFT_GRANTED. */
     LICRAFT_CA_EXPIRING = 9
 };
@@ -116,8 +116,13 @@ LICRAFT_API licraft_client *licraft_new(void);
 /* Set a client option. Call this before the first request. A NULL `value` is ignored.
 
        servers      Comma-separated URLs of the servers, or of a load balancer in front of them.
-                    Default: $LICRAFT_SERVERS.
-       token        The access token. Default, if `servers` is also unset: $LICRAFT_TOKEN.
+                    Default: $LICRAFT_SERVERS. If neither names a server, the client reads
+                    connection files when it starts: the one in $LICRAFT_CONNECTION, or else each
+                    *.licraft in the user's and the machine's license directory. A file supplies
+                    a pool's servers, token and CA. A request goes to the first pool that has its
+                    features. The time limits in this header apply to each pool that is tried.
+       token        The access token. Default, if `servers` is also unset: $LICRAFT_TOKEN, or else
+                    the connection file's.
        vendor_key   The contents of vendor.pub. If set, servers must prove that the vendor licensed
                     them. Accepts up to 5 keys, in one string or in several calls.
        license      A node-locked or trial license, which needs no server: text that contains
@@ -126,7 +131,7 @@ LICRAFT_API licraft_client *licraft_new(void);
                     option may be set or replaced at any time, also after licraft_open. Added in API
                     version 7.
        ca_file      A PEM file of CA certificates for HTTPS. Default: $LICRAFT_CA, or else the
-                    system's trust store.
+                    connection file's CA and the system's trust store.
        proxy        An HTTP proxy, as `http://[user:password@]host:port`, or "" for none. Default:
                     $LICRAFT_PROXY. $http_proxy and $https_proxy are ignored.
        grace        How many seconds to keep trying to reacquire a seat that has expired.
@@ -271,10 +276,10 @@ typedef struct licraft_error {
 /* Settings for licraft_open. Zero-initialize the struct, then set the members that you need. The
    library copies the strings. */
 typedef struct licraft_settings {
-    const char *servers; /* comma-separated URLs; if NULL, $LICRAFT_SERVERS */
+    const char *servers; /* comma-separated URLs; if NULL, $LICRAFT_SERVERS or connection files */
     const char *token;   /* the access token; if it and `servers` are NULL, $LICRAFT_TOKEN */
     /* A PEM file of CA certificates for HTTPS. If NULL, the client uses $LICRAFT_CA, or else the
-       system's trust store. */
+       connection file's CA and the system's trust store. */
     const char *ca_file;
     /* The contents of vendor.pub (up to 5 keys). If set, servers must prove that their license was
        signed with one of these keys. */
@@ -292,9 +297,9 @@ typedef struct licraft_settings {
 } licraft_settings;
 
 /* Create a client, without contacting a server. If `settings` is NULL, the client uses
-   $LICRAFT_SERVERS and $LICRAFT_TOKEN. With `vendor_key`, servers are optional, because there may
-   be a local license. On failure, returns NULL and fills in `error`. Every `error` parameter in
-   this header may be NULL. */
+   $LICRAFT_SERVERS and $LICRAFT_TOKEN, or else connection files (see licraft_set). With
+   `vendor_key`, servers are optional, because there may be a local license. On failure, returns
+   NULL and fills in `error`. Every `error` parameter in this header may be NULL. */
 LICRAFT_API licraft_client *licraft_open(const licraft_settings *settings, licraft_error *error);
 
 /* Check in all seats and close the client, within about 3 s. Checkouts that are blocked in other

@@ -29,9 +29,9 @@ export function machineId(): string;
 
 /** How the client connects to the pool and identifies itself. */
 export interface Settings {
-  /** Comma-separated server URLs. Default: the environment variable LICRAFT_SERVERS. */
+  /** Comma-separated server URLs. Default: the environment variable LICRAFT_SERVERS, or else connection files. */
   servers?: string;
-  /** The access token. Default, unless `servers` is set: LICRAFT_TOKEN. */
+  /** The access token. Default, unless `servers` is set: LICRAFT_TOKEN, or else the connection file's. */
   token?: string;
   /**
    * A node-locked or trial license: text that contains license codes, or a path. LICRAFT_LICENSE and the standard

@@ -20,6 +20,7 @@ from conformance.projects import key_line
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import VendorPrivateKey, public_text
 from licraft.licensing.license_file import write_license_file
+from licraft.offline.connection_file import PoolConnection, format_connection
 
 PATIENCE_S = 60
 FEATURES = {"cad": 2, "many": 30, "dialog": 30, "unbound": 30, "units": 12}
@@ -323,6 +324,27 @@ def ca_expires_soon(programs: dict[str, tuple[str, Path]], environ, directory: P
         for holder in holders:
             assert holder.said("ca") == [["expiring", server.warning(file, 10)]], holder
             assert not holder.said("warning"), holder
+
+
+def with_a_connection_file(programs: dict[str, tuple[str, Path]], environ, directory: Path):
+    """Each program finds an HTTPS server, its token and its private CA with no licraft variable."""
+    with https_server(directory, tokens=True) as server:
+        text = format_connection(PoolConnection("acme", (server.url,), server.token, server.ca.cert))
+        # Wine sets APPDATA itself.
+        profiles = Path(environ["WINEPREFIX"]).glob("drive_c/users/*/AppData/Roaming")
+        environ = environ | {"XDG_CONFIG_HOME": str(directory)}
+        arguments = ["cad", "any", str(PATIENCE_S)]
+        with ExitStack() as cleanup:
+            for base in (directory, *profiles):
+                file = base / "licraft/licenses/acme.licraft"
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_text(text, "utf-16", newline="\r\n")
+                cleanup.callback(file.unlink)
+            for name, (command, at) in programs.items():
+                holder = Holder(name, command, at, environ, arguments, directory / f"{name}.out")
+                cleanup.callback(holder.process.wait)
+                cleanup.callback(holder.process.kill)
+                wait_for_progress([holder])
 
 
 def through_a_proxy(programs: dict[str, tuple[str, Path]], environ, directory: Path):

@@ -134,6 +134,7 @@ def test_all_languages_hold_seats_alike(place, make_pool):
         programs[name] = LANGUAGES[name].run, folder / name
     run_scenarios(make_pool, programs, environ, *QUICK, *LOCAL, *SLOW)
     scenarios.ca_expires_soon(programs, environ, folder / "https")
+    scenarios.with_a_connection_file(programs, environ, folder / "connection")
     scenarios.through_a_proxy(programs, environ, folder / "proxy")
     if untried := [
         f"{name} ({missing_tools(name)})" for name in LANGUAGES if name not in AVAILABLE_LANGUAGES

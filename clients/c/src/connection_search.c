@@ -4,7 +4,6 @@ struct found_connection {
     struct found_connection *next;
     struct pool_connection content;
     char source[SOURCE_SIZE];
-    int is_selected;
 };
 
 /* Append a file's connection to `list`, or its problem to `client->file_problems`. */
@@ -64,23 +63,11 @@ static int have_common_server(const char *urls, const char *others) {
     return 0;
 }
 
-/* Select `first` and all other files for its pool. Returns their number. */
-static int select_pool(struct found_connection *list, struct found_connection *first) {
-    int count = first->is_selected = 1;
-    for (struct found_connection *other = list; other; other = other->next)
-        if (!other->is_selected &&
-            have_common_server(first->content.servers, other->content.servers))
-            count += select_pool(list, other);
-    return count;
-}
-
-/* Select the files whose servers may get the application's own token. Returns 0 if it is unknown
-   which pool that token belongs to. */
-static int select_for_token(struct found_connection *list, const char *token) {
-    int count = 0, selected = 0;
-    for (struct found_connection *found = list; found; found = found->next, count++)
-        if (!strcmp(found->content.token, token)) selected += select_pool(list, found);
-    return selected || select_pool(list, list) == count;
+static int is_one_pool(const struct found_connection *list) {
+    for (; list; list = list->next)
+        for (const struct found_connection *other = list->next; other; other = other->next)
+            if (!have_common_server(list->content.servers, other->content.servers)) return 0;
+    return 1;
 }
 
 /* Create the route of a file. `token` replaces the file's own, unless it is NULL. Returns a result
@@ -91,7 +78,7 @@ static int create_file_route(const struct client *client, struct found_connectio
     struct route *route = *into = calloc(1, sizeof *route);
     if (!route) return set_error(error, LICRAFT_FAILED, "no memory for a client");
     strcpy(route->file, found->source);
-    route->has_file_token = !token;
+    route->has_file_token = !token || !strcmp(token, content->token);
     if (!client->given[CA_FILE] && *content->ca) route->ca_pem = content->ca, content->ca = NULL;
     int code = read_servers(route, content->servers, error);
     route->secure = strstr(content->servers, "https://") != NULL;
@@ -106,18 +93,19 @@ static int use_connection_files(struct client *client, licraft_error *error) {
     struct route *routes = NULL, **last = &routes;
     const char *header = client->routes->authorization;
     const char *token = header ? header + strlen(BEARER_HEADER) : NULL;
-    int code = LICRAFT_OK, is_ambiguous = list && token && !select_for_token(list, token);
-    if (is_ambiguous)
-        add_reason(client->file_problems,
-                   "an access token is set, but there are connection files for several pools: set "
-                   "LICRAFT_CONNECTION to the file of the token's pool, or unset the token");
+    /* The application's own token goes only to a pool that it certainly belongs to. */
+    int code = LICRAFT_OK, uses_all = !token || is_one_pool(list);
     for (struct found_connection *found; (found = list); free(found)) {
         list = found->next;
-        if (!code && !is_ambiguous && (!token || found->is_selected))
+        if (!code && (uses_all || !strcmp(found->content.token, token)))
             code = create_file_route(client, found, token, last, error);
         if (*last) last = &(*last)->next;
         free_pool_connection(&found->content);
     }
     if (routes) free_routes(client->routes), client->routes = routes;
+    else if (!uses_all)
+        add_reason(client->file_problems,
+                   "an access token is given, but this computer has connection files for several "
+                   "pools: remove the token, or set LICRAFT_CONNECTION to one of them");
     return code;
 }

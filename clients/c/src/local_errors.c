@@ -40,15 +40,21 @@ static void add_problem(struct text *list, const struct finding *found, size_t r
     add(list, list->size ? "; " : ""), add(list, line);
 }
 
-static void add_where_to_put_a_license(struct text *list) {
+static void add_how_to_connect(struct text *text) {
     struct text directory = {0};
     char path[SOURCE_SIZE];
     add_license_directory(&directory, 0);
     if (!directory.data) add_license_directory(&directory, 1);
-    add(list, "no license file was found. Put one in ");
-    add(list, shorten_path(directory.data ? directory.data : "", path));
-    add(list, ", or set LICRAFT_LICENSE to its path, or LICRAFT_SERVERS to a license server");
+    add(text, "put your administrator's connection file (.licraft) in ");
+    add(text, shorten_path(directory.data ? directory.data : "", path));
+    add(text, ", or set LICRAFT_SERVERS");
     free(directory.data);
+}
+
+static void add_where_to_put_a_license(struct text *list) {
+    add(list, "no license file was found. For a license server, ");
+    add_how_to_connect(list);
+    add(list, ". For a license of your own, put it there, or set LICRAFT_LICENSE");
 }
 
 /* Append `part`, shortened to at most `room` bytes. */
@@ -119,6 +125,13 @@ static void explain_failure(struct license_search *search, struct acquire_reques
     struct text names = {0};
     for (int i = 0; i < acquire->features + acquire->alternatives; i++)
         add(&names, i ? ", " : "no license for "), add(&names, acquire->wants[i].feature);
-    describe_problems(search, 1, names.data ? names.data : "", ": ", room, why);
+    const char *files = search->client->file_problems;
+    int has_problem = 0;
+    for (const struct finding *found = search->findings; found; found = found->next)
+        has_problem |= found->cause != NO_CAUSE;
+    if (*files) add(&names, ": "), add(&names, files);
+    if (*files && !has_problem) set_error(why, why->code, "%s", names.data ? names.data : files);
+    else
+        describe_problems(search, 1, names.data ? names.data : "", *files ? "; " : ": ", room, why);
     free(names.data);
 }

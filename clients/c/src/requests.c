@@ -228,16 +228,17 @@ static void set_unreachable(licraft_error *error, const struct client *client,
     int trusts_file = *file && !client->given[CA_FILE];
     licraft_error why;
     if (trusts_file && strstr(reason, CA_ADVICE))
-        set_error(&why, 0,
-                  "its certificate is not trusted by the connection file %s: " NEW_FILE_ADVICE,
-                  file);
+        set_error(
+            &why, 0,
+            "its certificate is not signed by the CA in the connection file %s: " NEW_FILE_ADVICE,
+            file);
     else if (trusts_file && !strcmp(reason, EXPIRED_CERTIFICATE))
         set_error(
             &why, 0,
             "its certificate has expired, or the one in the connection file %s: " NEW_FILE_ADVICE,
             file);
     else if (!*file && is_missing_port(server->url) && !strstr(reason, "certificate"))
-        set_error(&why, 0, "%s (the URL has no port: try %s:7700)", reason, server->url);
+        set_error(&why, 0, "%s (the URL has no port; license servers usually use 7700)", reason);
     else set_error(&why, 0, "%s", reason);
     set_error(error, LICRAFT_UNAVAILABLE, "%s%s%s: %s", server->url, proxy_label(client),
               client->proxy, why.text);
@@ -246,10 +247,9 @@ static void set_unreachable(licraft_error *error, const struct client *client,
 static void set_unauthorized(licraft_error *error, int code, const struct route *route,
                              const char *detail) {
     if (route->has_file_token)
-        set_error(
-            error, code,
-            "the pool does not accept the access token in the connection file %s: " NEW_FILE_ADVICE,
-            route->file);
+        set_error(error, code,
+                  "the pool rejects the access token in the connection file %s: " NEW_FILE_ADVICE,
+                  route->file);
     else set_error(error, code, "%s", detail);
 }
 

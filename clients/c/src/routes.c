@@ -2,6 +2,17 @@
 
 #define BEARER_HEADER "Authorization: Bearer "
 
+static int reject_server(const char *text, size_t length, licraft_error *error) {
+    int shown = length > 80 ? 80 : (int)length;
+    if (strcspn(text, ":/@") < length)
+        return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port", shown,
+                         text);
+    return set_error(
+        error, LICRAFT_INVALID,
+        "server `%.*s`: expected a URL with scheme and port, such as https://%.*s:7700", shown,
+        text, shown, text);
+}
+
 /* Parse a server list: `http://alpha:7700,http://beta:7700`, or `7700@alpha:@beta` as in other
    license managers, where an omitted port means 7700. */
 static int read_servers(struct route *route, const char *text, licraft_error *error) {
@@ -17,9 +28,12 @@ static int read_servers(struct route *route, const char *text, licraft_error *er
                 snprintf(turned, sizeof turned, "%.*s:%.*s", host, at + 1, port ? port : 4,
                          port ? text : "7700");
         }
-        if (!server_url(at ? turned : text, at ? strlen(turned) : length, url))
-            return set_error(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port",
-                             length > 80 ? 80 : (int)length, text);
+        const char *fragment = memchr(text, '#', length); /* as in the web UI's address */
+        size_t url_length = fragment && fragment > text && !strncmp(fragment - 1, "/#/", 3)
+                                ? (size_t)(fragment - text)
+                                : length;
+        if (!server_url(at ? turned : text, at ? strlen(turned) : url_length, url))
+            return reject_server(text, length, error);
         struct server *server = add_server(route, url);
         if (!server)
             return set_error(error, LICRAFT_INVALID, "no room for more than %d servers",

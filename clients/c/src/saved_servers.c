@@ -26,10 +26,11 @@ static void load_server_list(struct route *route, const char *token) {
     snprintf(name, sizeof name, "servers" SLASH "%08" PRIx32, crc32_of(key.data, key.size));
     add_state_path(&path, name);
     if ((route->list_path = path.data) && read_saved_list(route, &saved) &&
-        strcspn(saved.data, "\r\n") == length && !memcmp(saved.data, key.data, length)) {
+        strcspn(saved.data, "\n") == length && !memcmp(saved.data, key.data, length)) {
         const char *at = saved.data + length;
-        for (int i = 0; i < MAX_LISTED && *(at += strspn(at, "\r\n")); i++, at += length) {
-            length = strcspn(at, "\r\n");
+        for (int i = 0; i < MAX_LISTED && *(at += strspn(at, "\n")); i++, at += length) {
+            length = strcspn(at, "\n");
+            if (!at[length]) break; /* the line is incomplete */
             if (!server_url(at, length, url) || (route->secure && !is_https(url))) continue;
             struct server *server = add_server(route, url);
             if (server) server->place = UNLISTED / 2 + server->number;

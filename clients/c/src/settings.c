@@ -120,12 +120,14 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (*client->file_problems)
         return set_error(&client->unreachable, LICRAFT_INVALID, "%s", client->file_problems),
                LICRAFT_OK;
-    struct text license = {0};
-    set_error(&client->unreachable, LICRAFT_INVALID,
-              "no license server is configured: set LICRAFT_SERVERS%s",
+    struct text license = {0}, advice = {0};
+    add_how_to_connect(&advice);
+    set_error(&client->unreachable, LICRAFT_INVALID, "no license server is configured: %s%s",
+              advice.data ? advice.data : "set LICRAFT_SERVERS",
               !client->proves && add_variable(&license, "LICRAFT_LICENSE")
                   ? ". LICRAFT_LICENSE is used only by a program that sets `vendor_key`"
                   : "");
     free(license.data);
+    free(advice.data);
     return LICRAFT_OK;
 }

@@ -7,13 +7,15 @@ static void make_parent_directories(char *path) {
     }
 }
 
-/* Return whether no other user has written a file. On Windows, the profile's permissions ensure
-   that. */
+/* Return whether no other user can have written a file. On Windows, the profile's permissions
+   ensure that. */
 static int is_own_state_file(const char *path) {
 #if defined _WIN32
     return path_exists(path);
 #else
-    return is_trusted_file(path);
+    struct stat about;
+    return *path == '/' && !lstat(path, &about) && about.st_uid == geteuid() &&
+           !(about.st_mode & 022);
 #endif
 }
 

@@ -142,7 +142,7 @@ static void read_as_license(struct client *client, const char *text, struct seat
     check_local_terms(&search, &fields, seat->count, 0, &fields.problem);
     is_for_another_machine(&fields), has_unknown_fields(&fields);
     lists_as_replaced(&fields, &fields);
-    parse_trial_record(text, &record), has_license_suffix(text);
+    parse_trial_record(text, &record), classify_file(text);
 }
 
 static void read_everything(struct client *client, struct seat *seat, const char *text) {

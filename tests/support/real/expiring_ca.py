@@ -42,11 +42,12 @@ def ca_expiring(ca: CertificateWithKey, at: datetime) -> str:
 
 @dataclass(frozen=True)
 class HttpsServer:
-    """A running server without access tokens, with seats of `cad`."""
+    """A running server with seats of `cad`."""
 
     url: str
     ca: CertificateWithKey
     now: datetime
+    token: str
 
     def ca_copy(self, days_left: float) -> str:
         return ca_expiring(self.ca, self.now + timedelta(days=days_left))
@@ -60,14 +61,14 @@ class HttpsServer:
 
 
 @contextmanager
-def https_server(directory: Path) -> Iterator[HttpsServer]:
+def https_server(directory: Path, *, tokens: bool = False) -> Iterator[HttpsServer]:
     now = datetime.now(UTC)
     ca = create_ca("acme", now)
     address = [x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
     leaf = readable_by_wine(
         lambda: issue_certificate(ca, "alpha", "localhost", now, https=True, extra_names=address)
     )
-    with closing(ServerPool(directory, 1, ttl_s=60, tokens=False)) as pool:
+    with closing(ServerPool(directory, 1, ttl_s=60, tokens=tokens)) as pool:
         (directory / "https.crt").write_text(leaf.cert)
         (directory / "https.key").write_text(leaf.key)
         config = directory / "alpha.yaml"
@@ -82,4 +83,4 @@ def https_server(directory: Path) -> Iterator[HttpsServer]:
         pool.start()
         pool.wait_ready()
         pool.install({"cad": 100})
-        yield HttpsServer(url, ca, now)
+        yield HttpsServer(url, ca, now, pool.client)
