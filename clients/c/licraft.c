@@ -1259,12 +1259,19 @@ struct server {
 
 #define UNLISTED 100000
 
+/* The header with an access token. Replaced ones are kept, because requests may still use them. */
+struct authorization {
+    struct authorization *previous;
+    char *line;
+};
+
 /* The servers that share an access token: those of the settings, or of one connection file. Neither
    that token nor a seat's token is ever sent to the servers of another route. */
 struct route {
     struct server *servers, *preferred;
     int pools;
-    double slowest_s;  /* duration of the slowest recent heartbeat */
+    struct authorization *authorization; /* NULL without an access token */
+    double slowest_s;                    /* duration of the slowest recent heartbeat */
     char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
     intptr_t record_file;
     size_t record_size;
@@ -1276,9 +1283,8 @@ struct route {
     /* The remaining members do not change after the client starts. */
     struct route *next;
     int secure;             /* servers that are learned must use HTTPS */
-    char *authorization;    /* a header line, or NULL */
     char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
-    int has_file_token;     /* no setting has replaced the file's token */
+    char *token_path;       /* the connection file, unless a setting has replaced its token */
     char *ca_pem;           /* the file's CA certificates; NULL if it has none, or with `ca_file` */
     char *list_path;        /* the saved server list, or NULL */
 };
@@ -2051,6 +2057,7 @@ static int is_https(const char *url) {
 struct request {
     const struct client *client;
     struct server *server;
+    const char *authorization; /* a header line, or NULL */
     void *call; /* the transport's state; NULL if the request could not be started */
     const char *header; /* an additional header line, or NULL */
     int uses_sockets, done;
@@ -3406,7 +3413,7 @@ static int sockets_send(struct socket_transport *transport, struct request *requ
     add(message, " HTTP/1.1\r\nHost: ");
     add_bytes(message, authority, (size_t)(path - authority));
     add(message, "\r\nAccept: */*\r\nContent-Type: application/json\r\n");
-    add_header(message, request->server->route->authorization);
+    add_header(message, request->authorization);
     add_header(message, request->header);
     if (forwarded) add_header(message, client->proxy_authorization);
     if (body) add_json(message, "Content-Length: #\r\n", (double)strlen(body));
@@ -3577,7 +3584,7 @@ static int library_send(void *it, struct request *request, const struct client *
     char lines[PATH_SIZE];
     wchar_t headers[PATH_SIZE];
     DWORD size = body ? (DWORD)strlen(body) : 0;
-    const char *authorization = request->server->route->authorization;
+    const char *authorization = request->authorization;
     (void)client, (void)failed;
     if (!call) return 0;
     call->request = request, call->owners = 1;
@@ -3994,7 +4001,7 @@ static int start_call(void *it, struct request *request, const char *url, const 
     CURL *easy = call->easy = curl_easy_init();
     call->headers = curl_slist_append(NULL, "Content-Type: application/json");
     if (!easy || !call->headers || !curl_slist_append(call->headers, "Expect:") ||
-        (route->authorization && !curl_slist_append(call->headers, route->authorization)) ||
+        (request->authorization && !curl_slist_append(call->headers, request->authorization)) ||
         (request->header && !curl_slist_append(call->headers, request->header)) ||
         (client->proxy_authorization &&
          !(call->proxy_headers = curl_slist_append(NULL, client->proxy_authorization))))
@@ -4504,6 +4511,7 @@ static int request_begin(struct session *session, struct request *request, struc
     snprintf(url, sizeof url, "%s%s", server->url, path);
     lock();
     int failed = server->failed_at > 0;
+    if (server->route->authorization) request->authorization = server->route->authorization->line;
     unlock();
     return transport_send(session->transport, request, session->client, url, body, failed);
 }
@@ -4571,6 +4579,8 @@ static int lists_no_request(const struct request *queue) {
     const char *waiting = json_member(json_validate(queue->response.data), "waiting");
     return queue->status == 200 && waiting && !json_first(waiting);
 }
+
+static int reload_token(struct route *route, const char *rejected);
 
 /* Send a request to one server, with a timeout of `timeout_s`. If `wait_s` is 0 or more, the server
    may queue the request. In that case the timeout triggers a health check, and the request is
@@ -4640,7 +4650,11 @@ static void call_server(struct session *session, struct server *server, const ch
     if (balancer && is_worth_repeating(response)) transport_disconnect(session->transport);
     end_ca_check(&ca_check, session->client, &request);
     request_end(session, &probe);
+    int has_new_token = request.status == 401 && reload_token(server->route, request.authorization);
     request_end(session, &request);
+    if (!has_new_token) return;
+    free(response->text);
+    call_server(session, server, path, body, timeout_s, wait_s, response);
 }
 
 static const char *proxy_label(const struct client *client) {
@@ -4677,7 +4691,7 @@ static void set_unreachable(licraft_error *error, const struct client *client,
 
 static void set_unauthorized(licraft_error *error, int code, const struct route *route,
                              const char *detail) {
-    if (route->has_file_token)
+    if (route->token_path)
         set_error(error, code,
                   "the pool rejects the access token in the connection file %s: " NEW_FILE_ADVICE,
                   route->file);
@@ -4892,6 +4906,29 @@ static struct server *next_attempt(struct session *session, struct server_walk *
     struct server *server =
         probe ? next_reachable(session, walk, timeout_s, reasons) : next_server(session, walk);
     return server ? server : next_repeat(session, walk);
+}
+
+/* The caller holds the lock. */
+static struct pool_choice **find_choice(struct client *client, const char *feature) {
+    struct pool_choice **at = &client->choices;
+    while (*at && strcmp((*at)->feature, feature)) at = &(*at)->next;
+    return at;
+}
+
+static struct route *recall_route(struct client *client, const char *feature) {
+    lock();
+    const struct pool_choice *choice = *find_choice(client, feature);
+    struct route *route = choice ? choice->route : client->routes;
+    unlock();
+    return route;
+}
+
+/* Start later requests for a feature at this route. The caller holds the lock. */
+static void remember_route(struct client *client, const char *feature, struct route *route) {
+    if (!has_several_routes(client) || strlen(feature) >= FEATURE_SIZE) return;
+    struct pool_choice **at = find_choice(client, feature);
+    if (*at || (*at = calloc(1, sizeof **at)))
+        strcpy((*at)->feature, feature), (*at)->route = route;
 }
 
 
@@ -6510,6 +6547,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
     } else {
         add_seats(claim, seats);
         server->route->preferred = server;
+        remember_route(client, acquire->wants->feature, server->route);
     }
     unlock();
     return code == LICRAFT_FAILED || code == LICRAFT_NOT_LICENSED ? FINAL : code ? TRY_NEXT : DONE;
@@ -6979,30 +7017,6 @@ static struct route *next_route(const struct client *client, const struct route 
     return next == first ? next->next : next;
 }
 
-/* The caller holds the lock. */
-static struct pool_choice **find_choice(struct client *client, const char *feature) {
-    struct pool_choice **at = &client->choices;
-    while (*at && strcmp((*at)->feature, feature)) at = &(*at)->next;
-    return at;
-}
-
-static struct route *recall_route(struct client *client, const char *feature) {
-    lock();
-    const struct pool_choice *choice = *find_choice(client, feature);
-    struct route *route = choice ? choice->route : client->routes;
-    unlock();
-    return route;
-}
-
-static void remember_route(struct client *client, const char *feature, struct route *route) {
-    if (!has_several_routes(client) || strlen(feature) >= FEATURE_SIZE) return;
-    lock();
-    struct pool_choice **at = find_choice(client, feature);
-    if (*at || (*at = calloc(1, sizeof **at)))
-        strcpy((*at)->feature, feature), (*at)->route = route;
-    unlock();
-}
-
 /* Check out at the first pool that has the features, or only at `acquire->route` if that is set.
    Returns a result code and sets `acquire->why`. */
 static int check_out_anywhere(struct client *client, struct acquire_request *acquire) {
@@ -7014,7 +7028,6 @@ static int check_out_anywhere(struct client *client, struct acquire_request *acq
             struct acquire_request attempt = *acquire;
             attempt.route = route, attempt.may_move_on = has_several_routes(client);
             int code = check_out_any(client, &attempt);
-            if (!code) remember_route(client, acquire->wants->feature, route);
             if (!rank_pool_failure(code)) return acquire->why = attempt.why, code;
             add_pool_failure(&failures, client, route, &attempt.why);
             if (code == LICRAFT_UNAVAILABLE && !attempt.may_move_on)
@@ -10088,8 +10101,17 @@ static int read_token(struct route *route, const char *token, licraft_error *err
     if (!length) return LICRAFT_OK;
     add(&header, BEARER_HEADER);
     add_bytes(&header, token, length);
-    route->authorization = header.data;
-    return header.data ? LICRAFT_OK : set_error(error, LICRAFT_FAILED, "no memory for a client");
+    struct authorization *added = header.data ? malloc(sizeof *added) : NULL;
+    if (!added)
+        return free(header.data), set_error(error, LICRAFT_FAILED, "no memory for a client");
+    *added = (struct authorization){route->authorization, header.data};
+    route->authorization = added;
+    return LICRAFT_OK;
+}
+
+/* Return the access token, or NULL. */
+static const char *current_token(const struct route *route) {
+    return route->authorization ? route->authorization->line + strlen(BEARER_HEADER) : NULL;
 }
 
 static void free_routes(struct route *routes) {
@@ -10098,7 +10120,9 @@ static void free_routes(struct route *routes) {
         for (struct server *server; (server = route->servers); free(server))
             route->servers = server->next;
         if (route->ca_stream) fclose(route->ca_stream);
-        free(route->authorization);
+        for (struct authorization *one; (one = route->authorization); free(one))
+            route->authorization = one->previous, free(one->line);
+        free(route->token_path);
         free(route->ca_pem);
         free(route->list_path);
     }
@@ -10263,7 +10287,7 @@ static const char *read_connection(const char *path, struct pool_connection *int
 struct found_connection {
     struct found_connection *next;
     struct pool_connection content;
-    char source[SOURCE_SIZE];
+    char path[PATH_SIZE], source[SOURCE_SIZE];
 };
 
 /* Append a file's connection to `list`, or its problem to `client->file_problems`. */
@@ -10271,6 +10295,7 @@ static void collect_connection(struct client *client, struct found_connection **
                                const char *path, int is_named) {
     struct found_connection found = {0};
     const char *problem = read_connection(path, &found.content);
+    snprintf(found.path, PATH_SIZE, "%s", path);
     shorten_path(path, found.source);
     if (!problem && found.content.is_admin && !is_named)
         problem = "has an administrator's token: remove it from there";
@@ -10338,7 +10363,7 @@ static int create_file_route(const struct client *client, struct found_connectio
     struct route *route = *into = calloc(1, sizeof *route);
     if (!route) return set_error(error, LICRAFT_FAILED, "no memory for a client");
     strcpy(route->file, found->source);
-    route->has_file_token = !token || !strcmp(token, content->token);
+    if (!token) route->token_path = copy_string(found->path);
     if (!client->given[CA_FILE] && *content->ca) route->ca_pem = content->ca, content->ca = NULL;
     int code = read_servers(route, content->servers, error);
     route->secure = strstr(content->servers, "https://") != NULL;
@@ -10351,8 +10376,7 @@ static int create_file_route(const struct client *client, struct found_connectio
 static int use_connection_files(struct client *client, licraft_error *error) {
     struct found_connection *list = find_connections(client);
     struct route *routes = NULL, **last = &routes;
-    const char *header = client->routes->authorization;
-    const char *token = header ? header + strlen(BEARER_HEADER) : NULL;
+    const char *token = current_token(client->routes);
     /* The application's own token goes only to a pool that it certainly belongs to. */
     int code = LICRAFT_OK, uses_all = !token || is_one_pool(list);
     for (struct found_connection *found; (found = list); free(found)) {
@@ -10368,6 +10392,26 @@ static int use_connection_files(struct client *client, licraft_error *error) {
                    "an access token is given, but this computer has connection files for several "
                    "pools: remove the token, or set LICRAFT_CONNECTION to one of them");
     return code;
+}
+
+/* After a server has `rejected` a header, look for a new token in the route's file, so that a
+   running program survives a rotation. Returns whether there is another token to try. */
+static int reload_token(struct route *route, const char *rejected) {
+    struct pool_connection found;
+    struct text urls = {0};
+    if (!route->token_path) return 0;
+    int is_usable = !read_connection(route->token_path, &found) && !found.is_admin;
+    lock();
+    const char *token = current_token(route);
+    add_given_urls(&urls, route), add(&urls, ",");
+    if (is_usable && urls.data && have_common_server(urls.data, found.servers) &&
+        (!token || strcmp(token, found.token)))
+        read_token(route, found.token, NULL);
+    int is_new = route->authorization && route->authorization->line != rejected;
+    unlock();
+    free(urls.data);
+    free_pool_connection(&found);
+    return is_new;
 }
 
 

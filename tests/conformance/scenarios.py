@@ -329,7 +329,9 @@ def ca_expires_soon(programs: dict[str, tuple[str, Path]], environ, directory: P
 def with_a_connection_file(programs: dict[str, tuple[str, Path]], environ, directory: Path):
     """Each program finds an HTTPS server, its token and its private CA with no licraft variable."""
     with https_server(directory, tokens=True) as server:
-        text = format_connection(PoolConnection("acme", (server.url,), server.token, server.ca.cert))
+        text = format_connection(
+            PoolConnection("acme", (server.url,), server.token, server.ca.cert)
+        )
         # Wine sets APPDATA itself.
         profiles = Path(environ["WINEPREFIX"]).glob("drive_c/users/*/AppData/Roaming")
         environ = environ | {"XDG_CONFIG_HOME": str(directory)}

@@ -252,6 +252,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
     } else {
         add_seats(claim, seats);
         server->route->preferred = server;
+        remember_route(client, acquire->wants->feature, server->route);
     }
     unlock();
     return code == LICRAFT_FAILED || code == LICRAFT_NOT_LICENSED ? FINAL : code ? TRY_NEXT : DONE;

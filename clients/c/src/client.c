@@ -21,12 +21,19 @@ struct server {
 
 #define UNLISTED 100000
 
+/* The header with an access token. Replaced ones are kept, because requests may still use them. */
+struct authorization {
+    struct authorization *previous;
+    char *line;
+};
+
 /* The servers that share an access token: those of the settings, or of one connection file. Neither
    that token nor a seat's token is ever sent to the servers of another route. */
 struct route {
     struct server *servers, *preferred;
     int pools;
-    double slowest_s;  /* duration of the slowest recent heartbeat */
+    struct authorization *authorization; /* NULL without an access token */
+    double slowest_s;                    /* duration of the slowest recent heartbeat */
     char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
     intptr_t record_file;
     size_t record_size;
@@ -38,9 +45,8 @@ struct route {
     /* The remaining members do not change after the client starts. */
     struct route *next;
     int secure;             /* servers that are learned must use HTTPS */
-    char *authorization;    /* a header line, or NULL */
     char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
-    int has_file_token;     /* no setting has replaced the file's token */
+    char *token_path;       /* the connection file, unless a setting has replaced its token */
     char *ca_pem;           /* the file's CA certificates; NULL if it has none, or with `ca_file` */
     char *list_path;        /* the saved server list, or NULL */
 };

@@ -3,7 +3,7 @@
 struct found_connection {
     struct found_connection *next;
     struct pool_connection content;
-    char source[SOURCE_SIZE];
+    char path[PATH_SIZE], source[SOURCE_SIZE];
 };
 
 /* Append a file's connection to `list`, or its problem to `client->file_problems`. */
@@ -11,6 +11,7 @@ static void collect_connection(struct client *client, struct found_connection **
                                const char *path, int is_named) {
     struct found_connection found = {0};
     const char *problem = read_connection(path, &found.content);
+    snprintf(found.path, PATH_SIZE, "%s", path);
     shorten_path(path, found.source);
     if (!problem && found.content.is_admin && !is_named)
         problem = "has an administrator's token: remove it from there";
@@ -78,7 +79,7 @@ static int create_file_route(const struct client *client, struct found_connectio
     struct route *route = *into = calloc(1, sizeof *route);
     if (!route) return set_error(error, LICRAFT_FAILED, "no memory for a client");
     strcpy(route->file, found->source);
-    route->has_file_token = !token || !strcmp(token, content->token);
+    if (!token) route->token_path = copy_string(found->path);
     if (!client->given[CA_FILE] && *content->ca) route->ca_pem = content->ca, content->ca = NULL;
     int code = read_servers(route, content->servers, error);
     route->secure = strstr(content->servers, "https://") != NULL;
@@ -91,8 +92,7 @@ static int create_file_route(const struct client *client, struct found_connectio
 static int use_connection_files(struct client *client, licraft_error *error) {
     struct found_connection *list = find_connections(client);
     struct route *routes = NULL, **last = &routes;
-    const char *header = client->routes->authorization;
-    const char *token = header ? header + strlen(BEARER_HEADER) : NULL;
+    const char *token = current_token(client->routes);
     /* The application's own token goes only to a pool that it certainly belongs to. */
     int code = LICRAFT_OK, uses_all = !token || is_one_pool(list);
     for (struct found_connection *found; (found = list); free(found)) {
@@ -108,4 +108,24 @@ static int use_connection_files(struct client *client, licraft_error *error) {
                    "an access token is given, but this computer has connection files for several "
                    "pools: remove the token, or set LICRAFT_CONNECTION to one of them");
     return code;
+}
+
+/* After a server has `rejected` a header, look for a new token in the route's file, so that a
+   running program survives a rotation. Returns whether there is another token to try. */
+static int reload_token(struct route *route, const char *rejected) {
+    struct pool_connection found;
+    struct text urls = {0};
+    if (!route->token_path) return 0;
+    int is_usable = !read_connection(route->token_path, &found) && !found.is_admin;
+    lock();
+    const char *token = current_token(route);
+    add_given_urls(&urls, route), add(&urls, ",");
+    if (is_usable && urls.data && have_common_server(urls.data, found.servers) &&
+        (!token || strcmp(token, found.token)))
+        read_token(route, found.token, NULL);
+    int is_new = route->authorization && route->authorization->line != rejected;
+    unlock();
+    free(urls.data);
+    free_pool_connection(&found);
+    return is_new;
 }

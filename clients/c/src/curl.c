@@ -134,7 +134,7 @@ static int start_call(void *it, struct request *request, const char *url, const 
     CURL *easy = call->easy = curl_easy_init();
     call->headers = curl_slist_append(NULL, "Content-Type: application/json");
     if (!easy || !call->headers || !curl_slist_append(call->headers, "Expect:") ||
-        (route->authorization && !curl_slist_append(call->headers, route->authorization)) ||
+        (request->authorization && !curl_slist_append(call->headers, request->authorization)) ||
         (request->header && !curl_slist_append(call->headers, request->header)) ||
         (client->proxy_authorization &&
          !(call->proxy_headers = curl_slist_append(NULL, client->proxy_authorization))))

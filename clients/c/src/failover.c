@@ -138,3 +138,26 @@ static struct server *next_attempt(struct session *session, struct server_walk *
         probe ? next_reachable(session, walk, timeout_s, reasons) : next_server(session, walk);
     return server ? server : next_repeat(session, walk);
 }
+
+/* The caller holds the lock. */
+static struct pool_choice **find_choice(struct client *client, const char *feature) {
+    struct pool_choice **at = &client->choices;
+    while (*at && strcmp((*at)->feature, feature)) at = &(*at)->next;
+    return at;
+}
+
+static struct route *recall_route(struct client *client, const char *feature) {
+    lock();
+    const struct pool_choice *choice = *find_choice(client, feature);
+    struct route *route = choice ? choice->route : client->routes;
+    unlock();
+    return route;
+}
+
+/* Start later requests for a feature at this route. The caller holds the lock. */
+static void remember_route(struct client *client, const char *feature, struct route *route) {
+    if (!has_several_routes(client) || strlen(feature) >= FEATURE_SIZE) return;
+    struct pool_choice **at = find_choice(client, feature);
+    if (*at || (*at = calloc(1, sizeof **at)))
+        strcpy((*at)->feature, feature), (*at)->route = route;
+}

@@ -45,30 +45,6 @@ static struct route *next_route(const struct client *client, const struct route 
     return next == first ? next->next : next;
 }
 
-/* The caller holds the lock. */
-static struct pool_choice **find_choice(struct client *client, const char *feature) {
-    struct pool_choice **at = &client->choices;
-    while (*at && strcmp((*at)->feature, feature)) at = &(*at)->next;
-    return at;
-}
-
-static struct route *recall_route(struct client *client, const char *feature) {
-    lock();
-    const struct pool_choice *choice = *find_choice(client, feature);
-    struct route *route = choice ? choice->route : client->routes;
-    unlock();
-    return route;
-}
-
-static void remember_route(struct client *client, const char *feature, struct route *route) {
-    if (!has_several_routes(client) || strlen(feature) >= FEATURE_SIZE) return;
-    lock();
-    struct pool_choice **at = find_choice(client, feature);
-    if (*at || (*at = calloc(1, sizeof **at)))
-        strcpy((*at)->feature, feature), (*at)->route = route;
-    unlock();
-}
-
 /* Check out at the first pool that has the features, or only at `acquire->route` if that is set.
    Returns a result code and sets `acquire->why`. */
 static int check_out_anywhere(struct client *client, struct acquire_request *acquire) {
@@ -80,7 +56,6 @@ static int check_out_anywhere(struct client *client, struct acquire_request *acq
             struct acquire_request attempt = *acquire;
             attempt.route = route, attempt.may_move_on = has_several_routes(client);
             int code = check_out_any(client, &attempt);
-            if (!code) remember_route(client, acquire->wants->feature, route);
             if (!rank_pool_failure(code)) return acquire->why = attempt.why, code;
             add_pool_failure(&failures, client, route, &attempt.why);
             if (code == LICRAFT_UNAVAILABLE && !attempt.may_move_on)

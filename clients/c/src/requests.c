@@ -73,6 +73,7 @@ static int request_begin(struct session *session, struct request *request, struc
     snprintf(url, sizeof url, "%s%s", server->url, path);
     lock();
     int failed = server->failed_at > 0;
+    if (server->route->authorization) request->authorization = server->route->authorization->line;
     unlock();
     return transport_send(session->transport, request, session->client, url, body, failed);
 }
@@ -140,6 +141,8 @@ static int lists_no_request(const struct request *queue) {
     const char *waiting = json_member(json_validate(queue->response.data), "waiting");
     return queue->status == 200 && waiting && !json_first(waiting);
 }
+
+static int reload_token(struct route *route, const char *rejected);
 
 /* Send a request to one server, with a timeout of `timeout_s`. If `wait_s` is 0 or more, the server
    may queue the request. In that case the timeout triggers a health check, and the request is
@@ -209,7 +212,11 @@ static void call_server(struct session *session, struct server *server, const ch
     if (balancer && is_worth_repeating(response)) transport_disconnect(session->transport);
     end_ca_check(&ca_check, session->client, &request);
     request_end(session, &probe);
+    int has_new_token = request.status == 401 && reload_token(server->route, request.authorization);
     request_end(session, &request);
+    if (!has_new_token) return;
+    free(response->text);
+    call_server(session, server, path, body, timeout_s, wait_s, response);
 }
 
 static const char *proxy_label(const struct client *client) {
@@ -246,7 +253,7 @@ static void set_unreachable(licraft_error *error, const struct client *client,
 
 static void set_unauthorized(licraft_error *error, int code, const struct route *route,
                              const char *detail) {
-    if (route->has_file_token)
+    if (route->token_path)
         set_error(error, code,
                   "the pool rejects the access token in the connection file %s: " NEW_FILE_ADVICE,
                   route->file);

@@ -65,8 +65,17 @@ static int read_token(struct route *route, const char *token, licraft_error *err
     if (!length) return LICRAFT_OK;
     add(&header, BEARER_HEADER);
     add_bytes(&header, token, length);
-    route->authorization = header.data;
-    return header.data ? LICRAFT_OK : set_error(error, LICRAFT_FAILED, "no memory for a client");
+    struct authorization *added = header.data ? malloc(sizeof *added) : NULL;
+    if (!added)
+        return free(header.data), set_error(error, LICRAFT_FAILED, "no memory for a client");
+    *added = (struct authorization){route->authorization, header.data};
+    route->authorization = added;
+    return LICRAFT_OK;
+}
+
+/* Return the access token, or NULL. */
+static const char *current_token(const struct route *route) {
+    return route->authorization ? route->authorization->line + strlen(BEARER_HEADER) : NULL;
 }
 
 static void free_routes(struct route *routes) {
@@ -75,7 +84,9 @@ static void free_routes(struct route *routes) {
         for (struct server *server; (server = route->servers); free(server))
             route->servers = server->next;
         if (route->ca_stream) fclose(route->ca_stream);
-        free(route->authorization);
+        for (struct authorization *one; (one = route->authorization); free(one))
+            route->authorization = one->previous, free(one->line);
+        free(route->token_path);
         free(route->ca_pem);
         free(route->list_path);
     }

@@ -153,6 +153,7 @@ static int is_https(const char *url) {
 struct request {
     const struct client *client;
     struct server *server;
+    const char *authorization; /* a header line, or NULL */
     void *call; /* the transport's state; NULL if the request could not be started */
     const char *header; /* an additional header line, or NULL */
     int uses_sockets, done;

@@ -398,7 +398,7 @@ static int sockets_send(struct socket_transport *transport, struct request *requ
     add(message, " HTTP/1.1\r\nHost: ");
     add_bytes(message, authority, (size_t)(path - authority));
     add(message, "\r\nAccept: */*\r\nContent-Type: application/json\r\n");
-    add_header(message, request->server->route->authorization);
+    add_header(message, request->authorization);
     add_header(message, request->header);
     if (forwarded) add_header(message, client->proxy_authorization);
     if (body) add_json(message, "Content-Length: #\r\n", (double)strlen(body));

@@ -149,7 +149,7 @@ static int library_send(void *it, struct request *request, const struct client *
     char lines[PATH_SIZE];
     wchar_t headers[PATH_SIZE];
     DWORD size = body ? (DWORD)strlen(body) : 0;
-    const char *authorization = request->server->route->authorization;
+    const char *authorization = request->authorization;
     (void)client, (void)failed;
     if (!call) return 0;
     call->request = request, call->owners = 1;

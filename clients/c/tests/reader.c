@@ -191,8 +191,6 @@ static void read_everything(struct client *client, struct seat *seat, const char
     read_vendor_keys(client, text);
     verify_site_delegation(json_member(response.body, "proof"), "cad", key);
     read_servers(client->routes, text, &why);
-    free(client->routes->authorization);
-    client->routes->authorization = NULL;
     read_token(client->routes, text, &why);
 }
 

@@ -222,7 +222,10 @@ def test_private_build_exports_no_functions(commands, tmp_path):
         ("7701@Alpha:@beta", ["http://alpha:7701", "http://beta:7700"]),
         ("http://Gate/Licraft/,[::1]:7700", ["http://gate/Licraft", "http://[::1]:7700"]),
         ("http://alpha:77000", ["server `http://alpha:77000`: expected http://host:port"]),
-        ("alpha", ["server `alpha`: expected a URL with scheme and port, such as https://alpha:7700"]),
+        (
+            "alpha",
+            ["server `alpha`: expected a URL with scheme and port, such as https://alpha:7700"],
+        ),
         ("https://alpha:7700/#/usage", ["https://alpha:7700"]),
     ],
 )

@@ -204,6 +204,18 @@ def test_errors_name_the_file_or_say_where_to_put_one(fake, install, claims):
     assert "a.licraft is incomplete" in wait_for_error(program, "b.licraft: get a new copy").text
 
 
+@linux_only
+def test_a_running_client_uses_the_new_token_of_the_same_pool(make_pool, fake, install, claims):
+    pool = make_pool({"cad": 1}, servers=1)
+    install("a", pool.urls.values(), "stale")
+    program = claims([])
+    assert "a.licraft: get a new copy" in take(program).text
+    install("a", fake().urls, pool.client)
+    assert not take(program).held
+    install("a", pool.urls.values(), pool.client)
+    assert take(program).held
+
+
 def test_later_programs_start_without_the_first_server(fake, install, claims):
     pool = fake(3)
     install("a", pool.urls[:1])

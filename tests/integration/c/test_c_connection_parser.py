@@ -17,7 +17,9 @@ from licraft.offline.connection_file import PoolConnection, format_connection, r
 
 pytestmark = pytest.mark.gate
 
-TEXT = format_connection(PoolConnection("acme", ("https://a:7700", "https://b/x"), "t", "C\nA" * 40))
+TEXT = format_connection(
+    PoolConnection("acme", ("https://a:7700", "https://b/x"), "t", "C\nA" * 40)
+)
 OTHER = format_connection(PoolConnection("other", ("http://[::1]:7700",), admin=True))
 URLS = ["HTTPS://Alpha:1/", "a:7700", "a", "ftp://a", "http://a:0", "http://a:65536", "http://u@a"]
 URLS += ["http://a/v1", "http://a/x/../y", "http://a//x", "http://a/%41", "http://a/x?y", "", 1]
