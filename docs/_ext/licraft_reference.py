@@ -11,7 +11,9 @@ from reference_text import GENERATORS
 from sphinx.application import Sphinx
 from sphinx.util.docutils import SphinxDirective
 
-_COMMON_OPTIONS = re.compile(r"\.\. option:: --(server <URL>|connection |dir <POOL_DIR>|token |token-file |ca |json$)")
+_COMMON_OPTIONS = re.compile(
+    r"\.\. option:: --(server <URL>|connection |dir <POOL_DIR>|token |token-file |ca |json$)"
+)
 """The options that `commands.rst` describes once for all commands."""
 
 

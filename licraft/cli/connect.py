@@ -14,7 +14,7 @@ from licraft.cli.common.connection.installed import (
     read_source,
     remember_pool_directory,
 )
-from licraft.cli.common.connection.pool_choice import KnownPool, PoolFinder
+from licraft.cli.common.connection.pool_choice import KnownPool
 from licraft.cli.common.terminal.errors import OK, CommandError, exit_status_for
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.errors import LicraftError, NotAuthorized
@@ -78,7 +78,7 @@ def connect(source: Path | None, all_users: bool | None, no_test: bool) -> int:
 
 
 def _test_installed() -> int:
-    known = PoolFinder(PoolOptions((), False, None)).list_candidates()
+    known = PoolOptions((), False, None).create_finder().list_candidates()
     if not known:
         raise CommandError(
             "this machine has no connection: get the pool's connection file from your license "

@@ -35,7 +35,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "schema": ("core.client_identity", "core.seat_counts", "util"),
     "alerts": ("schema", "util"),
     "config": _BASE,
-    "provisioning": (*_BASE, "config", "system.certificate_names"),
+    "provisioning": (*_BASE, "config", "offline", "system.certificate_names"),
     "licensing": (*_BASE, "core", "offline.machine_id", "schema"),
     "policies": (
         *_BASE,
@@ -76,7 +76,7 @@ SERVER_LAYERS = (
 
 INNER_LAYERS = {
     "api": "http metrics roles access route_declaration concurrency_limit event_stream pool_status"
-    " routes guests endpoint credentials openapi",
+    " routes guests endpoint connection_file credentials openapi",
     "cli.common": "terminal connection parameters views",
     "core": "state_version client_identity client_origin product_version seat_distribution"
     " command_outcomes leases prices leveling seat_counts licenses seats site_records pool log"

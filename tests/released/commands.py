@@ -97,8 +97,8 @@ def _argument(parameter: click.Parameter) -> Entry:
         entry["many"] = True
     elif told["nargs"] != 1:
         entry["values"] = told["nargs"]
-    if told["default"] not in (None, False, ()):
-        default = told["default"]
+    default = told["default"]() if callable(told["default"]) else told["default"]
+    if default not in (None, False, ()):
         entry["default"] = default if isinstance(default, int | float) else str(default)
     if told["envvar"]:
         entry["variable"] = told["envvar"]

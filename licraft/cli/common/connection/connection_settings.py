@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     import ssl
     from pathlib import Path
 
-    from licraft.cli.common.connection.pool_choice import KnownPool
+    from licraft.cli.common.connection.pool_choice import KnownPool, PoolFinder
     from licraft.client import Client
     from licraft.schema.pool import PoolView
 
@@ -53,11 +53,23 @@ class PoolOptions:
     @cached_property
     def known(self) -> KnownPool | None:
         """The connection file or pool directory in use, if any."""
-        if not (self.source or self.directory or _may_have_connections()):
-            return None
+        may_exist = self.source or self.directory or _may_have_connections()
+        return self.create_finder().find() if may_exist else None
+
+    def create_finder(self) -> PoolFinder:
+        """Create the search for this command's connection."""
         from licraft.cli.common.connection.pool_choice import PoolFinder
 
-        return PoolFinder(self).find()
+        return PoolFinder(
+            self.given_urls,
+            self.given_token,
+            self.source,
+            self.directory,
+            self.features,
+            self.takes_seats,
+            self.as_json,
+            lambda known: self.for_pool(known).create_client(),
+        )
 
     @cached_property
     def urls(self) -> tuple[str, ...]:
@@ -120,9 +132,9 @@ class PoolOptions:
 
     def list_pools(self) -> list[PoolOptions]:
         """Return options for each installed pool, or these options if they name a pool."""
-        from licraft.cli.common.connection.pool_choice import PoolFinder, list_distinct_pools
+        from licraft.cli.common.connection.pool_choice import list_distinct_pools
 
-        known = [] if self.given_urls or self.source else PoolFinder(self).list_candidates()
+        known = [] if self.given_urls or self.source else self.create_finder().list_candidates()
         return [self.for_pool(each) for each in list_distinct_pools(known)] or [self]
 
     def for_server(self, view: PoolView, name: str) -> PoolOptions:

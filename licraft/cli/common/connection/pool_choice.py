@@ -20,7 +20,6 @@ from licraft.offline.connection_file import (
 )
 
 if TYPE_CHECKING:
-    from licraft.cli.common.connection.connection_settings import PoolOptions
     from licraft.client import Client
 
 _NO_FEATURE, _REJECTED, _NOT_LICENSED, _UNREACHABLE, _LICENSED = range(5)
@@ -37,48 +36,54 @@ class KnownPool:
 
 @dataclass(frozen=True, slots=True)
 class PoolFinder:
-    """Finds the connection for a command that was `given` these settings."""
+    """Finds the connection for a command. `PoolOptions` describes the fields."""
 
-    given: PoolOptions
+    urls: tuple[str, ...]
+    token: str | None
+    source: str | None
+    directory: Path | None
+    features: tuple[str, ...]
+    takes_seats: bool
+    as_json: bool
+    create_client: Callable[[KnownPool], Client]
 
     def find(self) -> KnownPool | None:
         """Return the connection to use, if any. Raises InvalidRequest if that is ambiguous."""
-        given = self.given
-        if given.source is not None:
-            return _find_named_pool(given.source, admin_first=not given.takes_seats)
-        if urls := set(given.given_urls):
-            known, _ = _list_known_pools(admin_first=not given.takes_seats)
+        if self.source is not None:
+            return _find_named_pool(self.source, admin_first=not self.takes_seats)
+        if urls := set(self.urls):
+            known, _ = _list_known_pools(admin_first=not self.takes_seats)
             return next((each for each in known if urls <= set(each.connection.servers)), None)
-        if given.directory is not None:
+        if self.directory is not None:
             with suppress(LicraftError):  # A container's files may need its variables.
-                return KnownPool(given.directory, read_source(given.directory))
+                return KnownPool(self.directory, read_source(self.directory))
             return None
         known = self.list_candidates()
-        return _choose_pool(known, self._rate, takes_seats=given.takes_seats) if known else None
+        return _choose_pool(known, self._rate, takes_seats=self.takes_seats) if known else None
 
     def list_candidates(self) -> list[KnownPool]:
         """Return the installed connections that the command may use, and report damaged ones."""
-        known, problems = _list_known_pools(admin_first=not self.given.takes_seats)
+        known, problems = _list_known_pools(admin_first=not self.takes_seats)
         if problems and not known:
             raise InvalidRequest("; ".join(problems))
-        for problem in () if self.given.as_json else problems:
+        for problem in () if self.as_json else problems:
             print_message(problem)
         by_path = {str(each.source): each.connection for each in known}
-        allowed = select_for_token(by_path, self.given.given_token)
+        allowed = select_for_token(by_path, self.token)
         return [each for each in known if str(each.source) in allowed]
 
     def _rate(self, known: KnownPool) -> int:
-        if not self.given.features:
+        if not self.features:
             return _LICENSED
         try:
-            with self.given.for_pool(known).create_client() as client:
-                return max(_rate_feature(client, name) for name in self.given.features)
+            with self.create_client(known) as client:
+                return max(_rate_feature(client, name) for name in self.features)
         except NotAuthorized:
             rating = _REJECTED
         except LicraftError:
             rating = _UNREACHABLE
         # An outage must not redirect a change to another pool.
-        return _LICENSED if known.connection.admin and not self.given.takes_seats else rating
+        return _LICENSED if known.connection.admin and not self.takes_seats else rating
 
 
 def _rate_feature(client: Client, feature: str) -> int:
