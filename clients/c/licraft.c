@@ -3731,6 +3731,9 @@ typedef struct {
 
 enum {
     CURLE_OK = 0,
+    CURLE_COULDNT_RESOLVE_HOST = 6,
+    CURLE_COULDNT_CONNECT = 7,
+    CURLE_SSL_CONNECT_ERROR = 35,
     CURLM_OK = 0,
     CURLMSG_DONE = 1,
     CURLVERSION_FIRST = 0,
@@ -3763,6 +3766,7 @@ enum {
     CURLOPT_SOCKOPTFUNCTION = 20148,
     CURLINFO_PRIVATE = 0x100015,
     CURLINFO_RESPONSE_CODE = 0x200002,
+    CURLINFO_REQUEST_SIZE = 0x20000c,
     CURLINFO_HTTP_CONNECTCODE = 0x200016,
     CURLINFO_NAMELOOKUP_TIME = 0x300004,
     CURLINFO_PRETRANSFER_TIME = 0x300006,
@@ -3890,6 +3894,7 @@ struct curl_transport {
 struct http_call {
     CURL *easy;
     struct curl_slist *headers, *proxy_headers;
+    int never_connected;
     /* A connection file's CA is trusted in addition to the system's, but libcurl cannot combine
        them. If one rejects the server, the request is restarted with the other. */
     int uses_system_cas, is_restarted;
@@ -4073,6 +4078,15 @@ static int is_verification_failure(CURLcode result) {
     return (int)result == 60 || (int)result == 77; /* the certificate, or the CAs; names vary */
 }
 
+/* Recent versions of libcurl report a pretransfer time even in this case. A failure to connect is
+   not enough, because libcurl reconnects by itself if a reused connection breaks. */
+static int has_never_connected(CURL *easy, CURLcode result) {
+    long sent = 0;
+    curl_easy_getinfo(easy, CURLINFO_REQUEST_SIZE, &sent);
+    return !sent && (result == CURLE_COULDNT_RESOLVE_HOST || result == CURLE_COULDNT_CONNECT ||
+                     result == CURLE_SSL_CONNECT_ERROR || is_verification_failure(result));
+}
+
 /* Return whether verification failed for another reason than the host name or the date. */
 static int is_untrusted(const struct request *request, CURLcode result) {
     return is_verification_failure(result) && !strstr(request->failure, "subject name") &&
@@ -4126,6 +4140,8 @@ static void library_poll(void *it, double seconds) {
         news = 1;
         if (try_other_cas(it, request, result)) continue;
         request->done = 1;
+        ((struct http_call *)request->call)->never_connected =
+            has_never_connected(message->easy_handle, result);
         long status = 0, tunnel_status = 0;
         curl_easy_getinfo(message->easy_handle, CURLINFO_RESPONSE_CODE, &status);
         if (result == CURLE_OK || needs_no_body(request, status)) request->status = status;
@@ -4159,7 +4175,8 @@ static int has_reached(const struct request *request, CURLINFO point) {
 }
 
 static int library_has_sent(const struct request *request) {
-    return has_reached(request, CURLINFO_PRETRANSFER_TIME);
+    const struct http_call *call = request->call;
+    return !call->never_connected && has_reached(request, CURLINFO_PRETRANSFER_TIME);
 }
 
 static int library_is_resolving(const struct request *request) {
@@ -9550,11 +9567,8 @@ static void explain_failure(struct license_search *search, struct acquire_reques
     for (int i = 0; i < acquire->features + acquire->alternatives; i++)
         add(&names, i ? ", " : "no license for "), add(&names, acquire->wants[i].feature);
     const char *files = search->client->file_problems;
-    int has_problem = 0;
-    for (const struct finding *found = search->findings; found; found = found->next)
-        has_problem |= found->cause != NO_CAUSE;
     if (*files) add(&names, ": "), add(&names, files);
-    if (*files && !has_problem) set_error(why, why->code, "%s", names.data ? names.data : files);
+    if (*files && !has_relevant) set_error(why, why->code, "%s", names.data ? names.data : files);
     else
         describe_problems(search, 1, names.data ? names.data : "", *files ? "; " : ": ", room, why);
     free(names.data);

@@ -23,6 +23,7 @@ struct curl_transport {
 struct http_call {
     CURL *easy;
     struct curl_slist *headers, *proxy_headers;
+    int never_connected;
     /* A connection file's CA is trusted in addition to the system's, but libcurl cannot combine
        them. If one rejects the server, the request is restarted with the other. */
     int uses_system_cas, is_restarted;
@@ -206,6 +207,15 @@ static int is_verification_failure(CURLcode result) {
     return (int)result == 60 || (int)result == 77; /* the certificate, or the CAs; names vary */
 }
 
+/* Recent versions of libcurl report a pretransfer time even in this case. A failure to connect is
+   not enough, because libcurl reconnects by itself if a reused connection breaks. */
+static int has_never_connected(CURL *easy, CURLcode result) {
+    long sent = 0;
+    curl_easy_getinfo(easy, CURLINFO_REQUEST_SIZE, &sent);
+    return !sent && (result == CURLE_COULDNT_RESOLVE_HOST || result == CURLE_COULDNT_CONNECT ||
+                     result == CURLE_SSL_CONNECT_ERROR || is_verification_failure(result));
+}
+
 /* Return whether verification failed for another reason than the host name or the date. */
 static int is_untrusted(const struct request *request, CURLcode result) {
     return is_verification_failure(result) && !strstr(request->failure, "subject name") &&
@@ -259,6 +269,8 @@ static void library_poll(void *it, double seconds) {
         news = 1;
         if (try_other_cas(it, request, result)) continue;
         request->done = 1;
+        ((struct http_call *)request->call)->never_connected =
+            has_never_connected(message->easy_handle, result);
         long status = 0, tunnel_status = 0;
         curl_easy_getinfo(message->easy_handle, CURLINFO_RESPONSE_CODE, &status);
         if (result == CURLE_OK || needs_no_body(request, status)) request->status = status;
@@ -292,7 +304,8 @@ static int has_reached(const struct request *request, CURLINFO point) {
 }
 
 static int library_has_sent(const struct request *request) {
-    return has_reached(request, CURLINFO_PRETRANSFER_TIME);
+    const struct http_call *call = request->call;
+    return !call->never_connected && has_reached(request, CURLINFO_PRETRANSFER_TIME);
 }
 
 static int library_is_resolving(const struct request *request) {

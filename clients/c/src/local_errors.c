@@ -126,11 +126,8 @@ static void explain_failure(struct license_search *search, struct acquire_reques
     for (int i = 0; i < acquire->features + acquire->alternatives; i++)
         add(&names, i ? ", " : "no license for "), add(&names, acquire->wants[i].feature);
     const char *files = search->client->file_problems;
-    int has_problem = 0;
-    for (const struct finding *found = search->findings; found; found = found->next)
-        has_problem |= found->cause != NO_CAUSE;
     if (*files) add(&names, ": "), add(&names, files);
-    if (*files && !has_problem) set_error(why, why->code, "%s", names.data ? names.data : files);
+    if (*files && !has_relevant) set_error(why, why->code, "%s", names.data ? names.data : files);
     else
         describe_problems(search, 1, names.data ? names.data : "", *files ? "; " : ": ", room, why);
     free(names.data);
