@@ -259,10 +259,13 @@ def test_online_and_offline_seats_of_two_real_pools(make_pool, fake, install, cl
     assert len(list(tmp_path.glob("offline/*.seat"))) == 2
     for marker in tmp_path.glob("offline/*.held"):
         marker.unlink()  # The next use renews the seat.
-    user = claims([])
-    assert (user.take("sim").held, user.text("model")) == (1, "offline")
-    wait_for(lambda: list(tmp_path.glob("offline/*.held")), 60, "the offline seat is renewed")
-    user.close()
+
+    def use_and_renew():
+        with closing(claims([])) as user:
+            assert (user.take("sim").held, user.text("model")) == (1, "offline")
+        return list(tmp_path.glob("offline/*.held"))
+
+    wait_for(use_and_renew, 60, "the offline seat is renewed")
     for feature, pool in pools.items():
         assert (returned := program.return_offline(feature)).code == 0, returned
         wait_for(lambda pool=pool: len(pool.holders("alpha")) == 1, 60, "one seat is left")
