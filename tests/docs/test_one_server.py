@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.external.archives import build_archive
 from support.polling import wait_for
 from support.real.desktop import Vendor, environment_with_home, run_application
 from support.runner.builds import build_shared
@@ -22,7 +23,7 @@ from docs.reader import fits
 from docs.virtual_machines import TIMEOUT_S, create_machines
 from licraft import __version__
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = pytest.mark.timeout(7200)
 
 ROOT = Path(__file__).resolve().parents[2]
 _, *_PARTS = re.split(r"(?m)^(.+)\n-{4,}$", (ROOT / "docs/start/one-server.rst").read_text())
@@ -67,9 +68,7 @@ def unpacked(tmp_path, tmp_path_factory, vendor):
     """The contents of the vendor's archive."""
 
     def build(directory):
-        command = [sys.executable, "packaging/archive", "--out", directory, "--fast"]
-        subprocess.run(command, cwd=ROOT, check=True)
-        subprocess.run(["tar", "xf", *directory.glob("*.tar.gz")], cwd=directory, check=True)
+        subprocess.run(["tar", "xf", build_archive(directory, "--fast")], cwd=directory, check=True)
 
     name = f"licraft-{__version__}"
     base = tmp_path_factory.getbasetemp()
@@ -184,7 +183,7 @@ def test_a_users_server_becomes_a_service_and_grows_to_three(unpacked, machines,
         for machine in others:
             machine.power_on()
         assert "restarted" in follow(office, "Upgrade")
-        office.run(f"sudo {unpacked.name}/bin/licraft setup")
+        office.run(f"sudo {unpacked.name}/bin/licraft setup --ttl 3m")
         assert NEW_VERSION in office.run("licraft --version")
         for machine in others:
             machine.wait_for_boot()

@@ -18,10 +18,12 @@ from support.polling import wait_for
 
 from docs.network import network
 
-TIMEOUT_S = 900
+TIMEOUT_S = 1800
 HOSTS = {"office": 11, "beta": 12, "gamma": 13}
 """The last part of each machine's address."""
 _CACHE = Path(__file__).resolve().parents[2] / "build/virtual-machine"
+_FAST_KERNEL = "norandmaps mitigations=off init_on_alloc=0 apparmor=0 audit=0 no_timer_check"
+"""With random addresses, QEMU would translate the libraries again for every process."""
 _BUILD = r"""
 packages=systemd-sysv,dbus,dbus-user-session,libpam-systemd,polkitd,udev,sudo,openssh-server,ufw
 debootstrap --variant=minbase --include=$packages,linux-image-cloud-amd64 bookworm root
@@ -85,8 +87,7 @@ class VirtualMachine:
             *(*self.enter, "qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-m", "1536"),
             *("-nodefaults", "-display", "none", "-serial", f"file:{self.name}.console"),
             *("-kernel", self._image / "kernel", "-initrd", self._image / "initrd", "-append"),
-            "root=/dev/vda rw console=ttyS0 mitigations=off no_timer_check "
-            f"systemd.hostname={self.name}",
+            f"root=/dev/vda rw console=ttyS0 {_FAST_KERNEL} systemd.hostname={self.name}",
             *("-drive", f"file={self._disk.name},format=raw,if=virtio", "-device", "virtio-rng"),
             *("-device", f"virtio-net,netdev=nic,mac=52:54:00:00:00:{HOSTS[self.name]}"),
             *(word for backend in self._list_network_backends() for word in ("-netdev", backend)),

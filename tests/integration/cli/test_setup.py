@@ -4,14 +4,17 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 
 import pytest
 from support.network.loopback import free_ports, is_free
+from support.polling import wait_for
 from support.real.desktop import Vendor, environment_with_home, run_application
 
 from licraft.cli.setup.layout import Layout
 from licraft.cli.setup.services import stop_local_server
+from licraft.daemon.child_processes import build_run_command
 from licraft.provisioning.external_certificates import read_certificates
 from licraft.provisioning.pool_files import PEER_PORT_OFFSET, write_https_certificate
 
@@ -122,3 +125,20 @@ def test_a_wrong_answer_is_asked_for_again(office, vendor):
         printed = office.setup("--port", office.port, stdin=terminal, stderr=terminal)
     assert "running at https://127.0.77.1" in printed
     assert "Vendor keys  none" not in printed
+
+
+@pytest.mark.soak
+def test_the_pool_grows_to_three_without_a_change_on_the_desktop(office, vendor, tmp_path):
+    office.create(vendor, tmp_path)
+    with ExitStack() as stack:
+        for number, name in enumerate(("beta", "gamma"), 2):
+            address = f"127.0.77.{number}:{office.port}:{office.port + PEER_PORT_OFFSET}"
+            office.run("server", "add", name, address)
+            command = build_run_command(office.layout.pool / f"{name}.yaml")
+            stack.callback(stack.enter_context(subprocess.Popen(command, env=office.environ)).kill)
+        wait_for(lambda: office.run("server", "list").count(" up ") == 3, 120, poll_s=2)
+        with run_application(tmp_path, vendor):
+            office.setup()
+        stop_local_server(office.layout.pool)
+        with run_application(tmp_path, vendor):
+            assert "several servers" in office.setup("--restore", office.layout.backups, status=2)
