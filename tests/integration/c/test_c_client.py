@@ -378,6 +378,8 @@ def test_server_must_prove_its_license(make_pool, library, tmp_path):
     assert deceived.do("checkout 0 cad").startswith(f"checkout {NOT_PROVED}")
     deceived.close()
     assert pool.feature(name)["in_use"] == 0
+    alerts = [c for c in pool.get(name, "/v1/pool")["concerns"] if c["code"] == "proof_failed"]
+    assert [c["params"]["cause"] for c in alerts] == ["other_vendor", "unbound"]
 
 
 def test_json_parser_agrees_with_python(reader):
