@@ -76,7 +76,15 @@ from licraft.schema.policies import (
     PolicyRequest,
     RuleEffect,
 )
-from licraft.schema.pool import Concern, HealthVerdict, PoolInstanceView, PoolView, SavedPool
+from licraft.schema.pool import (
+    Concern,
+    ConnectionFile,
+    HealthVerdict,
+    PoolInstanceView,
+    PoolView,
+    SavedPool,
+    SetupStep,
+)
 from licraft.schema.problems import PROBLEM_TYPE, Problem
 from licraft.schema.servers import (
     ClockAnswer,
@@ -135,6 +143,7 @@ __all__ = [
     "CodeView",
     "Concern",
     "ConflictView",
+    "ConnectionFile",
     "DistributionRequest",
     "Doubt",
     "FeatureCount",
@@ -182,6 +191,7 @@ __all__ = [
     "ServerName",
     "ServerRequest",
     "ServerView",
+    "SetupStep",
     "ShortText",
     "SignedStatement",
     "SiteChange",

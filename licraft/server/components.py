@@ -29,13 +29,13 @@ from licraft.server.admin.process.process_control import ProcessControl
 from licraft.server.admin.process.request_relay import RequestRelay
 from licraft.server.admin.queue.dry_run import CheckoutDryRun
 from licraft.server.admin.queue.pool_queue import PoolQueue
-from licraft.server.admin.setup_progress import SetupProgress
 from licraft.server.admin.views.event_subscriptions import EventSubscriptions
 from licraft.server.admin.views.feature_deltas import FeatureChangeFeed
 from licraft.server.admin.views.largest_holders import LargestHolders
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
+from licraft.server.admin.views.setup_progress import SetupProgress
 from licraft.server.admin.views.site_views import SiteViews
 from licraft.server.admin.views.usage_history import UsageHistory
 from licraft.server.admin.views.usage_reports import UsageReportService

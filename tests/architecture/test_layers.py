@@ -76,7 +76,7 @@ SERVER_LAYERS = (
 
 INNER_LAYERS = {
     "api": "http metrics roles access route_declaration concurrency_limit event_stream pool_status"
-    " routes guests endpoint connection_file credentials openapi",
+    " routes guests endpoint credentials connection_file openapi",
     "cli.common": "terminal connection parameters views",
     "core": "state_version client_identity client_origin product_version seat_distribution"
     " command_outcomes leases prices leveling seat_counts licenses seats site_records pool log"

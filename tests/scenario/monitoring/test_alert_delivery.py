@@ -41,6 +41,7 @@ TESTED_ELSEWHERE = (
     *("no server can grant seats", "no seats can be granted", "a backup is being restored"),
     *("is waiting for its data", "could form a new pool", "the unreadable end of its journal"),
     *("has never started in this pool", "under the rules of an older release"),
+    "for lack of a license proof",
 )
 """Alerts that other files test."""
 

@@ -41,9 +41,9 @@ from licraft.schema.pool import PoolInstanceView, PoolView
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.servers import Readiness, ServerView
-from licraft.server.admin.setup_progress import SetupProgress
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
+from licraft.server.admin.views.setup_progress import SetupProgress
 from licraft.server.checkout.model.responses import (
     UNCOUNTED_HAS_ENDED,
     ResponseBuilder,
