@@ -85,7 +85,7 @@ def test_three_servers_are_installed_and_upgraded_while_a_seat_is_held(tmp_path)
     follow(
         tmp_path,
         ("for host in a b c; do ssh $host rm -r /opt/licraft; done",),
-        ("tar -xf licraft-*.tar.gz && mv licraft-*/ old && export XDG_CONFIG_HOME=$PWD/config",),
+        ("tar -xf licraft-*.tar.gz && mv licraft-*/ old",),
         (f"old/bin/licraft init pool --https {servers}",),
         (
             "old/bin/licraft deploy --dir pool --ssh '{name}'",

@@ -24,7 +24,7 @@ retry() {
 START_POOL = """
 for config in pool/*.yaml; do
     name=$(basename $config .yaml)
-    licraft run --config $config >$name.log 2>&1 &
+    LICRAFT_TTL=12s licraft run --config $config >$name.log 2>&1 &
     echo $! >$name.pid
 done
 export LICRAFT_TOKEN=$(cat pool/admin.token)
@@ -46,7 +46,7 @@ cp pool/ca.crt /etc/pki/tls/certs/ca-bundle.crt
 export LICRAFT_SERVERS=https://127.0.0.1:7700,https://127.0.0.1:7701,https://127.0.0.1:7702
 {START_POOL}
 retry lmutil lmstat -a | grep 'Total of 9 licenses issued'
-retry licraft report
+retry licraft report usage
 kill -9 $(cat alpha.pid)
 retry licraft exec cad -- true
 "/my tools/runtime/bin/python3" -I -c '
@@ -116,7 +116,7 @@ def test_the_archive_for_arm_grants_a_seat_under_emulation(tmp_path):
     python.rename(f"{python}.arm")
     python.write_text('#!/bin/sh\nexec /bin/qemu-aarch64-static -0 "$0" "$0.arm" "$@"\n')
     python.chmod(0o755)
-    run_in_root(root, f"{PRELUDE}PATH=/licraft/bin:$PATH{ONE_SERVER}retry licraft report")
+    run_in_root(root, f"{PRELUDE}PATH=/licraft/bin:$PATH{ONE_SERVER}retry licraft report usage")
 
 
 @pytest.mark.soak
