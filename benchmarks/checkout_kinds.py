@@ -31,8 +31,11 @@ third of the core, so only the ratios are meaningful. It also has a third of the
 user returns as soon as in the other rows, before the cached claim expires. Runs with a warm-up are
 three times as long. Every round starts new pools.
 
+`--archive DIR` puts an unpacked archive (`make archive`), with its own Python, in the place of this
+build, and compares only plain checkouts.
+
 Usage: python -m benchmarks.checkout_kinds [--only proof leveled] [--https] [--seconds 1] [--runs 7]
-       [--against DIR] [--json FILE]
+       [--against DIR [--archive DIR]] [--json FILE]
 """
 
 from __future__ import annotations
@@ -143,7 +146,14 @@ Results = dict[str, list[LoadResult]]
 class _Testbed:
     """Starts the pools and proxies that the kinds need, and runs loads on them."""
 
-    def __init__(self, running: ExitStack, https: bool, against: Path | None = None) -> None:
+    def __init__(
+        self,
+        running: ExitStack,
+        https: bool,
+        against: Path | None = None,
+        archive: Path | None = None,
+    ) -> None:
+        self._archive = archive
         self._running, self._https, self._against = running, https, against
         self._endpoints: dict[tuple[str, bool, bool], Endpoint] = {}
         self._used_at: dict[Endpoint, float] = {}
@@ -220,6 +230,8 @@ class _Testbed:
         environ = {}
         if kind.is_other_build and self._against:
             environ = {"PYTHONPATH": str(self._against.resolve()), "PYTHONSAFEPATH": "1"}
+        elif self._archive:
+            setup = replace(setup, program=(str(self._archive.resolve() / "bin/licraft"),))
         with run_pinned_licraft(3, environ=environ, setup=setup) as served:
             yield served
 
@@ -260,15 +272,17 @@ def measure(names: Sequence[str], seconds: float, runs: int, *, https: bool = Fa
     return results
 
 
-def compare_builds(against: Path, seconds: float, runs: int, *, https: bool = False) -> Results:
+def compare_builds(
+    against: Path, seconds: float, runs: int, *, https: bool = False, archive: Path | None = None
+) -> Results:
     """Measure this build and another at the same time, on new pools in every round."""
     results: Results = {}
     shuffler = random.Random(0)
     for number in range(1, runs + 1):
         print(f"comparing builds, round {number} of {runs}", file=sys.stderr)
         with ExitStack() as running:
-            testbed = _Testbed(running, https, against)
-            for name in _COMPARED_WITH_OTHER_BUILD:
+            testbed = _Testbed(running, https, against, archive)
+            for name in ("plain",) if archive else _COMPARED_WITH_OTHER_BUILD:
                 trials = list(plan_build_comparison(name).items())
                 shuffler.shuffle(trials)
                 run_s = seconds if KINDS[name].is_cold else seconds * len(trials)
@@ -323,7 +337,10 @@ def _parse_options() -> argparse.Namespace:
         default=os.environ.get("BENCH_AGAINST") or None,
         help="directory of another build",
     )
+    parser.add_argument("--archive", type=Path, help="unpacked archive to compare with --against")
     options = parser.parse_args()
+    if options.archive and not (options.against and (options.archive / "bin/licraft").exists()):
+        parser.error("--archive needs an unpacked archive, and --against")
     if options.against and not (options.against / "licraft").is_dir():
         parser.error(f"--against: {options.against} contains no licraft package")
     for name in list(options.only):
@@ -341,7 +358,11 @@ def main() -> None:
     results = measure(options.only, options.seconds, options.runs, https=options.https)
     if options.against:
         results |= compare_builds(
-            options.against, options.seconds, options.runs, https=options.https
+            options.against,
+            options.seconds,
+            options.runs,
+            https=options.https,
+            archive=options.archive,
         )
     what = (
         f"Pool of 3 over {'https' if options.https else 'http'}, {_CLIENTS} clients, {_USERS:,} "

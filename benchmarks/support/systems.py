@@ -80,6 +80,7 @@ class PoolSetup:
     user_limit: int = 0
     prices: bool = False
     is_proxied: bool = False
+    program: tuple[str, ...] = (sys.executable, "-m", "licraft")
 
 
 PLAIN = PoolSetup()
@@ -215,7 +216,7 @@ def run_licraft_pool(
             config = folder / f"{server.name}.yaml"
             if setup.is_proxied:
                 _trust_local_proxy(config)
-            command = [sys.executable, "-m", "licraft", "run", "--config", str(config)]
+            command = [*setup.program, "run", "--config", str(config)]
             command += ["--processes", str(processes)]
             log = Path(place) / f"{server.name}.log"
             nodes[server.name] = ServerProcess(
