@@ -45,6 +45,14 @@ jobs:
         run: .ci/run
       - if: github.event_name == 'schedule'
         run: make soak
+      - if: github.event_name == 'schedule'
+        run: make rpm && make rpm ARCH=aarch64
+      - if: github.event_name == 'schedule'
+        uses: actions/upload-artifact@v7
+        with:
+          name: archives
+          path: dist
+          retention-days: 7
       - if: failure()
         uses: actions/upload-artifact@v7
         with:

@@ -128,7 +128,7 @@ def test_the_rpm_is_installed_upgraded_and_removed(tmp_path):
     first, second = sorted(tmp_path.glob("*.rpm"))
     # No package provides this root's glibc and shell.
     rpm = ("rpm", "--root", root, "--dbpath", "/var/lib/rpm", "--nodeps")
-    needs = [line for line in run(*rpm, "-qpR", first).splitlines() if "rpmlib" not in line]
+    needs = [line for line in run(*rpm[:-1], "-qpR", first).splitlines() if "rpmlib" not in line]
     assert {*needs} == {"/bin/sh", "glibc >= 2.28"}
     for name in ("opt/licraft/bin", "run/systemd/system", "etc/systemd/system"):
         (root / name).mkdir(parents=True)

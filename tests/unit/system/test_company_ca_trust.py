@@ -10,6 +10,7 @@ from licraft.client.transport import tls_context
 from licraft.system.certificates import find_handshake_error
 from licraft.system.ldap.directory import LdapDirectory
 from licraft.system.notifications import network_helpers
+from licraft.util import outgoing_tls
 from licraft.util.outgoing_tls import create_outgoing_context
 
 
@@ -45,3 +46,21 @@ def test_the_root_or_the_issuing_ca_is_enough_even_without_key_usages(tmp_path, 
 def test_an_empty_ca_file_does_not_mean_the_systems_cas():
     with pytest.raises((ValueError, ssl.SSLError)):
         create_outgoing_context("", system_cas=False)
+
+
+@pytest.mark.parametrize("variable", ["", "SSL_CERT_FILE"])
+def test_system_cas_outside_the_paths_of_openssl_are_trusted_unless_replaced(
+    tmp_path, monkeypatch, variable
+):
+    files = CompanyCa(tmp_path).issue("alpha")
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(files.cert, files.key)
+    (tmp_path / "empty").touch()
+    paths = [tmp_path / name for name in ("missing", "empty", "ca.crt")]
+    monkeypatch.setattr(outgoing_tls, "_SYSTEM_CA_FILES", paths)
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    if variable:
+        monkeypatch.setenv(variable, str(tmp_path / "empty"))
+    for context in (LdapDirectory((), "").create_tls_context(), network_helpers.tls_context(None)):
+        context.check_hostname = False
+        assert bool(find_handshake_error(context, server)) == bool(variable)

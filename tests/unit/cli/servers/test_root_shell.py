@@ -109,3 +109,15 @@ def test_without_a_terminal_the_refusal_of_sudo_is_reported(machine, typed, monk
     monkeypatch.setattr(sys.stdin, "isatty", lambda: False)
     with pytest.raises(DeployError, match=r"a password is required.*--ssh LOGIN"):
         RootShell("alpha").run("echo one")
+
+
+@pytest.mark.parametrize("policy", ["password", "nopasswd"])
+def test_large_input_reaches_the_script_and_is_never_executed(machine, typed, policy):
+    (machine / "policy").write_text(policy)
+    content = f"touch {machine}/leaked\n".encode() * 10_000
+    shell = RootShell("alpha")
+    assert shell.run("cat", lambda stream: stream.write(content)).encode() == content
+    shell.run("true", lambda stream: stream.write(content))
+    with pytest.raises(DeployError, match="disk full"):
+        shell.run("echo disk full >&2; exit 1", lambda stream: stream.write(content))
+    assert not (machine / "leaked").exists()
