@@ -146,8 +146,7 @@ def build_tree(top: Path, scratch: Path, options: argparse.Namespace) -> None:
     architecture = options.arch
     add_vendor_keys(top / VENDOR_KEY_DIR, options.vendor_key)
     write_launchers(top / "bin")
-    readme = ROOT / "docs/start/one-server.rst"
-    shutil.copy(readme if readme.exists() else ROOT / "README.rst", top / "README")
+    shutil.copy(ROOT / "docs/start/one-server.rst", top / "README")
 
     prefix = scratch / architecture
     packages = runtime.create_environment(prefix, architecture)
