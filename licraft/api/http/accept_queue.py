@@ -47,5 +47,7 @@ class AcceptQueues:
 
 def _is_crowded(listening: socket.socket) -> bool:
     info = listening.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _QUEUED_AND_MAXIMUM.size)
+    if len(info) < _QUEUED_AND_MAXIMUM.size:  # qemu-user shortens it.
+        return False
     queued, maximum = _QUEUED_AND_MAXIMUM.unpack(info)
     return bool(4 * queued > maximum)

@@ -155,9 +155,9 @@ def set_process_title(name: str, args: Iterable[str]) -> None:
     if not _LINUX:
         return
     ctypes.CDLL(None).prctl(_PR_SET_NAME, name.encode(), 0, 0, 0)
-    if stat := _read_proc_stat(os.getpid()):
+    if bounds := _read_proc_stat(os.getpid())[45:47]:  # qemu-user omits these fields.
         # Overwrite argv in memory; nothing else reads it once Python has started.
-        first, end = int(stat[45]), int(stat[46])
+        first, end = map(int, bounds)
         line = b"\0".join(map(os.fsencode, (name, *args)))[: max(0, end - first - 1)]
         ctypes.memmove(first, line.ljust(end - first, b"\0"), end - first)
 

@@ -117,6 +117,7 @@ def test_the_archive_for_arm_grants_a_seat_under_emulation(tmp_path):
     python.write_text('#!/bin/sh\nexec /bin/qemu-aarch64-static -0 "$0" "$0.arm" "$@"\n')
     python.chmod(0o755)
     run_in_root(root, f"{PRELUDE}PATH=/licraft/bin:$PATH{ONE_SERVER}retry licraft report usage")
+    assert "Traceback" not in (root / "tmp/alpha.log").read_text()
 
 
 @pytest.mark.soak
