@@ -101,7 +101,8 @@ def test_three_servers_are_installed_and_upgraded_while_a_seat_is_held(tmp_path)
         ("new/bin/licraft deploy --upgrade --dry-run", "...; restarted (dry run)\n" * 3),
         ("new/bin/licraft deploy --upgrade", "...\n" + "...: installed ...; restarted\n" * 3),
         (
-            "ssh b 'cat $(readlink /proc/$(cat /run/licraft-unit/server)/exe | sed s/runtime.*//)NEWS'",
+            "ssh b 'cat $(readlink /proc/$(cat /run/licraft-unit/server)/exe"
+            " | sed s/runtime.*//)NEWS'",
         ),
         ("new/bin/licraft deploy --upgrade", "...: reloaded\n" * 3),
         ("licraft deploy b --archive licraft-*.tar.gz", "...\nb: installed ...; restarted"),
