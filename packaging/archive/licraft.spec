@@ -32,7 +32,7 @@ fi
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
     cd /etc/systemd/system || exit 0
-    for unit in $(grep -ls '^ExecStart=/opt/licraft/bin/' licraft*.service); do
+    for unit in $(grep -Els '^ExecStart="?/opt/licraft/bin/' licraft*.service); do
         timer=$(basename "$unit" .service).timer
         [ ! -e "$timer" ] || systemctl disable --now "$timer" || :
         systemctl disable --now "$unit" || :

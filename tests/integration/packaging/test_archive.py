@@ -13,6 +13,8 @@ from support.external.archives import (
     run_in_root,
 )
 
+from licraft.cli.setup.units import render_daily_units
+
 PRELUDE = """
 cd /tmp
 trap '[ $? = 0 ] || tail -n 5 *.log' EXIT
@@ -142,12 +144,15 @@ def test_the_rpm_is_installed_upgraded_and_removed(tmp_path):
 
     run(*rpm, "--install", first)
     shutil.copy(ROOT / "config/licraft.service", root / "etc/systemd/system")
+    for name, text in render_daily_units(["/opt/licraft/bin/licraft", "setup"]).items():
+        (root / "etc/systemd/system" / name).write_text(text)
     run(*rpm, "--upgrade", second)
     assert (root / "calls").read_text() == "try-restart licraft.service\n"
     run_in_root(root, f"{PRELUDE}PATH=/usr/bin:$PATH{ONE_SERVER}")
     run_in_root(root, "cd /opt/licraft && sha256sum -cs SHA256SUMS")
 
     run(*rpm, "--erase", "licraft")
-    assert (root / "calls").read_text().endswith("\ndisable --now licraft.service\n")
+    for unit in ("licraft.service", "licraft-daily.timer"):
+        assert f"disable --now {unit}\n" in (root / "calls").read_text()
     assert not (root / "opt/licraft").exists()
     assert not (root / "usr/bin/licraft").is_symlink()
