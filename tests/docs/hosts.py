@@ -163,7 +163,9 @@ def systemctl(arguments: Sequence[str]) -> int:
     """Do with the unit of licraft what is asked, as systemd would."""
     options = {word for word in arguments if word.startswith("-")}
     verb, *units = [word for word in arguments if word not in options]
-    if verb == "daemon-reload":
+    if "--user" in options:
+        return 1
+    if verb == "daemon-reload" or (units and units[0].endswith(".timer")):
         return 0
     for name in units:
         if not _unit_file(name).exists():
@@ -238,7 +240,8 @@ def _start(name: str, *, wait: bool) -> int:
         path = Path("/var/lib", folder)
         path.mkdir(exist_ok=True)
         path.chmod(int(unit["StateDirectoryMode"][0], 8))
-        os.chown(path, *_owner(unit))
+        for each in (path, *path.rglob("*")):
+            os.chown(each, *_owner(unit))
     with (_RUN / "journal").open("ab") as journal:
         supervisor = subprocess.Popen(
             [sys.executable, __file__, "supervise", name],

@@ -18,8 +18,8 @@ from support.polling import wait_for
 from support.real.desktop import Vendor, environment_with_home, run_application
 from support.runner.builds import build_shared
 
-from docs.page import steps
-from docs.reader import fits
+from docs.page import Command, steps
+from docs.reader import Reader, fits
 from docs.virtual_machines import TIMEOUT_S, create_machines
 from licraft import __version__
 
@@ -225,4 +225,26 @@ def test_a_pip_installation_renews_its_certificate_and_restores(machines, vendor
     before = fetch_fingerprint(office)
     office.run("sudo date -s '+830 days'")
     wait_for(lambda: fetch_fingerprint(office) != before, TIMEOUT_S, "a renewal", poll_s=5)
-    office.run("sudo systemctl start licraft-daily && licraft exec cad -- true")
+    # All of Debian's timers fire at once, so this run may time out. The next one must finish it.
+    office.run("sudo systemctl start licraft-daily || sudo systemctl start licraft-daily")
+    office.run("licraft exec cad --wait 5m -- true")
+
+
+@pytest.mark.soak
+def test_root_takes_a_server_over_and_upgrades_it_on_a_fake_host(unpacked, vendor, tmp_path):
+    """This needs no emulation, so it finds most faults much sooner."""
+    old = unpacked / "bin/licraft"
+    new = make_newer(unpacked) / "bin/licraft"
+    sell = f"vendor code --key {vendor.key.with_suffix('.key')} --feature cad --count 1"
+    commands = [
+        (f"rm -r /opt/licraft; {old} setup --user --pool office --address 10.0.0.11", None),
+        (f"{old} {sell} --pool-key office-request.txt | {old} license install -", None),
+        (f"({old} checkout cad > held 2>&1 &); until grep holding held; do sleep 1; done", None),
+        (f"{old} setup", "moved the pool ...\n..."),
+        (f"{new} setup", f"...\nalpha: installed licraft {NEW_VERSION}; restarted\n..."),
+        (f"{old} setup", "alpha: reloaded\n..."),
+        ("licraft status", f"...\nHealthy...1 of 1 seat in use...\n...\n...{NEW_VERSION}\n..."),
+    ]
+    (notes := tmp_path / "notes").mkdir()
+    with Reader("setup", tmp_path, notes) as reader:
+        reader.follow([Command(0, f"ssh office '{text}'", output) for text, output in commands])

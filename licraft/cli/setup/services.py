@@ -155,7 +155,9 @@ class DetachedProcess(Service):
         self._launch(server, record.program)
         if was_running:
             self._deploy()
-        self.remaining.append(f"Do not move or delete {record.program[0]}: it runs the server.")
+        self.remaining.append(
+            f"Do not move or delete {Path(record.program[0]).parents[1]}: the server runs from it."
+        )
 
     def _launch(self, server: ConfiguredServer, program: list[str]) -> None:
         again = shlex.join([*program, *self._layout.setup_arguments])
