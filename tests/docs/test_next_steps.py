@@ -16,17 +16,18 @@ pytestmark = pytest.mark.gate
 _COMMAND = re.compile(r"^ {5}(.*)$", re.MULTILINE)
 
 
-@pytest.mark.parametrize(("option", "commands"), [("", 13), ("--https", 14)])
-def test_the_steps_of_a_new_pool_work(tmp_path, option, commands):
+@pytest.mark.parametrize("option", ["", "--https"])
+def test_the_steps_of_a_new_pool_work(tmp_path, option):
     folder, notes = tmp_path / "my pools", tmp_path / "notes"
     folder.mkdir()
     notes.mkdir()
     with Reader("licraft init", folder, notes) as reader:
         reader.follow([Command(0, f"licraft init pool --servers 3 {option} > steps")])
         pasted = _COMMAND.findall((folder / "steps").read_text())
-        said = {"licraft exec cad -- echo it works": "it works"}
+        said = {"licraft exec cad --dir pool -- echo it works": "it works"}
         reader.follow([Command(n, text, said.get(text)) for n, text in enumerate(pasted, start=1)])
-    assert len(pasted) == commands
+    assert len(pasted) == 12
+    assert said.keys() <= set(pasted)
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """Runs a short-lived command in a new interpreter, to see which modules it imports."""
 
+import os
 import subprocess
 import sys
 
@@ -17,7 +18,11 @@ def run(pool, *arguments, alone_s=600.0, project=""):
     )
     done = subprocess.run(
         [sys.executable, "-c", text],
-        env={"LICRAFT_SERVERS": ",".join(pool.urls), "LICRAFT_PROJECT": project},
+        env={
+            "LICRAFT_SERVERS": ",".join(pool.urls),
+            "LICRAFT_PROJECT": project,
+            "XDG_CONFIG_HOME": os.environ["XDG_CONFIG_HOME"],
+        },
         check=True,
         capture_output=True,
         text=True,

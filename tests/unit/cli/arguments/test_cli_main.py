@@ -72,8 +72,10 @@ def test_exec_loads_no_server():
         "exit_statuses",
         "job_environment",
         "outgoing_tls",
+        "pasted_codes",
         "plurals",
         "process_identity",
+        "saved_email",
         "text_input",
         "value_parsing",
     }
