@@ -6,6 +6,7 @@ explain what restoring an older backup would break.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 
 from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
@@ -32,6 +33,17 @@ def remind_to_back_up(args: Sequence[str]) -> None:
     is_exempt = any(word.partition("=")[0] in ("--dry-run", "--ttl") for word in args)
     if not is_exempt and any(" ".join(args[:words]) in commands for words in (1, 2)):
         print_message(
-            "back up the pool again with `licraft pool save`: the last backup does not "
+            f"back up the pool again with `{_find_backup_command()}`: the last backup does not "
             "include this change"
         )
+
+
+def _find_backup_command() -> str:
+    from licraft.cli.common.parameters.options import find_remembered_directory
+
+    if sys.platform == "linux" and (directory := find_remembered_directory()):
+        from licraft.cli.setup.layout import SYSTEM_LAYOUT
+
+        if directory == SYSTEM_LAYOUT.pool:
+            return "sudo licraft setup --daily"
+    return "licraft pool save"

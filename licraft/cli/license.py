@@ -330,12 +330,19 @@ def _read_received_license(argument: str, *, is_text: bool) -> ReceivedLicense:
     """Find the license in an argument, which is pasted text or the name of a file."""
     from licraft.licensing.pasted_text import split_codes
     from licraft.licensing.received_licenses import ReceivedLicense, parse_received_license
+    from licraft.offline.connection_file import BEGIN_LINE
 
     if is_text:
         return ReceivedLicense(split_codes(argument), None)
     text = read_license(argument, "surrogateescape")
     with prefix_license_errors(argument):
-        return parse_received_license(text)
+        received = parse_received_license(text)
+        if BEGIN_LINE in text and not received.codes:
+            raise LicenseError(
+                "this is the connection file for the desktops, not a license: install the file "
+                "that your vendor has sent"
+            )
+        return received
 
 
 def _install_file(

@@ -253,8 +253,8 @@ def _load_yaml(text: str) -> tuple[YamlDocument, Mapping[object, object]]:
         document = read_document(text)
     except YamlError as error:
         raise LicenseError(
-            f"the license file is not readable YAML: {one_line(str(error))}. Was it truncated or "
-            "damaged in transit?"
+            f"the license file is not readable YAML: {one_line(str(error)).rstrip('?')}. "
+            "Was it truncated or damaged in transit?"
         ) from None
     value = document.value
     if value is None:

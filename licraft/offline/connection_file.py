@@ -29,7 +29,7 @@ SUFFIX = CONNECTION_SUFFIXES[0]
 VARIABLE = "LICRAFT_CONNECTION"
 """Names the one connection file to use, instead of those in the license directories."""
 MAX_SERVERS = 16
-_BEGIN = "BEGIN LICRAFT CONNECTION"
+BEGIN_LINE = "BEGIN LICRAFT CONNECTION"
 _END = "END LICRAFT CONNECTION"
 _IGNORED = re.compile(rb"=[0-9A-F]{2}|[^A-Za-z0-9+/]")
 """Everything but Base64, including the quoted-printable escapes of such characters."""
@@ -94,7 +94,7 @@ def format_connection(connection: PoolConnection) -> str:
         f"Install it with: licraft connect {connection.pool}{SUFFIX}",
         "Only the block below is read. To change it, create a new file.",
         "",
-        _BEGIN,
+        BEGIN_LINE,
         *textwrap.wrap(encoded, 64),
         _END,
     ]
@@ -103,7 +103,7 @@ def format_connection(connection: PoolConnection) -> str:
 
 def parse_connection(content: bytes, name: str) -> PoolConnection:
     """Read a connection file, however it was saved. Raises InvalidRequest, which names it."""
-    begin, end = (marker.replace(" ", "").encode() for marker in (_BEGIN, _END))
+    begin, end = (marker.replace(" ", "").encode() for marker in (BEGIN_LINE, _END))
     found: list[PoolConnection | None] = []
     for part in (content, *decode_email_parts(content)):
         # Dropping the NULs decodes UTF-16 and UTF-32, with or without a byte order mark.
@@ -117,7 +117,7 @@ def parse_connection(content: bytes, name: str) -> PoolConnection:
     elif content.startswith(b"{\\rtf"):
         problem = "was saved as rich text: save it as plain text"
     else:
-        problem = _DAMAGED if found else f"has no line `{_BEGIN}`"
+        problem = _DAMAGED if found else f"has no line `{BEGIN_LINE}`"
     raise InvalidRequest(f"the connection file {name} {problem}")
 
 

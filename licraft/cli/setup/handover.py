@@ -35,6 +35,8 @@ from licraft.schema.pool import PoolView
 from licraft.util.atomic_files import write_atomically
 from licraft.util.value_parsing import format_duration
 
+_SAFE_PART_OF_TTL = 0.6
+"""An outage may begin just before a heartbeat, which is due after a third of the ttl."""
 _REQUEST_SUFFIX = "-request.txt"
 
 
@@ -105,7 +107,8 @@ def print_summary(layout: Layout, service: Service, view: PoolView, output: Path
         f"  Service      {service.description}\n"
         f"  Backups      {record.backup_dir or layout.backups}, {schedule}\n"
         f"  Vendor keys  {keys or 'none'}\n"
-        f"  Outages      applications keep their seats for up to {format_duration(view.ttl)} (ttl)"
+        f"  Outages      applications keep their seats for at least "
+        f"{format_duration(round(_SAFE_PART_OF_TTL * view.ttl))} (ttl: {format_duration(view.ttl)})"
     )
     sudo = "sudo " if layout.is_system else ""
     licraft = sudo + ("licraft" if shutil.which("licraft") else shlex.join(find_own_command()))

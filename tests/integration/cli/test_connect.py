@@ -88,6 +88,7 @@ def test_bad_files_are_named_and_stop_no_good_one(run, pools, tmp_path, licenses
     pool = pools["cad"]
     stale = write_file(tmp_path / "stale.licraft", pool, token="revoked")
     assert "stale.licraft: the pool rejects its token" in run("connect", "--user", stale, status=5)
+    assert "not a license" in run("license", "install", stale, status=4)
     assert not licenses.exists()
     damaged = write_file(licenses / "a.licraft", pool)
     damaged.write_text(damaged.read_text()[:-200])

@@ -66,8 +66,6 @@ QUORUM_HINT = (
 LOST_DATA_HINT = (
     "if the data is lost, see docs/operate/backup.rst; `licraft pool allow-empty` starts afresh"
 )
-_ADMIN_HINT = "use sudo after `licraft setup`, name the pool directory with --dir"
-
 _REMEDIES: tuple[tuple[type[BaseException], str, str], ...] = (
     (NoSeatsAvailable, "", "`licraft holders` shows who holds them, --wait TIME waits for seats"),
     (UnknownFeature, "no_license", INSTALL_LICENSE_HINT),
@@ -145,7 +143,7 @@ def print_error(error: BaseException) -> None:
         steps = (s for kind, key, s in _REMEDIES if isinstance(error, kind) and key in ("", cause))
         step = next(steps, "")
         if "needs the admin token" in str(error):
-            step = f"{_ADMIN_HINT}, or {step}"
+            step = f"after `licraft setup`, put sudo before the command. Otherwise, {step}"
         elif "the connection file" in str(error) and re.search("--server|--token-file", step):
             step = ""  # The client has said what to do about the file.
         print_message(f"{error}; {step}" if step else str(error))

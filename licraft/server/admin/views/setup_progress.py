@@ -66,8 +66,9 @@ class SetupProgress:
         if self._health.has_access_tokens:  # Otherwise the pool serves only its own machine.
             file = f"{state.pool}.licraft"
             text = (
-                f"connect the desktops: run `licraft pool connection > {file}` here, and "
-                f"`licraft connect {file}` on each desktop"
+                f"connect the desktops: copy {file} into each one's license directory, or install "
+                "it with `licraft connect`. If `licraft setup` has not given you that file, "
+                "`licraft pool connection` prints it"
             )
             steps.append(SetupStep("connect_desktops", text))
         return steps
