@@ -61,9 +61,8 @@ SKIPPED_GCC_PASSES = """
     thread-jumps tree-bit-ccp tree-dominator-opts tree-dse tree-fre tree-loop-optimize tree-pta
     tree-reassoc tree-sink tree-slsr tree-sra
 """
-"""With -O1, these are left out too: -O3 takes over three times as long to build, and saves about 1%
-of a request's instructions, because the compiled modules mostly call Python's C API."""
-"""They take 30% of GCC's time, and gain next to nothing in code that mostly calls Python's API."""
+"""They take 30% of GCC's time at -O1, and gain next to nothing in code that mostly calls Python's
+API. Even -O3, which takes three times as long, saves only 1% of a request's instructions."""
 BATCHES = 6
 """The modules are compiled in batches, because each run of the compiler parses the same headers."""
 MAX_JOBS = 4

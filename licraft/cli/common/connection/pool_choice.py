@@ -9,7 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from licraft.cli.common.connection.installed import is_same_pool, list_admin_sources, read_source
+from licraft.cli.common.connection.installed import (
+    admin_directory,
+    is_same_pool,
+    list_admin_sources,
+    read_source,
+)
 from licraft.cli.common.terminal.messages import print_message
 from licraft.errors import InvalidRequest, LicraftError, NotAuthorized, UnknownFeature
 from licraft.offline.connection_file import (
@@ -103,7 +108,7 @@ def _list_known_pools(*, admin_first: bool) -> tuple[list[KnownPool], list[str]]
         try:
             admins.append(KnownPool(source, read_source(source)))
         except LicraftError as error:
-            problems.append(str(error))
+            problems.append(f"{error}. To forget that pool, delete it from {admin_directory()}")
     return (admins + clients if admin_first else clients + admins), problems
 
 
