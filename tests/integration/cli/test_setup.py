@@ -71,7 +71,7 @@ def test_setup_can_be_repeated_while_a_seat_is_held(office, vendor, tmp_path):
     interrupted.mkdir(parents=True)
     (interrupted / "ca.crt").touch()
     printed = office.create(vendor, tmp_path)
-    for text in ("does not start at boot", "@reboot", "Only this machine", "up to 10m"):
+    for text in ("does not start at boot", "@reboot", "Only this machine", "at least 6m"):
         assert text in printed
 
     (first,) = office.layout.backups.iterdir()
