@@ -44,7 +44,7 @@ def make(tmp_path):
     def run(target, module, options=""):
         (tmp_path / "tests/test_sample.py").write_text(module)
         command = ["make", target, "--old-file=.venv/dev.stamp", "WORKERS=", f"ARGS=-rA {options}"]
-        command.append(f"BIN={Path(sys.executable).parent}")
+        command += ["--old-file=.venv/bin/uv", f"BIN={Path(sys.executable).parent}"]
         return subprocess.run(command, cwd=tmp_path, env=environ, capture_output=True, text=True)
 
     return run
