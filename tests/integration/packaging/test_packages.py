@@ -177,7 +177,8 @@ def test_systemd_steps_printed_by_init_start_a_pool(podman, wheels, tmp_path):
         assert inside("bash", "-euc", UNITS).endswith("it works\n")
         units = [f"licraft-{name}" for name in ("alpha", "beta", "gamma")]
         assert inside("systemctl", "is-active", *units).split() == ["active"] * 3
-        assert [name for name in inside("ls", "/var/lib").split() if "licraft" in name] == units
+        found = {name for name in inside("ls", "/var/lib").split() if "licraft" in name}
+        assert found == {*units, *(f"{unit}-marker" for unit in units)}
         assert_the_unit_notifies(inside, "licraft-alpha", "/etc/licraft/alpha.yaml")
 
 
