@@ -185,8 +185,9 @@ def test_a_users_server_becomes_a_service_and_grows_to_three(unpacked, machines,
         assert "restarted" in follow(office, "Upgrade")
         office.run(f"sudo {unpacked.name}/bin/licraft setup --ttl 3m")
         assert NEW_VERSION in office.run("licraft --version")
-        for machine in others:
+        for machine in machines.values():
             machine.wait_for_boot()
+            machine.connect_to_other_guests()
         follow(office, "Grow to three servers")
         wait_for(lambda: "3 of 3 servers" in office.run("sudo licraft status || :"), TIMEOUT_S)
         with run_application(desktop, vendor, office.enter):

@@ -21,6 +21,7 @@ from docs.network import network
 TIMEOUT_S = 1800
 HOSTS = {"office": 11, "beta": 12, "gamma": 13}
 """The last part of each machine's address."""
+_GATEWAY_MAC = "52:55:0a:00:00:02"
 _CACHE = Path(__file__).resolve().parents[2] / "build/virtual-machine"
 _FAST_KERNEL = "norandmaps mitigations=off init_on_alloc=0 apparmor=0 audit=0 no_timer_check"
 """With random addresses, QEMU would translate the libraries again for every process."""
@@ -115,6 +116,11 @@ class VirtualMachine:
 
         wait_for(has_booted, TIMEOUT_S, f"{self.name} has booted")
         wait_for(lambda: not self._ssh("true", b"").returncode, TIMEOUT_S, "sshd responds")
+
+    def connect_to_other_guests(self) -> None:
+        """Ignore QEMU's gateway, which also gets the guests' packets from the hub, and resets."""
+        guests = ",".join(f"10.0.0.{number}" for number in HOSTS.values())
+        self.run(f"sudo iptables -I INPUT -s {guests} -m mac --mac-source {_GATEWAY_MAC} -j DROP")
 
     def cut_power(self) -> None:
         """Kill QEMU, which loses everything that the guest has not written to its disk."""
