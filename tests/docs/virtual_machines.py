@@ -32,8 +32,9 @@ ssh-keygen -q -t ed25519 -N '' -f key
 chroot root useradd --create-home --shell /bin/bash --password '*' admin
 chmod 700 root/home/admin
 install -D -m 644 key.pub root/home/admin/.ssh/authorized_keys
-install -D -m 600 key root/root/.ssh/id_ed25519
-echo 'StrictHostKeyChecking accept-new' > root/root/.ssh/config
+guest_home=root$(chroot root getent passwd 0 | cut -d: -f6)
+install -D -m 600 key "$guest_home/.ssh/id_ed25519"
+echo 'StrictHostKeyChecking accept-new' > "$guest_home/.ssh/config"
 echo 'KexAlgorithms curve25519-sha256' >> root/etc/ssh/sshd_config
 echo 'admin ALL=(ALL) NOPASSWD: ALL' > root/etc/sudoers.d/admin
 printf '127.0.0.1 localhost\n127.0.1.1 office beta gamma\n' > root/etc/hosts
