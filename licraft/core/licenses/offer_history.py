@@ -1,4 +1,4 @@
-"""When each edition and price of a feature was on offer, to tell a renewal from its neighbors.
+"""When each edition and price of a feature was on offer, which identifies its renewal.
 
 The codes alone do not say which of them has replaced one that is gone. One that was valid beside
 it, and has not grown since, has not replaced it. Time is counted in changes of the valid codes.

@@ -26,7 +26,7 @@ def admin_directory() -> Path:
 
 
 def is_same_pool(one: PoolConnection, other: PoolConnection) -> bool:
-    """Return whether two connections share a server. Names do not tell, as many are `pool`."""
+    """Return whether two connections share a server. Pool names are not unique."""
     return not set(one.servers).isdisjoint(other.servers)
 
 
