@@ -78,6 +78,7 @@ class ApiServer:
         urls: Iterable[str] = (),
         proxies: Sequence[Network] = (),
         limits: ConnectionLimits | None = None,
+        demo_url: str = "",
     ) -> None:
         """Set up the HTTP server, without listening yet.
 
@@ -85,7 +86,7 @@ class ApiServer:
 
         Without access `tokens`, only clients on the same machine are served, and they may use every
         route. Those clients must address the server by a loopback name or by a host in `urls`.
-        `proxies` are trusted to report the client's address.
+        `proxies` are trusted to report the client's address. `demo_url` is for `WebUi`.
         """
         self._host = host
         self._wanted_port = port
@@ -106,7 +107,7 @@ class ApiServer:
         openapi = build_openapi_route(lambda: self._shared.router.path_prefix)
         own_routes = self.credentials.build_route(), build_connection_route(self.credentials)
         endpoints = [make(route) for route in (*ROUTES, *own_routes, openapi)]
-        web_ui = WebUi(lambda: _list_pool_urls(server))
+        web_ui = WebUi(lambda: _list_pool_urls(server), demo_url)
         self._loopback_guard = LoopbackGuard(urls, proxies) if tokens is None else None
         router = Router(
             endpoints,

@@ -87,20 +87,20 @@ class _StaticFiles:
 class WebUi:
     """Responds to requests for the web UI's HTML page and static files."""
 
-    def __init__(self, servers: Callable[[], Iterable[str]] = tuple) -> None:
+    def __init__(self, servers: Callable[[], Iterable[str]] = tuple, demo_url: str = "") -> None:
         """Set up the web UI. `servers` is a function that returns the URLs of the pool's servers.
 
         If the server that served the page stops responding, the browser fails over to these URLs.
-        The page's content security policy forbids connections to any other address.
+        The page's content security policy forbids connections to any other address, except to
+        `demo_url`, where `licraft demo` serves its controls.
         """
         self._servers = servers
+        self._demo_url = demo_url
 
     def serve_path(self, path: str, headers: Mapping[bytes, bytes]) -> Response | None:
         """Return the response for a web UI path, or None for any other path."""
         if path == "/":
-            return _file_response(
-                headers, _load_static_files().find(_INDEX_FILE), self._page_headers()
-            )
+            return _file_response(headers, self._find_page(), self._page_headers())
         if match := _ASSET_PATH.fullmatch(path):
             found = (
                 _load_static_files().find(match["name"])
@@ -115,13 +115,21 @@ class WebUi:
         found = (match[0].lower() for url in self._servers() if (match := _ORIGIN.match(url)))
         return {_DEFAULT_PORT.sub(r"\1\2", origin) for origin in found}
 
+    def _find_page(self) -> _StaticFile | None:
+        page = _load_static_files().find(_INDEX_FILE)
+        if page is None or not self._demo_url:
+            return page
+        meta = f'<meta name="licraft-demo" content="{self._demo_url}">\n<title>'
+        return _prepare_static_file(_INDEX_FILE, page.body.replace(b"<title>", meta.encode(), 1))
+
     def _page_headers(self) -> dict[str, str]:
+        origins = filter(None, {*self.server_origins(), self._demo_url})
         policy = {
             "default-src": "'none'",
             "script-src": "'self'",
             "style-src": "'self'",
             "img-src": "'self'",
-            "connect-src": " ".join(["'self'", *sorted(self.server_origins())]),
+            "connect-src": " ".join(["'self'", *sorted(origins)]),
             "base-uri": "'none'",
             "form-action": "'none'",
             "frame-ancestors": "'none'",

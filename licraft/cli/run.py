@@ -29,6 +29,7 @@ from licraft.cli.common.terminal.output import (
     sanitize_for_terminal,
 )
 from licraft.config.addresses import HostPort
+from licraft.config.demo import find_controls_url
 from licraft.config.loading import list_env_overrides, load_settings
 from licraft.config.settings import MAX_SERVERS, Settings
 from licraft.core.site_records.uplink import ParentConnection
@@ -277,6 +278,7 @@ async def start_server_and_api(
             tokens=access.valid_tokens,
             urls=[entry.api for entry in settings.servers],
             proxies=settings.api.proxies,
+            demo_url=find_controls_url(settings, os.environ),
         )
         api.credentials.server = settings.server
         api.enable_relay(running.server.admin.relay)

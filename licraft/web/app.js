@@ -2,6 +2,7 @@
 
 import { canAudit, canSeeLicenseAndPolicy, role } from "./api.js";
 import { AuditLogView } from "./audit-log.js";
+import { DemoHint } from "./demo-controls.js";
 import { watchDenials } from "./denials.js";
 import { Dialog } from "./dialog.js";
 import { runFailover } from "./failover.js";
@@ -32,7 +33,7 @@ function Overview() {
   const searches = (view.value.find || "").trim().length >= MIN_SEARCH_CHARS;
   const { text, field, is } = currentSearch.value;
   return html`<${StatusSummary} brief=${searches} />
-    ${!searches && html`<${SetupChecklist} />`}
+    ${!searches && html`<${DemoHint} /><${SetupChecklist} />`}
     ${is.includes("silent") ? html`<${UnresponsiveResults} />` : (field || text.length >= MIN_SEARCH_CHARS) && html`<${SearchResults} search=${text} field=${field} />`}
     ${searches && html`<${SearchHints} />`}
     <${FeatureList} />

@@ -11,7 +11,7 @@ from itertools import islice
 import pytest
 from support.real.processes import free_demo_port, wait_for
 
-from licraft.cli.demo_users import (
+from licraft.cli.demo.users import (
     DEFAULT_SEED,
     choose_oversubscribed_feature,
     create_simulated_users,

@@ -19,7 +19,7 @@ import pytest
 from click.testing import CliRunner, Result
 from support.polling import wait_for
 
-import licraft.cli.demo as demo_module
+import licraft.cli.demo.command as demo_module
 from licraft.cli.main import cli
 from licraft.provisioning.pool_files import PEER_PORT_OFFSET
 
@@ -86,7 +86,7 @@ HTTPServer(settings.api.listen, Handler).serve_forever()
 
 RUN_DEMO = """
 import os, sys
-import licraft.cli.demo as demo
+import licraft.cli.demo.command as demo
 demo.READY_WITHIN_S = 10.0 if os.environ["BEHAVIOUR"] == "unready" else 40.0
 demo.STOP_WITHIN_S = 0.5
 demo.build_run_command = lambda config: [sys.executable, sys.argv[1], str(config)]

@@ -159,7 +159,7 @@ async def _run_user(
                     feature, count, wait=_MAX_WAIT_S, on_ending=report_warning
                 ) as seat:
                     failing = False
-                    await _hold_seat(seat, session.hold_s, report_for_user)
+                    await hold_seat(seat, session.hold_s, report_for_user)
             except LicraftError as error:
                 if not failing:  # Report only the first of a series of failures.
                     report_for_user(f"could not check out {feature}: {error}")
@@ -167,7 +167,7 @@ async def _run_user(
             await asyncio.sleep(session.pause_s)
 
 
-async def _hold_seat(seat: AsyncSeat, hold_s: float, report: Callable[[str], None]) -> None:
+async def hold_seat(seat: AsyncSeat, hold_s: float, report: Callable[[str], None]) -> None:
     """Hold `seat` for `hold_s` seconds, and report if it moves to another server or is lost."""
     seats = f"{seat.count} {'seat' if seat.count == 1 else 'seats'} of {seat.feature}"
     server, deadline = seat.server, time.monotonic() + hold_s

@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec import structs
 
 from licraft.cli.common.terminal.next_steps import licraft_shell_command
-from licraft.cli.demo_links import run_link
+from licraft.cli.demo.links import run_link
 from licraft.cli.site.site_file import format_site_file, read_site_file
 from licraft.client import Client, LicraftError
 from licraft.config.loading import load_settings
@@ -134,14 +134,14 @@ class DemoSites(ExitStack):
         except LicraftError:
             return None
 
-    def welcome_lines(self, feature: str, parent_option: str) -> Iterator[str]:
-        """Yield the sites' URLs and the commands to try. `parent_option` selects the parent."""
+    def welcome_lines(self, feature: str) -> Iterator[str]:
+        """Yield the sites' URLs and the commands to try."""
         licraft, first = licraft_shell_command(), self.sites[0]
         yield f"sites, which lease the pool's seats for {format_duration(self._lease_s)} at a time:"
         yield from (f"  {site.name:8} {site.url}" for site in self.sites)
         yield f"hold a seat at {first.name}, and see both sites from their parent:"
         yield f"  {licraft} checkout --server {first.url} {feature}"
-        yield f"  {licraft} site list{parent_option}"
+        yield f"  {licraft} site list"
         yield f"cut the link of {first.name}, and restore it:"
         yield f"  touch {shlex.quote(str(first.cut_file))}"
         yield f"  rm {shlex.quote(str(first.cut_file))}"

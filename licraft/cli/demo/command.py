@@ -1,6 +1,6 @@
 """`licraft demo`: run a complete pool on this machine until Ctrl-C.
 
-The servers are ordinary server processes, and the demo communicates with them only over HTTP.
+The servers are ordinary server processes, which the demo reaches over HTTP and with signals.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from http.client import HTTPConnection, HTTPException
@@ -32,11 +32,15 @@ from licraft.cli.common.parameters.param_types import (
 )
 from licraft.cli.common.terminal.errors import UNAVAILABLE, CommandError
 from licraft.cli.common.terminal.next_steps import licraft_shell_command
-from licraft.cli.demo_sites import NAMES as SITE_NAMES
-from licraft.cli.demo_sites import DemoSite, DemoSites, has_sites, load_or_create_sites
-from licraft.cli.demo_users import choose_oversubscribed_feature, create_simulated_users, run_users
+from licraft.cli.demo.controls import ControlServer, DemoControls
+from licraft.cli.demo.processes import DemoServer, ServerProcesses
+from licraft.cli.demo.rush import RushRunner
+from licraft.cli.demo.sites import NAMES as SITE_NAMES
+from licraft.cli.demo.sites import DemoSite, DemoSites, has_sites, load_or_create_sites
+from licraft.cli.demo.users import choose_oversubscribed_feature, create_simulated_users, run_users
 from licraft.cli.init import LAST_PORT
 from licraft.client import Client, LicraftError
+from licraft.config.demo import CONTROLS_PORT_VARIABLE, DEMO_POOL, is_demo_pool
 from licraft.config.loading import PER_SERVER_VARIABLES, load_settings
 from licraft.config.settings import MAX_SERVERS, Settings
 from licraft.core.prices import Price
@@ -60,7 +64,6 @@ from licraft.provisioning.pool_files import (
 )
 from licraft.util.plurals import format_count
 
-POOL = "demo"
 LICENSE_NAME = "demo.lic"
 READY_WITHIN_S = 60.0
 STOP_WITHIN_S = 5.0
@@ -86,14 +89,6 @@ class _DemoFailed(click.ClickException):
 
 class _DemoInterrupted(Exception):
     """The demo was stopped by a signal: Ctrl-C, SIGTERM or a closed terminal."""
-
-
-@dataclass(frozen=True, slots=True)
-class _DemoServer:
-    """The settings of one demo server, and the path of its configuration file."""
-
-    settings: Settings
-    config: Path
 
 
 @click.command()
@@ -205,47 +200,62 @@ def demo(
     if port == 0:
         ports = (count or DEFAULT_SERVERS) + (len(SITE_NAMES) if with_sites else 0)
         port = _find_free_base_port(ports, random.randrange(20_000, 30_000))
-    with _use_given_or_temporary_directory(directory) as pool_dir, _catch_stop_signals() as stopped:
+    with ExitStack() as stack:
+        pool_dir = stack.enter_context(_use_given_or_temporary_directory(directory))
+        stopped = stack.enter_context(_catch_stop_signals())
         members = _load_or_create_pool(pool_dir, count, port)
         next_port = max(member.settings.api.listen.port for member in members) + 1
         sites = load_or_create_sites(pool_dir, next_port) if with_sites else []
-        everyone = [*members, *(_DemoServer(site.settings, site.config) for site in sites)]
+        everyone = [*members, *(DemoServer(site.settings, site.config) for site in sites)]
         _require_free_ports(everyone)
-        servers: list[ChildServer] = []
-        try:
-            for member in everyone:
-                servers.append(_start_demo_server(pool_dir, member, ttl))
-            _wait_until_ready(everyone, servers, stopped)
-            if installed := _install_license(pool_dir, members, licensed, prices):
-                licensed, prices = installed, {}
-            with DemoSites(sites, partial(click.echo, err=as_json)) as demo_sites:
-                if sites:
-                    demo_sites.connect([m.settings for m in members], int(lease) if lease else None)
-                    _wait_until_connected(demo_sites, servers[len(members) :], stopped)
-                kept = directory is not None
-                welcome = (
-                    [_format_json_summary(pool_dir, members, licensed, sites)]
-                    if as_json
-                    else list(
-                        _welcome_lines(
-                            pool_dir, members, licensed, prices, demo_sites, keeps_files=kept
-                        )
-                    )
-                )
-                if simulate:
-                    _run_simulation(
-                        members, servers, stopped, welcome, licensed, demo_sites, as_json=as_json
-                    )
-                else:
-                    click.echo("\n".join(welcome))
-                    sys.stdout.flush()
-                    _monitor_servers(servers, stopped, demo_sites.report_changes)
-        except _DemoInterrupted:
-            click.echo("stopping the servers")
-        finally:
-            stubborn = stop_child_servers(servers, STOP_WITHIN_S)
-            if stubborn:
-                click.echo(f"killed servers that did not stop in time: {', '.join(stubborn)}")
+        report = partial(click.echo, err=as_json)
+        control_server = stack.enter_context(ControlServer())
+        environ = _build_server_environment(ttl, control_server.port)
+        processes = ServerProcesses(everyone, partial(_start_demo_server, pool_dir, environ))
+        stack.enter_context(_stop_servers_on_exit(processes))
+        processes.start_all()
+        servers = list(processes.children.values())
+        _wait_until_ready(everyone, servers, stopped)
+        if installed := _install_license(pool_dir, members, licensed, prices):
+            licensed, prices = installed, {}
+        demo_sites = stack.enter_context(DemoSites(sites, report))
+        if sites:
+            demo_sites.connect([m.settings for m in members], int(lease) if lease else None)
+            _wait_until_connected(demo_sites, servers[len(members) :], stopped)
+        seats = _fetch_seats_in_service(members, licensed) if simulate else {}
+        # The environment can give the pool access tokens, which the controls must not bypass.
+        if is_demo_pool(load_settings(members[0].config, environ)):
+            rushes = stack.enter_context(RushRunner(report))
+            controls = DemoControls(members, processes, rushes, report, has_simulated_usage=False)
+            stack.enter_context(control_server.serve(controls))
+        kept = directory is not None
+        welcome = (
+            [_format_json_summary(pool_dir, members, licensed, sites)]
+            if as_json
+            else list(
+                _welcome_lines(pool_dir, members, licensed, prices, demo_sites, keeps_files=kept)
+            )
+        )
+        if simulate:
+            _run_simulation(
+                members, processes, stopped, welcome, seats, demo_sites, as_json=as_json
+            )
+        else:
+            click.echo("\n".join(welcome))
+            sys.stdout.flush()
+            _monitor_servers(processes, stopped, demo_sites.report_changes)
+
+
+@contextmanager
+def _stop_servers_on_exit(processes: ServerProcesses) -> Iterator[None]:
+    """Stop the servers on exit, and treat a stop signal as the demo's normal end."""
+    try:
+        yield
+    except _DemoInterrupted:
+        click.echo("stopping the servers")
+    finally:
+        if stubborn := stop_child_servers(list(processes.children.values()), STOP_WITHIN_S):
+            click.echo(f"killed servers that did not stop in time: {', '.join(stubborn)}")
 
 
 @contextmanager
@@ -321,14 +331,16 @@ def _parse_product_options(products: Sequence[str], paid_with: str) -> dict[str,
     return collect_name_value_options(prices)
 
 
-def _load_or_create_pool(directory: Path, count: int | None, port: int | None) -> list[_DemoServer]:
+def _load_or_create_pool(directory: Path, count: int | None, port: int | None) -> list[DemoServer]:
     """Return the servers of the pool in `directory`, creating the pool if needed.
 
     The servers are in priority order.
     """
     if not any(directory.glob("*.yaml")):
         servers = plan_local_servers(count or DEFAULT_SERVERS, port or DEFAULT_PORT)
-        write_new_pool_files(directory, PlannedPool(POOL, servers, tokens=False), datetime.now(UTC))
+        write_new_pool_files(
+            directory, PlannedPool(DEMO_POOL, servers, tokens=False), datetime.now(UTC)
+        )
         write_keys(directory)
         return _load_demo_servers(directory)
     members = _load_demo_servers(directory)
@@ -342,7 +354,7 @@ def _load_or_create_pool(directory: Path, count: int | None, port: int | None) -
     return members
 
 
-def _load_demo_servers(directory: Path) -> list[_DemoServer]:
+def _load_demo_servers(directory: Path) -> list[DemoServer]:
     """Load the servers in `directory`.
 
     Raise CommandError unless the directory contains a complete demo pool.
@@ -350,9 +362,9 @@ def _load_demo_servers(directory: Path) -> list[_DemoServer]:
     found = {}
     for config in directory.glob("*.yaml"):
         settings = load_settings(config, {})
-        if settings.pool != POOL or settings.tokens is not None:
+        if not is_demo_pool(settings):
             raise CommandError(f"{config} does not belong to a demo pool: choose another --dir")
-        found[settings.server] = _DemoServer(settings, config)
+        found[settings.server] = DemoServer(settings, config)
     names = [entry.name for entry in next(iter(found.values())).settings.servers]
     missing = [name for name in names if name not in found]
     if missing:
@@ -379,13 +391,13 @@ def _create_license_file(
     asked = [made(feature=name, count=seats) for name, seats in licensed.items()]
     priced = [made(feature=name, paid_with=p.paid_with, price=p.text) for name, p in prices.items()]
     codes = [read_code(text, [key.public]) for text in (asked or sample) + priced]
-    return write_license_file(POOL, 1, codes)
+    return write_license_file(DEMO_POOL, 1, codes)
 
 
 # --- Servers ---
 
 
-def _require_free_ports(members: Sequence[_DemoServer]) -> None:
+def _require_free_ports(members: Sequence[DemoServer]) -> None:
     """Raise CommandError if a port is taken, before any server starts."""
     for member in members:
         settings = member.settings
@@ -427,23 +439,28 @@ def _find_free_base_port(count: int, first: int = DEFAULT_PORT + 300) -> int:
     return DEFAULT_PORT
 
 
-def _start_demo_server(directory: Path, member: _DemoServer, ttl_s: float | None) -> ChildServer:
+def _build_server_environment(ttl_s: float | None, controls_port: int) -> dict[str, str]:
     environ = {key: value for key, value in os.environ.items() if key not in PER_SERVER_VARIABLES}
+    environ[CONTROLS_PORT_VARIABLE] = str(controls_port)
     if ttl_s is not None:
         environ["LICRAFT_TTL"] = f"{ttl_s:g}s"
         environ["LICRAFT_LEASE"] = f"{min(_LEASE_S, ttl_s / 4):g}s"
-    name = member.settings.server
-    return start_child_server(
-        name, build_run_command(member.config), directory / f"{name}.log", environ
-    )
+    return environ
+
+
+def _start_demo_server(
+    directory: Path, environ: Mapping[str, str], server: DemoServer
+) -> ChildServer:
+    log = directory / f"{server.name}.log"
+    return start_child_server(server.name, build_run_command(server.config), log, environ)
 
 
 def _wait_until_ready(
-    members: Sequence[_DemoServer], servers: Sequence[ChildServer], stop: _StopFlag
+    members: Sequence[DemoServer], servers: Sequence[ChildServer], stop: _StopFlag
 ) -> None:
     """Wait until every server is ready. On failure, print the log tails and raise _DemoFailed."""
     deadline = time.monotonic() + READY_WITHIN_S
-    waiting = {member.settings.server: member for member in members}
+    waiting = {member.name: member for member in members}
     while True:
         waiting = {n: m for n, m in waiting.items() if not _is_server_ready(m.settings)}
         if not waiting:
@@ -491,12 +508,12 @@ def _format_log_tails(servers: Sequence[ChildServer]) -> Iterator[str]:
 
 def _install_license(
     directory: Path,
-    members: Sequence[_DemoServer],
+    members: Sequence[DemoServer],
     licensed: Mapping[str, int],
     prices: Mapping[str, Price],
 ) -> dict[str, int]:
     """Install the demo's license. If the pool already has one, return its features' seats."""
-    with Client([members[0].settings.own_server_entry.api], proxy="") as client:
+    with Client([members[0].url], proxy="") as client:
         if (found := client.license()).sequence:
             own = {code.feature for code in found.codes if not code.paid_with}
             counted = (view for view in client.features() if not view.uncounted)
@@ -510,34 +527,43 @@ def _install_license(
 
 
 def _monitor_servers(
-    servers: Sequence[ChildServer], stop: _StopFlag, on_poll: Callable[[], None] = lambda: None
+    processes: ServerProcesses, stop: _StopFlag, on_poll: Callable[[], None]
 ) -> None:
-    """Report servers that exit unexpectedly, and call `on_poll` once per poll interval.
+    """Report servers that exit or restart, and call `on_poll` once per poll interval.
 
     Raise _DemoInterrupted after a signal, or _DemoFailed when all servers have exited.
     """
-    running = list(servers)
-    while running:
-        for server in [server for server in running if server.process.poll() is not None]:
-            running.remove(server)
-            code = server.process.returncode
-            click.echo(
-                f"server {server.name} exited: {describe_exit(code)}; its log is {server.log}"
-            )
+    while True:
+        is_over = processes.have_all_exited
+        for message in processes.poll():
+            click.echo(message)
+        if is_over:
+            raise _DemoFailed("all servers have exited")
         on_poll()
         stop.sleep()
-    raise _DemoFailed("all servers have exited")
 
 
 # --- Simulation ---
 
 
+def _fetch_seats_in_service(
+    members: Sequence[DemoServer], licensed: Mapping[str, int]
+) -> dict[str, int]:
+    """Return the seats of each counted feature, beginning with that of the example commands."""
+    # Query the pool: one that was restarted from --dir keeps its earlier license.
+    with Client([member.url for member in members], proxy="") as client:
+        counted = [view for view in client.features() if view.deployed and not view.uncounted]
+    example = next(iter(licensed or SAMPLE_SEATS))
+    counted.sort(key=lambda view: view.feature != example)
+    return {view.feature: view.deployed for view in counted}
+
+
 def _run_simulation(
-    members: Sequence[_DemoServer],
-    servers: Sequence[ChildServer],
+    members: Sequence[DemoServer],
+    processes: ServerProcesses,
     stop: _StopFlag,
     welcome: Sequence[str],
-    licensed: Mapping[str, int],
+    seats: Mapping[str, int],
     demo_sites: DemoSites,
     *,
     as_json: bool,
@@ -547,15 +573,10 @@ def _run_simulation(
     With --json, the messages of the simulation go to standard error.
     """
     report = partial(click.echo, err=as_json)
-    urls = [member.settings.own_server_entry.api for member in members]
+    urls = [member.url for member in members]
     with Client(urls, read_timeout_s=_LEADER_POLL_S, proxy="") as client:
-        # Query the pool: one that was restarted from --dir keeps its earlier license.
-        counted = [view for view in client.features() if not view.uncounted]
-        in_service = {view.feature: view.deployed for view in counted if view.deployed}
-        example = next(iter(licensed or SAMPLE_SEATS))
-        seats = dict(sorted(in_service.items(), key=lambda item: item[0] != example))
         users, oversubscribed = create_simulated_users(seats), choose_oversubscribed_feature(seats)
-        leaders = _LeaderReporter(client, servers[: len(members)], urls, report)
+        leaders = _LeaderReporter(client, members, processes, report)
         queue = f"; {oversubscribed} is full and has a queue" if oversubscribed else ""
         intro = [f"{len(users)} simulated users are checking seats out and in{queue}"]
         intro += leaders.poll_leader_announcement()
@@ -575,7 +596,7 @@ def _run_simulation(
             for number, (prefix, office_urls) in enumerate(offices.items()):
                 local = [replace(u, host=prefix + u.host) for u in users[number :: len(offices)]]
                 running.enter_context(run_users(local, office_urls, report))
-            _monitor_servers(servers, stop, report_changes)
+            _monitor_servers(processes, stop, report_changes)
 
 
 class _LeaderReporter:
@@ -588,15 +609,15 @@ class _LeaderReporter:
     def __init__(
         self,
         client: Client,
-        servers: Sequence[ChildServer],
-        urls: Sequence[str],
+        members: Sequence[DemoServer],
+        processes: ServerProcesses,
         report: Callable[[str], None],
     ) -> None:
         self._client = client
-        self._servers = servers
-        self._urls = {server.name: url for server, url in zip(servers, urls, strict=True)}
+        self._urls = {member.name: member.url for member in members}
+        self._processes = processes
         self._report = report
-        self._leader: str | None = None
+        self._announced: list[str] = []
         self._next_poll_at = 0.0
 
     def report_change(self) -> None:
@@ -611,20 +632,26 @@ class _LeaderReporter:
             leader = self._client.pool().leader
         except LicraftError:
             return []
-        pids = {s.name: s.process.pid for s in self._servers if s.process.poll() is None}
-        if leader is None or leader == self._leader or leader not in pids:
+        if leader not in self._urls or not self._processes.is_running(leader):
             return []
-        self._leader = leader
-        if len(self._servers) < _MIN_FAILOVER_SERVERS:
+        lines = self._describe_leader(leader)
+        if lines == self._announced:
+            return []
+        self._announced = lines
+        return lines
+
+    def _describe_leader(self, leader: str) -> list[str]:
+        running = list(filter(self._processes.is_running, self._urls))
+        if len(self._urls) < _MIN_FAILOVER_SERVERS:
             return [f"{leader} is the leader; to try a failover, use at least 3 servers"]
-        if len(pids) - 1 <= len(self._servers) // 2:
-            return [
-                f"{leader} is the leader; the pool needs all remaining servers for its quorum",
-                f"  web UI and --server URL: {self._urls[leader]}",
-            ]
+        web_ui = [] if next(iter(self._urls)) in running else [f"web UI: {self._urls[leader]}"]
+        if len(running) - 1 <= len(self._urls) // 2:
+            needs = "the pool needs all remaining servers for its quorum"
+            return [f"{leader} is the leader; {needs}", *web_ui]
         return [
             f"{leader} is the leader; kill it from another terminal and watch the seats survive:",
-            f"  kill -9 {pids[leader]}",
+            f"  kill -9 {self._processes.children[leader].process.pid}",
+            *web_ui,
         ]
 
 
@@ -633,12 +660,12 @@ class _LeaderReporter:
 
 def _format_json_summary(
     directory: Path,
-    members: Sequence[_DemoServer],
+    members: Sequence[DemoServer],
     licensed: Mapping[str, int],
     sites: Sequence[DemoSite],
 ) -> str:
     """Return the demo's servers, features, sites and vendor key path as one line of JSON."""
-    servers = {member.settings.server: member.settings.own_server_entry.api for member in members}
+    servers = {member.name: member.url for member in members}
     features, key = dict(licensed) or SAMPLE_SEATS, str(directory / PUBLIC_NAME)
     summary: dict[str, object] = {"servers": servers, "features": features, "vendor_key": key}
     if sites:
@@ -648,7 +675,7 @@ def _format_json_summary(
 
 def _welcome_lines(
     directory: Path,
-    members: Sequence[_DemoServer],
+    members: Sequence[DemoServer],
     licensed: Mapping[str, int],
     prices: Mapping[str, Price],
     demo_sites: DemoSites,
@@ -656,30 +683,29 @@ def _welcome_lines(
     keeps_files: bool,
 ) -> Iterator[str]:
     """Yield the startup message: the server URLs and some commands to try."""
-    first = members[0].settings.own_server_entry.api
+    first = members[0].url
     names = " and ".join(", ".join(licensed or SAMPLE_SEATS).rsplit(", ", 1))
     which = "features" if len(licensed or SAMPLE_SEATS) > 1 else "feature"
     yield f"pool ready: {format_count(len(members), 'server')}, {which} {names}"
     for member in members:
-        yield f"  {member.settings.server:8} {member.settings.own_server_entry.api}"
+        yield f"  {member.name:8} {member.url}"
     if keeps_files:
         yield f"  stored in {directory}"
     yield (
         f"vendor public key, for applications that verify license proofs: {directory / PUBLIC_NAME}"
     )
     yield f"web UI: {first}"
+    yield "  its Servers view has buttons that kill and restart servers"
     yield "try, in another terminal:"
     # Without the variable, commands would know only one server, or use an installed connection.
-    urls = ",".join(member.settings.own_server_entry.api for member in members)
+    urls = ",".join(member.url for member in members)
     yield f"  export LICRAFT_SERVERS={urls}"
     licraft = licraft_shell_command()
-    option = "" if first.endswith(":7700") else f" --server {first}"
-    yield f"  {licraft} status{option}"
+    yield f"  {licraft} status"
     feature = next(iter(prices or licensed or SAMPLE_SEATS))
     if prices:
-        yield f"  {licraft} why{option} {feature}"
-    yield f"  {licraft} exec{option} {feature} -- sh -c 'echo working; sleep 30'"
-    yield f"  curl {first}/v1/features"
+        yield f"  {licraft} why {feature}"
+    yield f"  {licraft} exec {feature} -- sh -c 'echo working; sleep 30'"
     if demo_sites.sites:
-        yield from demo_sites.welcome_lines(feature, option)
+        yield from demo_sites.welcome_lines(feature)
     yield "Ctrl-C stops the pool"

@@ -1,0 +1,1 @@
+"""`licraft demo`: a complete pool on this machine, with simulated users and failures."""
