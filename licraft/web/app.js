@@ -16,7 +16,7 @@ import { PolicyView } from "./policy.js";
 import { view } from "./router.js";
 import { SearchHints, SearchResults, UnresponsiveResults } from "./search-results.js";
 import { currentSearch } from "./search.js";
-import { ServerView } from "./servers.js";
+import { ServersView } from "./servers.js";
 import { Settings } from "./settings.js";
 import { SetupChecklist } from "./setup-checklist.js";
 import { openSignInDialog, SignIn } from "./signin.js";
@@ -46,7 +46,7 @@ const VIEWS = new Map([
   ["use", [UsageView, () => true]],
   ["policy", [PolicyView, canSeeLicenseAndPolicy]],
   ["sites", [SitesView, canSeeLicenseAndPolicy]],
-  ["servers", [ServerView, () => true]],
+  ["servers", [ServersView, () => true]],
   ["log", [AuditLogView, canAudit]],
   ["settings", [Settings, canAudit]],
 ]);
@@ -80,7 +80,7 @@ effect(() => {
 });
 
 /** Scroll to the top when the user switches to another view. */
-const kindOfView = computed(() => `${view.value.page} ${Boolean(view.value.wall)}`);
+const kindOfView = computed(() => `${view.value.page} ${Boolean(view.value.wall)} ${view.value.page === "servers" && Boolean(view.value.of)}`);
 kindOfView.subscribe(() => scrollTo(0, 0));
 
 render(html`<${App} />`, document.body);

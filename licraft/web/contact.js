@@ -1,7 +1,7 @@
 // The support contact that an administrator can set for the pool or for one feature.
 
 import { apiRequest, canChange } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
+import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
 import { html } from "./library.js";
 import { pool } from "./state.js";
 
@@ -46,6 +46,7 @@ function openContactDialog(feature) {
   };
   const onConfirm = async ({ line }) => {
     const text = line.value.trim();
+    if (text === before) return NO_CHANGE;
     await put(text);
     return {
       message: text ? `Contact set to ${text}.` : "Contact removed.",

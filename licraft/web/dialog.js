@@ -8,6 +8,9 @@ import { signInWithForm, TokenFields } from "./token.js";
 /** The component in the open dialog, or null if no dialog is open. */
 export const currentDialog = signal(null);
 
+/** What `onConfirm` returns, without sending a request, if the user has changed no field. */
+export const NO_CHANGE = { message: "Nothing was changed." };
+
 /** Focus returns to the button that opened the dialog, or to its list if the change removes the button. */
 let opener;
 let openerList;

@@ -1,8 +1,8 @@
 // How a feature's seats are distributed among the servers, and the dialog that changes the distribution.
 
 import { apiRequest, canChange } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
-import { formatNumber } from "./format.js";
+import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
+import { formatNumber, formatPercent } from "./format.js";
 import { html, useState } from "./library.js";
 import { formatAmount } from "./seat-counts.js";
 
@@ -38,35 +38,46 @@ export function Distribution({ seats }) {
 }
 
 /** Open the dialog that sets a feature's distribution and borrowing threshold. */
-const openDistributionDialog = (seats) => openDialog(() => html`<${DistributionDialog} seats=${seats} />`);
+export const openDistributionDialog = (seats) => openDialog(() => html`<${DistributionDialog} seats=${seats} />`);
 
 function DistributionDialog({ seats }) {
   const names = Object.keys(seats.servers);
   const now = names.map((name) => seats.servers[name].target ?? seats.servers[name].allocated);
   const [shares, setShares] = useState(now);
   const sum = shares.reduce((all, share) => all + share, 0);
-  const percent = seats.borrowing.threshold && Math.round(100 * seats.borrowing.threshold);
-  const even = seats.servers[names[0]].target === null;
+  const hasDistribution = seats.servers[names[0]].target !== null;
+  // Without a threshold for the feature, the license file or each server's configuration decides.
+  const thresholds = [...new Set(Object.values(seats.servers).map((share) => share.threshold))].toSorted((a, b) => a - b);
+  const current = seats.borrowing.threshold ?? (thresholds.length === 1 ? thresholds[0] : null);
+  const percent = current === null ? "" : formatPercent(current);
   const named = (all) => Object.fromEntries(names.map((name, at) => [name, all[at]]));
   const put = (part, body) =>
     apiRequest(`v1/features/${encodeURIComponent(seats.feature)}/${part}`, { method: "PUT", body });
-  const onConfirm = async ({ threshold }) => {
-    const newPercent = threshold.value ? Number(threshold.value) : null;
-    const moves = even || shares.some((share, at) => share !== now[at]);
-    const set = async (distribution, share) => {
-      if (moves) await put("distribution", { distribution });
-      if (newPercent !== percent) await put("borrowing", { threshold: share });
+  const onConfirm = async ({ threshold: { value } }) => {
+    const sharesEdited = shares.some((share, at) => share !== now[at]);
+    const thresholdEdited = Number(value) !== Number(percent);
+    if (!sharesEdited && !thresholdEdited) return NO_CHANGE;
+    const set = async (distribution, threshold) => {
+      if (sharesEdited) await put("distribution", { distribution });
+      if (thresholdEdited) await put("borrowing", { threshold });
     };
-    await set(named(shares), newPercent && newPercent / 100);
+    await set(named(shares), value ? value / 100 : null);
+    const saved = [
+      sharesEdited && `Distribution of ${seats.feature} saved: ${names.map((name, at) => `${name} ${shares[at]}`).join(", ")}.`,
+      thresholdEdited && `Borrowing threshold of ${seats.feature} ${value ? `set to ${value}%` : "reset to the default"}.`,
+    ];
     return {
-      message: `Distribution of ${seats.feature} saved: ${names.map((name, at) => `${name} ${shares[at]}`).join(", ")}.`,
-      undo: () => set(even ? null : named(now), seats.borrowing.threshold),
+      message: saved.filter(Boolean).join(" "),
+      undo: () => set(hasDistribution ? named(now) : null, seats.borrowing.threshold),
     };
   };
   const left = seats.deployed - sum;
   const rest = left > 0 ? `, leaving ${formatNumber(left)} in the free pool` : "";
   return html`<${ChangeForm} title=${`Distribution of ${seats.feature}`} submitLabel="Save" onConfirm=${onConfirm}>
-    <p class="soft">Unused seats move immediately. Seats in use move when they are checked in. No client loses a seat.</p>
+    <p class="soft">
+      ${hasDistribution ? "These are the servers' targets." : "No distribution is set, so these are the current allocations."} If you
+      change them, unused seats move immediately, and the others when they are checked in. No client loses a seat.
+    </p>
     <div class="shares">
       ${names.map(
         (name, at) => html`<label key=${name}>
@@ -93,9 +104,11 @@ function DistributionDialog({ seats }) {
         name="threshold"
         min="1"
         max="100"
-        defaultValue=${percent ?? ""}
-        placeholder="Server default"
+        step="any"
+        defaultValue=${percent}
+        placeholder=${thresholds.length > 1 ? `Differs by server: ${thresholds.map(formatPercent).join(", ")}` : "Default"}
       />
+      <small class="soft">${seats.borrowing.threshold === null ? "This is the default." : "Clear the field to restore the default."}</small>
     </label>
   <//>`;
 }

@@ -12,6 +12,7 @@ import { updateView, view } from "./router.js";
 import { currentSearch } from "./search.js";
 import { SeatBar, Sparkline } from "./seat-bar.js";
 import { formatAmount, freeSeats, hasNoFreePlace, isFull, limitOf, usedSeats } from "./seat-counts.js";
+import { SeatReturn } from "./server-state.js";
 import { canGrant, feature, featuresLoaded, hasLeaseEnded, pool, rowOf, seatsShort } from "./state.js";
 import { countNonCompeting } from "./wait-reasons.js";
 
@@ -81,8 +82,25 @@ function moveFocus(from, direction) {
   else if (direction > 0) document.querySelector(".below").focus();
 }
 
+const FILTER_LABELS = Object.fromEntries([...FILTERS].map(([name, [label]]) => [name, label]));
+
+/** The filters and the sort order of a list of features, with `children` between them. */
+export const FeatureFilters = ({ typed, children }) =>
+  html`<${Filters} all=${FILTER_LABELS} typed=${typed}>
+    ${children}
+    <select aria-label="Sort features" value=${view.value.sort ?? ""} onChange=${(event) => updateView({ sort: event.target.value })}>
+      ${[...ORDERS].map(([name, [label]]) => html`<option value=${name}>${label}</option>`)}
+    </select>
+  <//>`;
+
+/** Explain why a list of features is empty. */
+export const noFeaturesText = () =>
+  sortedFeatures.value.length
+    ? "No features match this filter."
+    : `No features are ${pool.value.site ? "available from the parent pool" : "licensed"} yet.`;
+
 export function FeatureList() {
-  const { find, show, sort = "" } = view.value;
+  const { find, show } = view.value;
   const chosen = rowOf(view.value.feature);
   useEffect(() => {
     if (!view.value.wall) scrollToFeature(chosen);
@@ -94,16 +112,7 @@ export function FeatureList() {
   if (!names.includes(chosen) && sortedFeatures.value.includes(chosen)) names.unshift(chosen);
   const typed = currentSearch.value.is.find((name) => FILTERS.has(name));
   if (find && !show && !typed && !names.length) return null;
-  const none = sortedFeatures.value.length
-    ? "No features match this filter."
-    : `No features are ${pool.value.site ? "available from the parent pool" : "licensed"} yet.`;
-  const labels = Object.fromEntries([...FILTERS].map(([name, [label]]) => [name, label]));
-  return html`<${Filters} all=${labels} typed=${typed}>
-      <${UnresponsiveLink} />
-      <select aria-label="Sort features" value=${sort} onChange=${(event) => updateView({ sort: event.target.value })}>
-        ${[...ORDERS].map(([name, [label]]) => html`<option value=${name}>${label}</option>`)}
-      </select>
-    <//>
+  return html`<${FeatureFilters} typed=${typed}><${UnresponsiveLink} /><//>
     <section
       class=${names.some((name) => name.length > LONG_NAME) ? "features long-names" : "features"}
       aria-label="Features"
@@ -111,7 +120,7 @@ export function FeatureList() {
       onPointerLeave=${() => (interaction.pointed = false)}
     >
       ${names.map((name) => html`<${FeatureRow} key=${name} name=${name} open=${open.includes(name)} />`)}
-      ${!names.length && html`<p class="nothing">${none}</p>`}
+      ${!names.length && html`<p class="nothing">${noFeaturesText()}</p>`}
     </section>
     ${
       (result.length > INITIAL_ROWS || result.length < sortedFeatures.value.length) &&
@@ -126,7 +135,7 @@ export function FeatureList() {
 }
 
 /** Allow a long name to wrap after a dot or underscore. */
-const breakable = (name) =>
+export const breakable = (name) =>
   name.length > LONG_NAME ? name.split(/(?<=[._])/).map((part) => [part, html`<wbr />`]) : name;
 
 /** The line below a feature's name: the products that it pays for, or else its versions. */
@@ -219,7 +228,9 @@ function StatusNotes({ seats }) {
     ${seats.overdrawn > 0 && html`<li class="wait">${seats.overdrawn} in overdraft</li>`}
     ${seats.named_users && html`<li class=${hasNoFreePlace(seats) ? "wait" : "soft"}>${formatPlaces(seats.named_users)}</li>`}
     ${Object.entries(COUNT_LABELS).map(
-      ([part, label]) => seats.counts[part] > 0 && html`<li class=${part === "held_for_down" ? "wait" : "soft"}>${formatNumber(seats.counts[part])} ${label}</li>`,
+      ([part, label]) => seats.counts[part] > 0 && html`<li class=${part === "held_for_down" ? "wait" : "soft"}>
+        ${formatNumber(seats.counts[part])} ${label}${part === "held_for_down" && html`<${SeatReturn} names=${Object.keys(seats.servers).filter((name) => seats.servers[name].allocated)} />`}
+      </li>`,
     )}
     ${"leasable" in seats && !seats.uncounted && !hasLeaseEnded(seats) && html`<li class="soft">${seats.deployed} leased</li>`}
   </ul>`;

@@ -12,6 +12,9 @@ export const formatNumber = (number) => NUMBERS.format(number);
 export const formatCount = (number, singular, plural = `${singular}s`) =>
   `${formatNumber(number)} ${number === 1 ? singular : plural}`;
 
+/** Format a fraction as a percentage, without the sign: 0.855 becomes `85.5`. */
+export const formatPercent = (fraction) => String(Number((100 * fraction).toFixed(4)));
+
 const ORDINALS = new Intl.PluralRules("en", { type: "ordinal" });
 
 /** Format an ordinal number: `2nd`. */

@@ -1,4 +1,4 @@
-// The header of every view: pool name, navigation, search box and connection status.
+// The header of every view: pool name, product version, navigation, search box and connection status.
 
 import {
   baseUrl,
@@ -40,7 +40,7 @@ export function Header() {
   const { name } = me.value;
   const searchLabel = canSeeNames() ? "Search users, hosts and features" : "Search features and servers";
   return html`<header>
-    <b>${poolName()}</b>
+    <div class="brand"><b>${poolName()}</b><small class="soft">licraft ${pool.value.version}</small></div>
     <span class="printed">${formatTime(staleSince.value || undefined, { withYear: true })}</span>
     ${
       !wall &&
@@ -71,14 +71,17 @@ export function Header() {
 function ConnectionStatus() {
   const stale = staleSince.value || role.value === "";
   const state = live.value ? "live" : streamLimitReached.value ? "polling" : "connecting";
+  const source = baseUrl.value && originalServer.value !== pool.value.server ? ` from ${pool.value.server}` : "";
   const good = !stale && (live.value || streamLimitReached.value);
-  return html`<small class=${good ? "live" : "live lost"} role="status">${stale ? "not live" : state}</small>`;
+  return html`<small class=${good ? "live" : "live lost"} role="status">${stale ? "not live" : state + source}</small>`;
 }
 
 /** A banner that explains why the data is stale or comes from another server. */
 function WarningBanner() {
-  const { server } = pool.value;
+  const { server, servers } = pool.value;
   const other = reachableServer.value;
+  // Once the pool has marked that server as down, the views report it.
+  const isOriginalDown = servers.some(({ name, state }) => name === originalServer.value && state === "down");
   let message = null;
   if (tokenRejected.value) {
     message = html`Your token is no longer valid: it was changed or revoked.${" "}
@@ -90,7 +93,7 @@ function WarningBanner() {
     message = html`${online.value ? `${server} has not responded` : "This device has been offline"} since ${since}.
       Updates resume automatically when a server responds.${" "}
       ${other && html`<a href=${`${other.url}/${viewUrl(view.value)}`}>${other.name} is reachable: sign in there.</a>`}`;
-  } else if (baseUrl.value && originalServer.value !== server) {
+  } else if (baseUrl.value && originalServer.value !== server && !isOriginalDown) {
     message = `${originalServer.value} is not responding. Showing data from ${server}.`;
   }
   return html`<p class=${message ? "warning" : "unseen"} role="status">${message}</p>`;

@@ -9,6 +9,7 @@ import { countNonCompeting, hasNoIdleSeats } from "./wait-reasons.js";
 
 const isVoter = (server) => !["joining", "removing"].includes(server.state);
 const isUp = (server) => server.state !== "down";
+const isGranting = (server) => server.state === "up" && !server.witness;
 
 /** Whether a server is reachable: according to the leader, or without one, to the connected server. */
 export const isReachable = (server) =>
@@ -23,7 +24,7 @@ const isHealthy = (server) => isUp(server) && server.healthy !== false;
 function failureTolerance(servers) {
   const healthy = servers.filter(isHealthy);
   const quorum = Math.floor(servers.length / 2) + 1;
-  const granting = healthy.filter((server) => server.state === "up" && !server.witness);
+  const granting = healthy.filter(isGranting);
   return Math.min(healthy.length - quorum, granting.length - 1);
 }
 
@@ -86,9 +87,10 @@ function verdict() {
 }
 
 function downHeadline(bad, servers, seats) {
-  if (failureTolerance(servers) <= 0) return { bad: `${bad} The pool cannot tolerate another failure.`, rest: seats.bad };
-  const granting = servers.filter((item) => isUp(item) && !item.witness);
-  return { bad, rest: seats.bad || `The other ${granting.length} servers are still granting seats.` };
+  const granting = servers.filter(isGranting).map(({ name }) => name);
+  if (seats.bad || !granting.length) return { bad, rest: seats.bad };
+  const who = granting.length > 2 ? `${granting.length} servers are` : `${formatList(granting)} ${granting.length > 1 ? "are" : "is"}`;
+  return { bad, rest: `${who} still granting seats.` };
 }
 
 const sum = (all, amount) => all.reduce((total, seats) => total + amount(seats), 0);
@@ -152,7 +154,7 @@ export function statisticsLine() {
   if (up === all && originalServer.value) return `This browser cannot reach ${originalServer.value}, but the pool has not marked it as down. ${inUse}`;
   if (!pool.value.leader) return `${up} of ${all} servers reachable. ${inUse}`;
   const first = up < all ? `${up} of ${all} servers are up` : `All ${all} servers are up`;
-  const tolerance = failureTolerance(servers) > 0 ? `can tolerate ${formatCount(failureTolerance(servers), "failure")}` : "cannot tolerate a failure";
+  const tolerance = failureTolerance(servers) > 0 ? `can tolerate ${formatCount(failureTolerance(servers), "failure")}` : `cannot tolerate ${up < all ? "another" : "a"} failure`;
   const third = servers.some(({ witness }) => witness) ? "that holds seats" : "or a witness";
   const advice = all === 2 ? ` It needs a third server ${third}.` : "";
   return `${staleSince.value ? "Last known state: " : ""}${first}, and the pool ${tolerance}.${advice} ${inUse}`;

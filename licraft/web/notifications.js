@@ -72,8 +72,10 @@ function NotificationsDialog({ server, channels, before }) {
   ];
   const put = (body) => apiRequest("v1/pool", { method: "PUT", body });
   const onConfirm = async () => {
-    await put({ muted, mail_to: to });
-    return { message: "Notification settings saved.", undo: () => put(before) };
+    // A setting that was not edited is not sent, because someone else may have changed it meanwhile.
+    const edited = Object.entries({ muted, mail_to: to }).filter(([name, all]) => all.toSorted().join() !== before[name].toSorted().join());
+    await put(Object.fromEntries(edited));
+    return { message: "Notification settings saved.", undo: () => put(Object.fromEntries(edited.map(([name]) => [name, before[name]]))) };
   };
   const toggle = (topic) => setMuted(muted.includes(topic) ? without(muted, [topic]) : [...muted, topic]);
   return html`<${ChangeForm} title="Notifications" submitLabel=${!wrong && effects.length > 0 && "Save"} onConfirm=${onConfirm}>

@@ -1,15 +1,16 @@
-// The panels below the feature list: servers, sites, license file, pending borrows and recent activity.
+// The panels below the feature list: servers, sites, license file, backup, pending borrows and recent activity.
 
 import { confirmDrain } from "./admin-actions.js";
 import { canAudit, canChange } from "./api.js";
 import { eventText } from "./audit-text.js";
 import { ClientName, isLingering } from "./client-name.js";
 import { formatCount, formatDatesIn, formatNumber, formatQuotesIn, formatTime } from "./format.js";
-import { isReachable } from "./headline.js";
+import { canSeeLastBackup, LastBackup } from "./last-backup.js";
 import { html } from "./library.js";
 import { openLicenseDialog, openRollbackDialog } from "./license-dialog.js";
 import { describeSeats, requested, unitsSuffix } from "./products.js";
 import { view, viewUrl } from "./router.js";
+import { isFailed, roleOf } from "./server-state.js";
 import { ParentSummary, sitesLabel, SitesSummary } from "./sites.js";
 import { canGrant, features, pool, unitOf } from "./state.js";
 import { checkoutsHidden, events, live, streamLimitReached } from "./stream.js";
@@ -27,6 +28,7 @@ export function ServersPanel() {
     <${Borrows} />
     ${sitesLabel() && html`<${site ? ParentSummary : SitesSummary} />`}
     ${!site && html`<${LicenseSummary} sequence=${license.sequence} />`}
+    ${canSeeLastBackup() && html`<h3>Backup</h3><ul class="lines"><li><${LastBackup} /></li></ul>`}
   </section>`;
 }
 
@@ -53,7 +55,7 @@ export const ServerList = ({ all }) =>
     )}
   </ul>`;
 
-function describeAllocation({ witness, in_use: inUse, allocated, uncounted }) {
+export function describeAllocation({ witness, in_use: inUse, allocated, uncounted }) {
   if (uncounted) return `${formatNumber(inUse)} in use`;
   const seats = `${formatNumber(inUse)} of ${formatNumber(allocated)} in use`;
   if (!witness) return seats;
@@ -61,11 +63,9 @@ function describeAllocation({ witness, in_use: inUse, allocated, uncounted }) {
 }
 
 function ServerState({ server }) {
-  const { state, name } = server;
-  if (state === "down") return html`<span class="bad">down</span>`;
-  if (!isReachable(server)) return html`<span class="bad">unreachable</span>`;
-  if (state !== "up") return html`<span class="wait">${state}</span>`;
-  return name === pool.value.leader && html`<span class="soft">leader</span>`;
+  const role = roleOf(server);
+  if (role === "follower" || role === "witness") return null;
+  return html`<span class=${isFailed(role) ? "bad" : role === "leader" ? "soft" : "wait"}>${role}</span>`;
 }
 
 function DrainButton({ server }) {

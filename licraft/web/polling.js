@@ -20,10 +20,18 @@ export const reloadResources = () => {
   for (const read of reloaders) read();
 };
 
+/** Fetch a resource. Return null if the user may not read it, or if the server is of a release without it. */
+export const loadIfAvailable = (path) =>
+  apiRequest(path).catch((error) => {
+    if (![401, 403, 404].includes(error.status)) throw error;
+    return null;
+  });
+
 /**
  * Poll `path` and return the latest response as `result`, with the time `at` which it arrived. If the
  * last request failed, `error` is set and `result` is stale or missing. The resource is reloaded every
- * `intervalMs` and after each event for which `isRelevant` returns true. `debounce` delays the request
+ * `intervalMs` (a number, or a function of the result) and after each event for which `isRelevant`
+ * returns true. `debounce` delays the request
  * while the user is typing. The result is kept across paths that have the same `cacheKey`. An empty path
  * sends no request. `load` replaces the function that fetches the path.
  */
@@ -34,6 +42,7 @@ export function useResource(path, isRelevant, { debounce = false, intervalMs = P
   useEffect(() => {
     if (!path || !tabVisible.value || !role.value) return;
     let timer;
+    let result;
     let tookMs = 0;
     let busy = false;
     let reloadRequested = false;
@@ -42,12 +51,17 @@ export function useResource(path, isRelevant, { debounce = false, intervalMs = P
       clearTimeout(timer);
       timer = setTimeout(read, ms + Math.min(MAX_BACKOFF_MS, (reloadRequested ? 2 : BACKOFF_FACTOR) * tookMs));
     };
+    const currentInterval = () => {
+      const { intervalMs: interval } = latest.current;
+      return typeof interval === "function" ? interval(result) : interval;
+    };
     const read = async () => {
       [busy, reloadRequested] = [true, false];
       const begun = performance.now();
       let update;
       try {
-        update = { result: await load(path), at: now(), error: "" };
+        result = await load(path);
+        update = { result, at: now(), error: "" };
         tookMs = performance.now() - begun;
       } catch (error) {
         update = { error: error instanceof ApiError ? error.message : "no response" };
@@ -55,7 +69,7 @@ export function useResource(path, isRelevant, { debounce = false, intervalMs = P
       busy = false;
       if (stopped) return;
       setState((before) => ({ ...(before.cacheKey === cacheKey && before), ...update, cacheKey }));
-      schedule(reloadRequested ? DEBOUNCE_MS : update.error ? POLL_MS : latest.current.intervalMs);
+      schedule(reloadRequested ? DEBOUNCE_MS : update.error ? POLL_MS : currentInterval());
     };
     const readSoon = () => {
       if (reloadRequested) return;

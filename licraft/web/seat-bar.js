@@ -3,7 +3,8 @@
 import { formatCount, formatNumber, formatTime } from "./format.js";
 import { html } from "./library.js";
 import { formatAmount, usedSeats } from "./seat-counts.js";
-import { pool, usageHistory } from "./state.js";
+import { serverRoles } from "./server-state.js";
+import { usageHistory } from "./state.js";
 
 const MAX_LABELED_SERVERS = 4;
 
@@ -15,12 +16,9 @@ export function SeatBar({ seats }) {
   const { counts } = seats;
   if (counts.kind === "places") return html`<${PlacesBar} seats=${seats} />`;
   if (counts.total === null) return html`<div class="bar soft">Uncounted</div>`;
-  const isDown = (name) => pool.value.servers.some((server) => server.name === name && server.state === "down");
-  const isHeld = (name) => counts.held_for_down > 0 && isDown(name);
+  const isDown = (name) => serverRoles.value.get(name)?.role === "down";
   const servers = Object.entries(seats.servers).filter(([, share]) => share.allocated);
-  const parts = servers.map(
-    ([name, share]) => `${name} ${share.in_use} of ${share.allocated} in use`,
-  );
+  const parts = servers.map(([name, share]) => `${name} ${isDown(name) ? "(down) " : ""}${share.in_use} of ${share.allocated} in use`);
   if (seats.free) parts.push(`${seats.free} in the free pool`);
   if (counts.reserved) parts.push(`${counts.reserved} reserved and idle`);
   if (counts.leveled) parts.push(`${counts.leveled} in use by leveled products`);
@@ -34,15 +32,7 @@ export function SeatBar({ seats }) {
   const named = servers.length <= MAX_LABELED_SERVERS;
   const label = parts.join(", ") || "no seats";
   return html`<div class="bar" role="img" aria-label=${label} title=${parts.join("\n")}>
-    ${servers.map(
-      ([name, share]) => html`<span key=${name} style=${{ flexGrow: share.allocated }}>
-        <i>
-          <s style=${{ width: `${(100 * share.in_use) / share.allocated}%` }} />
-          <${ReservedPart} percent=${((isHeld(name) ? 100 : reserved) * (share.allocated - share.in_use)) / share.allocated} />
-        </i>
-        ${named && html`<small>${name} ${formatNumber(share.in_use)}/${formatNumber(share.allocated)}</small>`}
-      </span>`,
-    )}
+    ${servers.map(([name, share]) => html`<${ServerSegment} key=${name} isDown=${isDown(name)} ...${{ name, share, reserved, named }} />`)}
     ${
       seats.free > 0 &&
       html`<span key="/free" class="pool" style=${{ flexGrow: seats.free }}>
@@ -76,6 +66,16 @@ export function SeatBar({ seats }) {
   </div>`;
 }
 
+/** One server's allocation. That of a down server is crosshatched. */
+const ServerSegment = ({ name, share, isDown, reserved, named }) =>
+  html`<span class=${isDown ? "failed" : ""} style=${{ flexGrow: share.allocated }}>
+    <i>
+      <s style=${{ width: `${(100 * share.in_use) / share.allocated}%` }} />
+      ${!isDown && html`<${ReservedPart} percent=${(reserved * (share.allocated - share.in_use)) / share.allocated} />`}
+    </i>
+    ${named && html`<small>${name} ${isDown ? "down, " : ""}${formatNumber(share.in_use)}/${formatNumber(share.allocated)}</small>`}
+  </span>`;
+
 /** The bar of a feature that limits only its named users. */
 function PlacesBar({ seats }) {
   const { places, places_assigned: assigned, in_use: inUse } = seats.counts;
@@ -93,7 +93,7 @@ const UsedSegment = ({ label, count, named }) =>
     ${named && html`<small>${label} ${count}</small>`}
   </span>`;
 
-/** The hatched part of a segment: idle seats that are reserved, booked or held for a down server. */
+/** The hatched part of a segment: idle seats that are reserved or booked. */
 const ReservedPart = ({ percent }) => percent > 0 && html`<u style=${{ width: `${percent}%` }} />`;
 
 /** A sparkline of the seats in use over the last few hours, with a dashed line for the seats in service. */

@@ -1,173 +1,56 @@
-// The Servers view: one server's state and alerts, its process controls and its log.
+// The Servers view: the pool's servers, their allocations, and recent transfers and failovers.
 
-import { AlertList, currentAlerts, isAboutSites } from "./alerts.js";
-import { apiRequest, canChange } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
-import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
-import { isReachable, keepsQuorumWithout } from "./headline.js";
-import { html, useMemo, useState } from "./library.js";
-import { ServerList } from "./overview-panels.js";
-import { LoadStatus, useResource } from "./polling.js";
-import { updateView, view, viewUrl } from "./router.js";
-import { canGrant, pool } from "./state.js";
-import { Table } from "./table.js";
+import { AllocationTable } from "./allocation-table.js";
+import { DemoControls } from "./demo-controls.js";
+import { FailoverNote, FailoverRecords, recentFailover, useFailovers } from "./failover-records.js";
+import { canSeeLastBackup, LastBackup } from "./last-backup.js";
+import { LeaderPriority } from "./leader-priority.js";
+import { html } from "./library.js";
+import { describeAllocation } from "./overview-panels.js";
+import { view, viewUrl } from "./router.js";
+import { ServerDetails } from "./server-details.js";
+import { describeSeatReturn, isFailed, RoleBadge, roleOf } from "./server-state.js";
+import { pool } from "./state.js";
+import { Transfers } from "./transfers.js";
 
-const LOG_POLL_MS = 3000;
-const LEVELS = ["critical", "error", "warning", "info", "debug"];
-
-const path = (name, part) => `v1/servers/${encodeURIComponent(name)}/${part}`;
-
-export function ServerView() {
-  const { servers, server: resource } = pool.value;
-  const named = (name) => servers.find((item) => item.name === name);
-  const server = named(view.value.of) ?? named(resource) ?? servers[0];
-  if (!server) return html`<h1 class="heading">The pool has no servers yet</h1>`;
-  const { name, url } = server;
-  const reachable = isReachable(server);
-  const own = (alert) => alert.about === name && alert.topic !== "seats" && !isAboutSites(alert);
-  return html`<h1 class="heading">Server ${name}</h1>
-    <nav class="filters" aria-label="Servers">
-      ${servers.map(
-        (item) => html`<a href=${viewUrl({ page: "servers", of: item.name })} aria-current=${item === server ? "true" : undefined}>
-          ${item.name}${!isReachable(item) && html`<span class="bad"> (unreachable)</span>`}
-        </a>`,
-      )}
-    </nav>
-    <section class="box server">
-      <${ServerList} all=${[server]} />
-      <${AlertList} all=${currentAlerts().filter(own)} showAction=${() => false} />
-      ${
-        reachable
-          ? canChange() && canGrant.value && html`<${ServerControls} name=${name} />`
-          : html`<p>
-              Start licraft on ${new URL(url).hostname} with <code>systemctl start licraft</code>, and ${name} will
-              rejoin automatically. The log on that host shows why it stopped.
-            </p>`
-      }
-    </section>
-    ${canChange() && reachable && html`<${ServerLog} name=${name} />`}
-    ${!canChange() && html`<p class="soft">Sign in as an administrator to see this server's log or restart the server.</p>`}`;
+export function ServersView() {
+  // A link to a log that is searched or sorted may name no server. It then means the connected one.
+  const { of, text, by } = view.value;
+  if (!pool.value.servers.length) return html`<h1 class="heading">The pool has no servers yet</h1>`;
+  return html`<${of || text || by ? ServerDetails : AllServers} />`;
 }
 
-const ServerControls = ({ name }) =>
-  html`<p class="orders">
-    <button onClick=${() => confirmReload(name)}>Reload files</button>
-    <button onClick=${() => openDialog(() => html`<${StopDialog} name=${name} order="restart" />`)}>Restart</button>
-    <button onClick=${() => openDialog(() => html`<${StopDialog} name=${name} order="stop" />`)}>Shut down</button>
-  </p>`;
-
-function confirmReload(name) {
-  const onConfirm = async () => {
-    const { steps = [] } =
-      (await apiRequest(path(name, "reload?report=true"), { method: "POST", timeoutMs: 20_000 }).catch((error) => {
-        // Servers of earlier releases do not support the `report` parameter.
-        if (error.field !== "report") throw error;
-        return apiRequest(path(name, "reload"), { method: "POST" });
-      })) ?? {};
-    if (!steps.length) return { message: `${name} is reloading its files. Check its log for errors.` };
-    const bad = steps.some(({ status }) => status === "failed");
-    const lines = steps.map((step) => `${step.name}: ${step.status}${step.detail && ` (${step.detail})`}`);
-    return { message: `${name} reloaded ${bad ? "only some of " : ""}its files. ${lines.join("; ")}.`, bad };
-  };
-  openDialog(
-    () => html`<${ChangeForm} title=${`Reload the files of ${name}?`} submitLabel="Reload" onConfirm=${onConfirm}>
-      <p>
-        The server reloads its license file, vendor keys, access tokens and certificates, as it does on SIGHUP.
-        An invalid file is not applied. Other configuration changes require a restart.
-      </p>
-    <//>`,
-  );
-}
-
-function StopDialog({ name, order }) {
-  const [refused, setRefused] = useState(false);
-  const stops = order === "stop";
-  const needed = refused || !keepsQuorumWithout(name);
-  const submitLabel = stops ? "Shut down" : "Restart";
-  const onConfirm = async () => {
-    try {
-      await apiRequest(path(name, needed ? `${order}?anyway=true` : order), { method: "POST", timeoutMs: 20_000 });
-    } catch (error) {
-      if (error.field === "anyway") setRefused(true);
-      throw error;
-    }
-    return { message: `${name} ${stops ? "is shutting down" : "is restarting"}.` };
-  };
-  return html`<${ChangeForm} title=${`${submitLabel} ${name}?`} submitLabel=${needed ? `${submitLabel} anyway` : submitLabel} dangerous=${stops || needed} onConfirm=${onConfirm}>
-    ${
-      needed
-        ? html`<p class="bad">
-              Without ${name} the pool loses quorum. No seats are granted until the server is back, and clients
-              lose their seats if that takes longer than ${formatDuration(pool.value.ttl)}.
-            </p>
-            <label class="inline"><input type="checkbox" required />I understand that no seats will be granted during this time</label>`
-        : html`<p>Clients keep their seats, and the other servers continue to grant seats.</p>`
-    }
-    <p class="soft">
-      ${
-        stops
-          ? "You cannot start the server again from the web UI. It must be started on its host."
-          : "The server restarts in a few seconds with its current configuration file. If that file is invalid, the server stays down."
-      }
-    </p>
-  <//>`;
-}
-
-const COLUMNS = [
-  {
-    title: "Time",
-    sortKey: "when",
-    kind: "since",
-    value: (line) => line.number,
-    cell: (line) => formatTime(line.time, { seconds: true }),
-  },
-  {
-    title: "Level",
-    kind: "level",
-    value: (line) => LEVELS.indexOf(line.level),
-    cell: ({ level }) =>
-      html`<span class=${{ warning: "wait", info: "soft", debug: "soft" }[level] ?? "bad"}>${level}</span>`,
-  },
-  { title: "Message", kind: "wraps", value: (line) => line.text, cell: (line) => html`<bdi>${line.text}</bdi>` },
-];
-
-function ServerLog({ name }) {
-  const resource = useResource(path(name, "log"), () => false, { intervalMs: LOG_POLL_MS });
-  const { text = "", by } = view.value;
-  const lines = resource.result?.lines;
-  const rows = useMemo(
-    () =>
-      lines
-        ?.map((line, number) => ({ ...line, number }))
-        .filter((line) => `${line.level} ${line.text}`.toLowerCase().includes(text.trim().toLowerCase())),
-    [lines, text],
-  );
-  return html`<section class="box everybody">
-    <div class="title">
-      <h2>Server log</h2>
-      <input
-        type="search"
-        placeholder="Search the log"
-        aria-label="Search the log"
-        maxlength="100"
-        value=${text}
-        onInput=${(event) => updateView({ text: event.target.value }, { typing: true })}
-      />
+function AllServers() {
+  const failovers = useFailovers();
+  const recent = recentFailover(failovers);
+  return html`<div class="heading pool-heading">
+      <h1>Servers</h1>
+      ${canSeeLastBackup() && html`<p class="soft"><${LastBackup} /></p>`}
+      <${LeaderPriority} />
     </div>
-    <${LoadStatus} resource=${resource} what="the log" />
-    ${
-      rows &&
-      html`<${Table}
-          label=${`Log of ${name}`}
-          columns=${COLUMNS}
-          rows=${rows}
-          whole
-          sort=${by || "-when"}
-          onSort=${(by) => updateView({ by }, { typing: true })}
-        />
-        <p class="shown">
-          ${formatNumber(rows.length)} of the last ${formatCount(lines.length, "line")} since the server started. The full log is on its host.
-        </p>`
-    }
-  </section>`;
+    <${DemoControls} />
+    ${recent && html`<${FailoverNote} record=${recent} brief />`}
+    <ul class="server-cards" aria-label="Servers">
+      ${pool.value.servers.map((server) => html`<${ServerCard} key=${server.name} server=${server} />`)}
+    </ul>
+    <${AllocationTable} />
+    <div class="history">
+      <${FailoverRecords} resource=${failovers} />
+      <${Transfers} />
+    </div>`;
+}
+
+function ServerCard({ server }) {
+  const { name, url, version, allocated } = server;
+  const role = roleOf(server);
+  const seatReturn = allocated > 0 && describeSeatReturn([name]);
+  const seats = role === "down" ? (seatReturn ? `Its seats ${seatReturn}` : !allocated && "Holds no seats") : describeAllocation(server);
+  return html`<li class=${isFailed(role) ? "failed" : role === "leader" ? "leads" : ""}>
+    <p class="title">
+      <a href=${viewUrl({ page: "servers", of: name })} title=${`Open the controls and log of ${name}`}>${name}</a>
+      <${RoleBadge} role=${role} />
+    </p>
+    <p class=${isFailed(role) ? "bad" : ""}>${seats}</p>
+    <p class="soft where"><span>${url.replace(/^\w+:\/\//, "")}</span> <span>${version ? `version ${version}` : "version unknown"}</span></p>
+  </li>`;
 }

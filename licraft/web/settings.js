@@ -4,7 +4,7 @@ import { Administrators } from "./administrators.js";
 import { ADMINISTRATOR, apiRequest, canChange, identifyToken } from "./api.js";
 import { Contact } from "./contact.js";
 import { ConnectDesktops } from "./desktops.js";
-import { ChangeForm, openDialog } from "./dialog.js";
+import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
 import { ExportImport } from "./export-import.js";
 import { html } from "./library.js";
 import { Notifications } from "./notifications.js";
@@ -61,6 +61,7 @@ function openGuestAccessDialog() {
   const before = guestLevel();
   const put = (at) => apiRequest("v1/pool", { method: "PUT", body: GUEST_LEVELS[at][0] });
   const onConfirm = async ({ sees }) => {
+    if (Number(sees.value) === before) return NO_CHANGE;
     await put(sees.value);
     return {
       message: `Visitors without a token now see ${GUEST_LEVELS[sees.value][1]}.`,

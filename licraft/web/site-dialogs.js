@@ -1,7 +1,7 @@
 // Dialogs that add a site and change its limits.
 
 import { ApiError, apiRequest } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
+import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
 import { downloadFile } from "./download.js";
 import { html, useState } from "./library.js";
 import { viewUrl } from "./router.js";
@@ -91,6 +91,7 @@ function LimitsDialog({ site: { name, defaults, limits } }) {
     apiRequest(`${sitePath(name)}/limits`, { method: "PUT", body: feature ? { features: { [feature]: values } } : { defaults: values } });
   const onConfirm = async (fields) => {
     const values = readLimits(fields);
+    if (Object.entries(values).every(([limit, value]) => value === (before[limit] ?? null))) return NO_CHANGE;
     const known = await listExceptions(name);
     const notes = await listNewExceptions(name, (await put(values)).index, known);
     return { message: `Changed the limits of ${name}${feature && ` for ${feature}`}.`, notes, undo: () => put(before) };

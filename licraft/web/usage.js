@@ -1,6 +1,7 @@
 // The Usage view: licensed seats, peak demand and needed seats per feature, and denied requests.
 
 import { ApiError } from "./api.js";
+import { SimulatedUsageNote } from "./demo-controls.js";
 import { formatCount, formatDate, formatDatesIn, formatList } from "./format.js";
 import { html, useEffect, useMemo, useRef, useState } from "./library.js";
 import { updateView, view, viewUrl } from "./router.js";
@@ -30,6 +31,7 @@ export function UsageView() {
   const features = useMemo(() => report?.features.map(withForecast).toSorted(byUrgency), [report]);
   const { bad, rest } = report ? headline(report, features) : { rest: pendingHeadline(state) };
   return html`<section class="use">
+    <${SimulatedUsageNote} />
     <${Toolbar} span=${query.span} shown=${report ?? { first, last }} ready=${Boolean(report)} />
     <div class="use-say">
       <p class="printed"><b>${pool.value.shown_as || pool.value.pool}</b>: license usage</p>

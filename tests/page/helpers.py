@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
 XSS_NAME = '<img src=x onerror="window.hit=1">'
 SEARCH_LABEL = "Search users, hosts and features"
-NO_TOLERANCE = "The pool cannot tolerate another failure."
+NO_TOLERANCE = "the pool cannot tolerate another failure."
 EXPECT_TIMEOUT_MS = 20_000
 LOAD_TIMEOUT_MS = 600_000
 

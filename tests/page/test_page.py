@@ -263,6 +263,33 @@ def test_an_administrator_changes_a_distribution_and_undoes_it(open_ui, pool):
     assert (sim["servers"]["alpha"]["target"], sim["borrowing"]["threshold"]) == (None, None)
 
 
+def test_the_distribution_dialog_shows_current_values_and_saves_only_changes(open_ui, pool):
+    changes = []
+
+    def record_changes(page):
+        page.on(
+            "request", lambda sent: sent.method == "PUT" and changes.append(sent.post_data_json)
+        )
+
+    page = open_ui("#/feature/sim", before=record_changes)
+    threshold = page.get_by_label("A server borrows when")
+    for shown, typed, message in [
+        ("80", "80", "Nothing was changed."),
+        ("80", "62.5", "Borrowing threshold of sim set to 62.5%."),
+        ("62.5", "", "Borrowing threshold of sim reset to the default."),
+    ]:
+        with page.expect_response("**/v1/feature-changes*"):
+            pass  # The dialog opens with the values that the page has.
+        with page.expect_response("**/v1/feature-changes*"):
+            pass
+        click_buttons(page, "Edit distribution")
+        expect(threshold).to_have_value(shown)
+        threshold.fill(typed)
+        threshold.press("Enter")
+        expect(page.locator(".done")).to_contain_text(message)
+    assert changes == [{"threshold": 0.625}, {"threshold": None}]
+
+
 def test_an_administrator_drains_and_undrains_a_server(open_ui, pool):
     page = open_ui()
     for action, state in (("Drain", "draining"), ("Undrain", "up")):
@@ -365,7 +392,7 @@ def test_a_leader_failure_appears_without_a_reload(open_ui, pool):
     wait_for(lambda: pool.get(other, "/v1/pool")["leader"] not in (None, leader), 30.0, "a leader")
     expect(page.locator(".servers li").filter(has_text="leader")).not_to_contain_text(leader)
     wait_for(lambda: pool.state_of(leader, other) == "down", 30.0, "it is down")
-    expect(headline(page)).to_contain_text(f"{leader} is down. {NO_TOLERANCE} cad is")
+    expect(headline(page)).to_contain_text(f"{leader} is down. cad is")
     assert f"{leader} is down" in page.title()
 
 
@@ -373,13 +400,12 @@ def test_the_web_ui_fails_over_to_another_server_and_back(open_ui, pool):
     page = open_ui("#/feature/sim?wall=1", at="alpha")
     expect(feature_row(page, "sim")).to_be_visible()
     pool.kill("alpha")
-    expect(page.locator(".warning")).to_contain_text(
-        "alpha is not responding. Showing", timeout=60_000
-    )
-    expect(headline(page)).to_contain_text(f"alpha is down. {NO_TOLERANCE}")
+    expect(page.locator(".live")).to_contain_text("live from", timeout=60_000)
+    expect(headline(page)).to_contain_text("alpha is down.")
+    expect(page.locator(".say")).to_contain_text(NO_TOLERANCE)
+    expect(page.locator(".warning")).to_have_count(0)
     expect(page.get_by_text("alpha is not responding. Its checkouts")).to_be_visible()
     expect(page.locator("form")).to_have_count(0)
     assert page.url == f"{pool.urls['alpha']}/#/feature/sim?wall=1"
     pool.start("alpha")
-    expect(page.locator(".warning")).to_have_count(0)
     expect(page.locator(".live")).to_have_text("live")

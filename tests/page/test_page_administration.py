@@ -176,6 +176,18 @@ def test_clients_keep_their_seats_across_a_restart_and_a_shutdown(open_ui, pool)
     pool.checkin("gamma", seat["token"])
 
 
+def test_the_notifications_dialog_keeps_a_setting_that_someone_else_changed(open_ui, pool):
+    page = open_ui("#/settings", at="alpha")
+    click_buttons(page, "Edit notifications")
+    assert pool.ask("alpha", "PUT", "/v1/pool", {"mail_to": ["bob@example.com"]}).status == 200
+    page.get_by_label("Incorrect clock").uncheck()
+    click_buttons(page, "Save")
+    expect(page.locator(".done")).to_contain_text("Notification settings saved.")
+    saved = pool.get("alpha", "/v1/notices")
+    assert pool.ask("alpha", "PUT", "/v1/pool", {"mail_to": [], "muted": []}).status == 200
+    assert ("clocks" in saved["muted"], saved["mail_to"]) == (True, ["bob@example.com"])
+
+
 def export(page, path):
     with page.expect_download() as download:
         click_buttons(page, "Export")
@@ -252,7 +264,7 @@ def test_a_new_pool_is_restored_from_an_export_with_its_offline_seats(
     ids=["dark", "phone"],
 )
 def test_axe_finds_no_serious_violation_in_servers_and_notifications(open_ui, options):
-    page = open_ui("#/servers", **options)
+    page = open_ui("#/servers?of=alpha", **options)
     expect(page.locator("main td").first).to_be_visible()
     assert accessibility_problems(page) == []
     page.get_by_role("link", name="Settings").click()

@@ -18,7 +18,6 @@ from licraft.testing import PriceCode
 from page.browser import missing
 from page.helpers import (
     LOAD_TIMEOUT_MS,
-    NO_TOLERANCE,
     accessibility_problems,
     click_buttons,
     feature_row,
@@ -134,7 +133,14 @@ def test_every_seat_is_accounted_for(open_ui, pool):
         expect(feature_row(page, feature).locator(".free")).to_have_text(text)
     assert [run(pool, "free", name) for name in ("cad", "units")] == ["47\n", "51\n"]
     expect(feature_row(page, "cad").locator(".notes li")).to_have_text(
-        ["15 held for failover", "2 lingering", "4 reserved", "7 booked", "5 offline", "8 at sites"]
+        [
+            re.compile("^15 held for failover"),
+            "2 lingering",
+            "4 reserved",
+            "7 booked",
+            "5 offline",
+            "8 at sites",
+        ]
     )
     expect(feature_row(page, "units").locator(".bar")).to_contain_text("leveled 21")
     in_use = "22 of 100 seats, 21 of 90 units and 9 uncounted seats in use"
@@ -148,7 +154,7 @@ def test_every_seat_is_accounted_for(open_ui, pool):
 def test_all_views_give_one_verdict(open_ui, pool, tmp_path):
     for view in ("#/?wall=1", "#/"):
         page = open_ui(view)
-        expect(headline(page)).to_have_text(f"gamma is down. {NO_TOLERANCE} mesh is full.")
+        expect(headline(page)).to_have_text("gamma is down. mesh is full.")
         expect(page).to_have_title(re.compile(": gamma is down"))
     assert run(pool, "status").startswith("gamma is down")
     verdict = {"severity": "critical", "summary": "gamma is down", "code": "server_down"}
@@ -173,7 +179,7 @@ def test_a_server_of_an_earlier_release_sends_neither_counts_nor_a_verdict(open_
         page.route("**/v1/feature-changes*", lambda route: route.fulfill(json=changes))
 
     page = open_ui(before=downgrade)
-    expect(headline(page)).to_have_text(f"gamma is down. {NO_TOLERANCE} mesh is full.")
+    expect(headline(page)).to_have_text("gamma is down. mesh is full.")
     expect(page.locator(".say")).to_contain_text("22 of 100 seats, 21 of 90 units and 9 uncounted")
 
 

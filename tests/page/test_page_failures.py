@@ -56,7 +56,8 @@ def test_witness_is_labeled_and_is_not_counted_as_granting_seats(open_ui, pool):
     )
     expect(page.locator(".servers li").last).to_contain_text("witness, holds no seats")
     servers[1:] = beta | {"state": "down"}, *(witness | {"name": name} for name in "xyz")
-    expect(headline(page)).to_contain_text(NO_TOLERANCE)
+    expect(headline(page)).to_contain_text("beta is down.")
+    expect(page.locator(".say")).to_contain_text(NO_TOLERANCE)
 
 
 def test_only_healthy_servers_count_toward_failure_tolerance(open_ui, pool):
@@ -132,7 +133,7 @@ def test_an_open_dialog_submits_to_the_failover_server(open_ui, pool):
     click_buttons(page, "Install license")
     page.get_by_label("Paste a license file").fill(make_code(pool.vendor, feature="mesh", count=7))
     pool.kill("gamma")
-    expect(page.locator(".warning")).to_contain_text("gamma is not responding. Showing")
+    expect(page.locator(".live")).to_contain_text("live from")
     wait_for(lambda: pool.state_of("gamma", "alpha") == "down", 30.0, "it is down")
     click_buttons(page, "Add 1 code")
     expect(feature_row(page, "mesh")).to_be_visible()
@@ -142,7 +143,7 @@ def test_signing_out_after_a_failover_redirects_to_a_running_server(open_ui, poo
     page = open_ui("#/holders", at="gamma")
     expect(page.locator(".live")).to_have_text("live")
     pool.kill("gamma")
-    expect(page.locator(".warning")).to_contain_text("gamma is not responding. Showing")
+    expect(page.locator(".live")).to_contain_text("live from")
     click_buttons(page, "Sign out")
     expect(page).to_have_url(re.compile(f"({pool.urls['alpha']}|{pool.urls['beta']})/#/holders"))
 
@@ -152,7 +153,8 @@ def test_no_seats_are_shown_as_free_without_a_quorum(open_ui, pool):
     free = feature_row(page, "sim").locator(".free")
     expect(free).to_have_text(re.compile(r"28\s*free of 30"))
     pool.kill("gamma")
-    expect(headline(page)).to_contain_text(f"gamma is down. {NO_TOLERANCE}")
+    expect(headline(page)).to_contain_text("gamma is down.")
+    expect(page.locator(".say")).to_contain_text(NO_TOLERANCE)
     pool.kill("beta")
     expect(headline(page)).to_contain_text("No quorum: checkouts are failing.")
     expect(page.locator(".say")).to_contain_text("1 of 3 servers reachable")
@@ -194,6 +196,7 @@ def test_a_server_that_only_the_browser_cannot_reach_is_not_reported_as_down(ope
     page.route(f"{pool.urls['gamma']}/**", lambda route: route.abort())
     message = "This browser cannot reach gamma, but the pool has not marked it as down."
     expect(page.locator(".say")).to_contain_text(message)
+    expect(page.locator(".warning")).to_contain_text("gamma is not responding. Showing data from")
     page.unroute_all()
     expect(page.locator(".say")).to_contain_text("All 3 servers are up")
 
