@@ -236,6 +236,14 @@ CODES: dict[str, AlertType] = {
         description="A restore has started but not finished. If the command was interrupted, run "
         "it again.",
     ),
+    "backup_overdue": AlertType(
+        "files",
+        "warning",
+        messages=("a backup is expected every",),
+        description="A scheduled backup has failed or has not run (see :ref:`backup-schedule`). "
+        "For the daily job of `licraft setup`, `journalctl -u licraft-daily` shows why. The next "
+        "complete backup ends the alert.",
+    ),
     # A server's configuration, files and disk
     "url_mismatch": AlertType(
         "files",

@@ -141,6 +141,8 @@ def _redact_pool_view(pool: PoolView) -> PoolView:
         advice=[],
         concerns=[],
         next_steps=msgspec.UNSET,
+        last_backup=msgspec.UNSET,
+        backup_interval=msgspec.UNSET,
         health=judge_pool(pool, name_sites=False),
     )
 

@@ -17,6 +17,7 @@ from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.errors import QUORUM_HINT
 from licraft.cli.common.terminal.output import (
     Columns,
+    format_age,
     print_json,
     print_message,
     print_table,
@@ -103,6 +104,9 @@ def print_status(pool_options: PoolOptions) -> None:
         click.echo(wrap_to_terminal(describe_parent(ends)))
     for alert in sort_by_severity(found):
         click.echo(wrap_to_terminal(f"{'!' if needs_attention(alert) else '*'} {alert.text}"))
+    if isinstance(seen.last_backup, str):
+        age = f"{format_age(seen.last_backup)} ago" if seen.last_backup else "none recorded"
+        click.echo(f"last backup: {age}")
     click.echo()
     print_table(_SERVER_COLUMNS, servers_for_display(seen), ("ROLE", "ALLOCATED", "VERSION"))
     if leveled := ", ".join(f"{each.leveled} {each.feature}" for each in features if each.leveled):

@@ -92,6 +92,7 @@ from licraft.schema.servers import (
     ServerAnswer,
     ServerRequest,
 )
+from licraft.schema.servers import PriorityAnswer as PriorityAnswer  # For `get_type_hints`.
 
 T = TypeVar("T")
 
@@ -481,6 +482,7 @@ class AsyncAdminMethods(ABC):
         mail_to: list[str] | None = None,
         old_ca_expires: str | None = None,
         grace: float | None = None,
+        backup_interval: float | None = None,
     ) -> PoolView:
         """Change the pool's settings, like `licraft pool set`. Idempotent."""
         named = None if contacts is None else dict(contacts)
@@ -495,6 +497,7 @@ class AsyncAdminMethods(ABC):
             mail_to,
             old_ca_expires,
             grace,
+            backup_interval,
         )
         return await self._send_mutating_request("PUT", "/v1/pool", PoolView, request)
 

@@ -48,6 +48,7 @@ from licraft.client._checkout_requests import acceptable_seat_counts
 from licraft.client._client_info import build_client_info
 from licraft.client._configured_pools import ConnectionArgument, resolve_pools
 from licraft.client._crash_recovery import CrashRecovery
+from licraft.client._maintenance_methods import AsyncMaintenanceMethods
 from licraft.client._offline_errors import is_wrong_pool
 from licraft.client._parent_pool import AT_SITE
 from licraft.client._pool_router import PoolLink, PoolRouter
@@ -214,7 +215,7 @@ class AwaitableCheckout(Coroutine[Any, Any, SeatResult]):
             await self._seat.checkin()
 
 
-class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
+class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenanceMethods):
     """An asyncio client for a pool of license servers. Use each instance on one event loop.
 
     * `urls`: 1 to 16 servers of the pool, such as `http://host:port` or `https://host:port`, with

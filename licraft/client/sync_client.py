@@ -33,6 +33,7 @@ from licraft.client._callbacks import CallbackRunner
 from licraft.client._checkout_future import CheckoutFuture
 from licraft.client._configured_pools import ConnectionArgument, resolve_pools
 from licraft.client._loop_thread import LoopThread, Undo, Work, is_in_loop_thread, running_threads
+from licraft.client._maintenance_methods import MaintenanceMethods
 from licraft.client._release_methods import SeatReleaseMethods
 from licraft.client._typing import P, Self
 from licraft.client.async_client import AsyncClient
@@ -124,7 +125,7 @@ class Seats(SeatsView[Seat]):
         self.checkin()
 
 
-class Client(OfflineMethods, SeatReleaseMethods):
+class Client(OfflineMethods, SeatReleaseMethods, MaintenanceMethods):
     """A blocking, thread-safe client for a pool of license servers.
 
     It takes the same arguments as `AsyncClient`, plus `call`. Use it in a `with` block: on exit,

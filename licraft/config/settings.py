@@ -421,7 +421,7 @@ class Settings(ConfigSection):
 
     Durations are in seconds, and their YAML keys omit the `_s` suffix. `servers` is in order of
     leader priority. That list applies only until the pool is formed; after that, the pool's
-    replicated membership takes precedence.
+    replicated membership and priority (`licraft server priority`) take precedence.
     """
 
     pool: Name

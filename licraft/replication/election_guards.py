@@ -76,12 +76,16 @@ class ElectionGuards(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
         """Return the next election timeout, in seconds."""
         return self._election_timeout_s()
 
+    @property
+    def _slot_s(self) -> float:
+        """The width of each server's part of the range of election timeouts."""
+        return (self._max_timeout_s - self._min_timeout_s) / max(1, self._size)
+
     def _election_timeout_s(self) -> float:
         """Return a randomized election timeout that is shorter for higher-priority servers."""
         if self._size == 1 and self._is_voter:
             return 0.0
-        slot = (self._max_timeout_s - self._min_timeout_s) / max(1, self._size)
-        timeout_s = self._min_timeout_s + slot * (self._rank + 0.6 * self._rng.random())
+        timeout_s = self._min_timeout_s + self._slot_s * (self._rank + 0.6 * self._rng.random())
         if self._defer_elections_until > self._ticked_at:
             timeout_s += 2 * self._max_timeout_s
         return timeout_s

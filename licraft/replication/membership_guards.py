@@ -75,7 +75,12 @@ class MembershipGuards(ElectionGuards):
         members = state.members()
         if members is None:
             return
+        configured = self._members
+        configured_rank = self._rank
         self._set_member_list(members)
+        if not configured.index and configured.voters.keys() == members.voters.keys():
+            # The first timeout after a start was drawn for the order in the configuration file.
+            self._SyncObj__raftElectionDeadline += self._slot_s * (self._rank - configured_rank)
         voters = {RaftNode(name) for name in members.voters if name != self._server}
         learners = {RaftNode(name) for name in members.learners if name != self._server}
         gone = (self._SyncObj__otherNodes | self._SyncObj__readonlyNodes) - voters - learners

@@ -95,6 +95,7 @@ _SETTINGS = (
     "muted",
     "mail_to",
     "grace_s",
+    "backup_interval_s",
 )
 _HOLDER = r"(?P<count>\d+) of (?P<feature>.*?), (?P<holder>.*)"
 _NAMED_USER = r"feature=(?P<feature>.*?) user=(?P<user>.*)"
@@ -115,6 +116,7 @@ _PARAMS = {
     "drain": r"server=(?P<server>\S+) on=(?P<on>True|False)\Z",
     "signal_server": r"server=(?P<server>\S+) to=(?P<signal>\w+)\Z",
     "prefer_leader": r"server=(?P<server>\S+)\Z",
+    "set_leader_priority": r"servers=(?P<servers>\S+)\Z",
     "add_server": r"member=\(name=(?P<server>\S+)",
     "remove_server": r"server=(?P<server>\S+)\Z",
     "set_distribution": r"feature=(?P<feature>.*?)(?: target=(?P<distribution>\S*))?\Z",
@@ -131,7 +133,7 @@ _SHARED_TOKEN = re.compile(r"(admin|client) [0-9a-f]{8}(?: \((.*)\))?", re.DOTAL
 _PERSONAL_TOKEN = re.compile(r" \((?:administers|reads) [0-9a-f]{8}\)\Z")
 
 _LDAP_GROUP = re.compile(r"(.+?) (\d+ members \(\w+\))(?:, |\Z)")
-_SETTING_NAMES = "ttl|grace|shown as|contact|public names|public|muted|mail to"
+_SETTING_NAMES = "ttl|grace|shown as|contact|public names|public|muted|mail to|backup interval"
 _NEXT_SETTING = re.compile(rf", (?=(?:{_SETTING_NAMES}) )")
 _VALUE = re.compile(
     rf"(?P<name>{_SETTING_NAMES}|leader by wish|\S+)(?:(?<=entitled) (?P<feature>.*))?"

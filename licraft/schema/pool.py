@@ -11,6 +11,7 @@ from licraft.schema.servers import ServerView
 
 MAX_TTL_S = 7 * 86400.0
 MAX_GRACE_S = 7 * 86400.0
+MAX_BACKUP_INTERVAL_S = 366 * 86400.0
 MAX_CONTACT = 200
 MAIL_ADDRESS = r"^[A-Za-z0-9_.+'-]+@[A-Za-z0-9.-]+$(?!\n)"
 
@@ -64,6 +65,8 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The expiry date of the clients' old ca.crt; empty clears its alert."""
     grace: Annotated[float, Meta(ge=0, le=MAX_GRACE_S)] | None = None
     """How many seconds `licraft exec` keeps a command suspended without seats, by default."""
+    backup_interval: Annotated[float, Meta(ge=0, le=MAX_BACKUP_INTERVAL_S)] | None = None
+    """The seconds between scheduled backups, so that a missed one raises an alert; 0 for none."""
 
 
 class Concern(Struct, frozen=True):
@@ -209,6 +212,14 @@ class PoolView(Struct):
     """How many seconds `licraft exec` keeps a command suspended without seats, by default."""
     next_steps: list[SetupStep] | UnsetType = UNSET
     """The remaining steps in order, until an application has used a seat; omitted for guests."""
+    leader_priority: list[str] | UnsetType = UNSET  # omitted by earlier releases
+    """The configured leader priority list, highest first, without witnesses."""
+    last_backup: str | UnsetType = UNSET
+    """When a complete backup was last written, as 2026-12-31T23:59:59Z; empty if none is recorded.
+    Omitted for guests, and while the pool has servers of earlier releases.
+    """
+    backup_interval: float | UnsetType = UNSET
+    """The seconds between scheduled backups, or 0; omitted if never set, and for guests."""
 
 
 class ConnectionFile(Struct):

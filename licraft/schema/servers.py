@@ -110,6 +110,22 @@ class LeaderRequest(Struct, forbid_unknown_fields=True):
 ServerName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$(?!\n)")]
 
 
+class PriorityRequest(Struct, forbid_unknown_fields=True):
+    """`PUT /v1/priority`: the servers to put first in the leader priority list."""
+
+    servers: Annotated[list[ServerName], Meta(min_length=1, max_length=64)]
+    """Server names, highest priority first. The other servers follow in their current order."""
+
+
+class PriorityAnswer(Struct):
+    """The leader priority list after a change."""
+
+    leader_priority: list[str]
+    """The whole list, highest priority first, without witnesses."""
+    index: int
+    """The Raft log index of the change."""
+
+
 class ServerRequest(Struct, forbid_unknown_fields=True):
     """`POST /v1/servers`: a server to add to the pool."""
 

@@ -34,7 +34,7 @@ from licraft.core.log.commands import (
     Solicit,
 )
 from licraft.core.log.events import AppliedEntry, CheckoutMoved, ServerCameUp
-from licraft.core.log.settings_commands import ForgetTtl
+from licraft.core.log.settings_commands import ForgetTtl, SetLeaderPriority
 from licraft.core.pool.state import ServerState, ServerStatus
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import LendLevel
@@ -114,6 +114,8 @@ class LeaderDuties:
                     self._fit_to_lead_since.pop(server, None)
                 case ServerDown(server=server):
                     self._down[server] = (applied.index, now)
+                case SetLeaderPriority():
+                    self._fit_to_lead_since.clear()
                 case CheckoutMoved(has_moved=True):
                     self._moved.append((applied.index, now))
                 case _:

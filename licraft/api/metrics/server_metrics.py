@@ -133,6 +133,11 @@ def _collect_server_metrics(server: LicenseServer) -> Iterator[Metric]:
         status.applied_index,
     )
     yield from collect_disk_metrics(status.syncs)
+    yield GaugeMetricFamily(
+        "licraft_last_backup_timestamp_seconds",
+        "Unix time at which a complete backup of the pool was last written; 0 if none is recorded",
+        server.state.last_backup_s,
+    )
     yield from _collect_alert_metrics(server)
     # Clients can request any name, so unknown features do not get their own label.
     unknown = (

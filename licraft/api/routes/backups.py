@@ -21,6 +21,17 @@ ROUTES: tuple[Route, ...] = (
         responses={200: SavedPool},
         problems={503: (DenialCode.NO_QUORUM,)},
     ),
+    Route(
+        name="record_backup",
+        method="POST",
+        path="/v1/saved/completed",
+        access=AccessLevel.ADMIN,
+        summary="Record that a complete backup has just been written",
+        details="`licraft pool save` sends this. It sets the pool's `last_backup`.",
+        handler=lambda server, *_: server.admin.backups.record_backup(),
+        responses={204: None},
+        problems={409: (DenialCode.INVALID_REQUEST,), **NOT_COMMITTED},
+    ),
     RouteWithBody(
         name="restore",
         method="PUT",

@@ -1,4 +1,4 @@
-"""Routes that add, remove, drain, reload, restart and stop servers, and read their logs."""
+"""Routes that add, remove, rank, drain, reload, restart and stop servers, and read their logs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,14 @@ from licraft.api.routes.common import NOT_COMMITTED
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.config_reload import ReloadReport, failed_steps
 from licraft.schema.problems import Problem
-from licraft.schema.servers import ServerAnswer, ServerLog, ServerName, ServerRequest
+from licraft.schema.servers import (
+    PriorityAnswer,
+    PriorityRequest,
+    ServerAnswer,
+    ServerLog,
+    ServerName,
+    ServerRequest,
+)
 from licraft.server.license_server import LicenseServer
 
 _SERVER = Parameter("server", "path", ServerName, "The server's name", "delta")
@@ -101,6 +108,20 @@ ROUTES: tuple[Route, ...] = (
         problems=_MEMBERSHIP_ERRORS,
         parameters=(_SERVER,),
     ),
+    RouteWithBody(
+        name="set_leader_priority",
+        method="PUT",
+        path="/v1/priority",
+        access=AccessLevel.ADMIN,
+        summary="Change the leader priority list permanently; idempotent",
+        details="Returns 409 for a witness, or if the pool has servers of earlier releases.",
+        handler=lambda server, body, _: server.admin.change_handlers.set_leader_priority(
+            body.servers
+        ),
+        request=PriorityRequest,
+        responses={200: PriorityAnswer},
+        problems=_MEMBERSHIP_ERRORS,
+    ),
     Route(
         name="drain_server",
         method="POST",
@@ -169,6 +190,8 @@ ROUTES: tuple[Route, ...] = (
 )
 
 EXAMPLES: dict[str, Any] = {
+    "PriorityRequest": {"servers": ["beta"]},
+    "PriorityAnswer": {"leader_priority": ["beta", "alpha"], "index": 812},
     "ReloadReport": {
         "server": "beta",
         "steps": [{"name": "api.tls", "status": "skipped", "detail": "not configured"}],

@@ -8,7 +8,7 @@ from datetime import datetime
 from pathlib import Path
 
 import click
-from msgspec import json
+from msgspec import UNSET, json
 
 from licraft.cli.common.parameters.options import (
     PoolOptions,
@@ -37,6 +37,7 @@ from licraft.licensing.keys import load_public_keys
 from licraft.licensing.license_file import read_license_file
 from licraft.provisioning.backup_archive import BackupArchive, write_archive
 from licraft.provisioning.directory_backup import POOL_SECRET_FILE, back_up_directory
+from licraft.schema.pool import PoolView
 from licraft.server.admin.changes.backups import MAX_BACKUP_BYTES
 from licraft.system.server_process_names import parse_machine_name
 
@@ -66,6 +67,7 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
 
     The new backup is verified before it replaces FILE, and the old backup is kept as FILE.previous.
     An existing backup is not overwritten with the backup of an empty, older or different pool.
+    The pool then records the time, which `licraft status` shows as the last backup.
 
     Only the file's owner can read it. By default, the command uses admin.token and ca.crt from the
     pool directory. JSON fields: `file`, `pool` and `time`.
@@ -115,12 +117,30 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
     except OSError as error:
         raise CommandError(f"{file} cannot be written: {error.strerror}") from None
     contents = "the backup contains its keys, so store it securely"
-    if not backup.has_pool_key:
+    if backup.has_pool_key:
+        _record_backup(pool_options, seen)
+    else:
         contents = f"the backup is incomplete without its {POOL_SECRET_FILE}, but store it securely"
     pool_options.print_result(
         {"file": str(file), "pool": saved.pool, "time": saved.time},
         f"backed up the pool {sanitize_for_terminal(saved.pool)} to {file}; {contents}",
     )
+
+
+def _record_backup(pool_options: PoolOptions, seen: PoolView) -> None:
+    """Report a complete backup to the pool. The backup is valid even if that fails."""
+    if seen.last_backup is UNSET:  # The pool has servers of earlier releases.
+        return
+    reason = f"{seen.server} has no leader"
+    if seen.leader is not None:
+        try:
+            with pool_options.create_client() as client:
+                client.record_backup()
+        except LicraftError as error:
+            reason = str(error)
+        else:
+            return
+    print_message(f"the backup was written, but the pool has not recorded its time: {reason}")
 
 
 def _verify_backup(archive: BackupArchive, directory: Path) -> Backup:

@@ -11,7 +11,7 @@ from msgspec import UNSET
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
-from licraft.schema.pool import MAX_GRACE_S, MAX_TTL_S, PoolView, Topic
+from licraft.schema.pool import MAX_BACKUP_INTERVAL_S, MAX_GRACE_S, MAX_TTL_S, PoolView, Topic
 from licraft.util.value_parsing import format_duration
 
 _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public_names")
@@ -53,6 +53,12 @@ _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public
     metavar="ADDRESSES",
     help=('Also email notifications to these addresses; "" for none.'),
 )
+@click.option(
+    "--backup-interval",
+    type=DurationParam(0, MAX_BACKUP_INTERVAL_S),
+    metavar="TIME",
+    help="How often you schedule backups, so that a missed one raises an alert; 0 for no alert.",
+)
 @with_pool_options
 def set_pool(
     pool_options: PoolOptions,
@@ -64,6 +70,7 @@ def set_pool(
     public: str | None,
     mute: str | None,
     mail_to: str | None,
+    backup_interval: float | None,
 ) -> None:
     """Change the ttl, grace, name, contacts, notifications or public access (administrator).
 
@@ -81,7 +88,8 @@ def set_pool(
     also shown to users who have no token.
 
     A contact has at most 200 characters. In a new pool, --public is `nothing`. JSON fields: `pool`,
-    `shown_as`, `ttl`, `grace`, `contact`, `contacts`, `public` and `public_names`.
+    `shown_as`, `ttl`, `grace`, `contact`, `contacts`, `public`, `public_names` and, once it is
+    set, `backup_interval`.
 
     \b
     licraft pool set --ttl 10m
@@ -90,10 +98,11 @@ def set_pool(
     """
     if feature is not None and contact is None:
         raise click.UsageError("--feature requires --contact")
-    if all(value is None for value in (ttl, grace, name, contact, public, mute, mail_to)):
+    values = ttl, grace, name, contact, public, mute, mail_to, backup_interval
+    if all(value is None for value in values):
         raise click.UsageError(
-            "nothing to change: give --ttl, --grace, --name, --contact, --public, --mute or "
-            "--mail-to"
+            "nothing to change: give --ttl, --grace, --name, --contact, --public, --mute, "
+            "--mail-to or --backup-interval"
         )
     muted, addresses = _split_list_option(mute), _split_list_option(mail_to)
     if unknown := [topic for topic in muted or () if topic not in get_args(Topic)]:
@@ -111,13 +120,20 @@ def set_pool(
             public_names=None if public is None else public == "names",
             muted=muted,
             mail_to=addresses,
+            backup_interval=backup_interval,
         )
     settings = {key: getattr(seen, key) for key in _SETTINGS}
     if seen.grace is not UNSET:
         settings["grace"] = seen.grace
+    if seen.backup_interval is not UNSET:
+        settings["backup_interval"] = seen.backup_interval
     lines = list(_describe_settings(seen))
     if grace is not None:
         lines.append(f"grace for suspended jobs: {format_duration(grace)}")
+    if backup_interval:
+        lines.append(f"a backup is expected every {format_duration(backup_interval)}")
+    elif backup_interval is not None:
+        lines.append("no scheduled backups are expected")
     for what, given in (("muted topics", muted), ("additional email addresses", addresses)):
         if given is not None:
             lines.append(f"{what}: {', '.join(given) or 'none'}")

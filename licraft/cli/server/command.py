@@ -29,6 +29,7 @@ from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
 from licraft.cli.server.listing import list_servers
+from licraft.cli.server.priority import priority
 from licraft.errors import PoolUnavailable
 from licraft.schema.config_reload import failed_steps
 from licraft.schema.pool import PoolView
@@ -74,7 +75,7 @@ _POLL_S = 0.5
 _MAX_HOLDERS_SHOWN = 5
 
 
-@click.group(commands=[list_servers, reload_server])
+@click.group(commands=[list_servers, priority, reload_server])
 def server() -> None:
     """List, add, drain and remove license servers."""
 
@@ -329,8 +330,8 @@ def lead(pool_options: PoolOptions, name: str) -> None:
     """Make the server NAME the leader (administrator).
 
     The server remains the preferred leader until it goes down, or is drained or removed. After
-    that, the configured order applies again. The exit status is 3 if NAME could not become the
-    leader, or 2 if it is a witness.
+    that, the order of `licraft server priority` applies again. The exit status is 3 if NAME could
+    not become the leader, or 2 if it is a witness.
 
     JSON fields: `leader`, `term` and `index`.
 

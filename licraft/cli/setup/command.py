@@ -231,6 +231,8 @@ def _set_up(layout: Layout, options: _Options) -> None:
     recovery.restore_state(layout, options.ttl_s, now=options.now)
     if options.ttl_s:
         capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
+    if service.has_timer:
+        daily.expect_daily_backups(layout.pool, even_if_turned_off=True)
     remaining += _open_firewall(layout)
     output = handover.write_handover_files(layout, options.output)
     backups = daily.back_up(layout, quiet=True)

@@ -7,21 +7,25 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import click
+from msgspec import UNSET
 
 from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.pool.backup_contents import read_backup, reason_not_to_overwrite
 from licraft.cli.pool.save import save
+from licraft.cli.pool.settings import set_pool
 from licraft.cli.renew import renew
 from licraft.cli.setup.layout import Layout, read_record
 from licraft.cli.setup.programs import capture_command, run_command
-from licraft.errors import SettingsError
+from licraft.errors import LicraftError, SettingsError
 from licraft.provisioning.external_certificates import has_external_certificate, read_certificates
 from licraft.provisioning.pool_directory import read_servers
 
 RENEW_BEFORE = timedelta(days=90)
 """Well before the pool's alert, which therefore appears only if renewal keeps failing."""
+_INTERVAL = "1d"
 _TIME_FORMAT = "%Y-%m-%d-%H%M%S"
 
 
@@ -32,7 +36,24 @@ def run_daily_job(layout: Layout) -> None:
     try:
         renew_if_due(layout.pool)
     finally:
+        if not is_stderr_terminal():  # Cron or a timer runs the job, not a person.
+            expect_daily_backups(layout.pool, even_if_turned_off=False)
         back_up(layout, quiet=False)
+
+
+def expect_daily_backups(directory: Path, *, even_if_turned_off: bool) -> None:
+    """Make the pool raise an alert if a daily backup is missed, unless it has another interval.
+
+    A failure is only reported, so that it cannot prevent the backup.
+    """
+    try:
+        view = ManagedPool(directory, None).view
+        if view is None or view.last_backup is UNSET:  # It is down, or runs an earlier release.
+            return
+        if view.backup_interval is UNSET or (even_if_turned_off and not view.backup_interval):
+            capture_command(set_pool, "--backup-interval", _INTERVAL, "--dir", directory)
+    except (LicraftError, click.ClickException) as error:
+        print_message(f"the alert for missed backups could not be turned on: {error}")
 
 
 def renew_if_due(directory: Path) -> None:

@@ -21,7 +21,7 @@ from licraft.core.log.commands import (
     SetPublicUrl,
     Solicit,
 )
-from licraft.core.log.settings_commands import SetPool
+from licraft.core.log.settings_commands import SetLeaderPriority, SetPool
 from licraft.core.pool.state import LeaseEnd
 from licraft.core.prices import Product
 from licraft.core.seats.pool_held_seats import HoldPurpose
@@ -189,6 +189,7 @@ Event = (
     FormPool
     | MembersChanged
     | PreferLeader
+    | SetLeaderPriority
     | SetPublicUrl
     | SetPool
     | ServerCameUp

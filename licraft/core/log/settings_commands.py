@@ -27,6 +27,7 @@ class SetPool(Command):
     muted: tuple[str, ...] | None = None
     mail_to: tuple[str, ...] | None = None
     grace_s: float | None = field(default=None, metadata=added_in_version(6))
+    backup_interval_s: float | None = field(default=None, metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,3 +52,22 @@ class SetOldCa(Command):
     SINCE: ClassVar[int] = 4
 
     expires: str
+
+
+@dataclass(frozen=True, slots=True)
+class SetLeaderPriority(Command):
+    """Move `servers` to the front of the leader priority list. The others keep their order.
+
+    This replaces any `PreferLeader`, and moves no seats.
+    """
+
+    SINCE: ClassVar[int] = 6
+
+    servers: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RecordBackup(Command):
+    """Record that a complete backup of the pool has just been written."""
+
+    SINCE: ClassVar[int] = 6

@@ -66,6 +66,8 @@ def extract_backup(state: PoolState) -> PoolState:
         restored=state.restored,
         ancestors=state.instances[-_MAX_ANCESTORS:] if state.version >= 4 else (),
         grace_s=state.grace_s,
+        priority=state.priority,
+        backup_interval_s=state.backup_interval_s,
         shown_as=state.shown_as,
         ttl_index=state.ttl_index,
         former_ttl_s=state.former_ttl_s,

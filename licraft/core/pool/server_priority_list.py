@@ -38,7 +38,7 @@ def priority_list(state: PoolState, leader: str | None) -> list[PriorityEntry]:
         PriorityEntry(
             server.name, server.api, server.name == leader, _server_status_for_clients(server)
         )
-        for server in state.servers.values()
+        for server in state.servers_by_priority
         if server.status is not ServerStatus.JOINING and not server.witness
     ]
     return sorted(places, key=lambda place: (_ORDER[place.status], not place.leads))

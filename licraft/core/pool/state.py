@@ -224,7 +224,7 @@ class PoolState:
     drift: float = 0.0
     """The maximum relative difference between the rates of two clocks."""
     servers: dict[str, ServerState] = field(default_factory=dict)
-    """The servers by name, in priority order."""
+    """The servers by name, in the order in which they joined. Seats are divided in this order."""
     table: AllocationTable = field(default_factory=AllocationTable)
     license: LicenseFile = NO_LICENSE
     clock_s: int = 0
@@ -232,12 +232,12 @@ class PoolState:
     preferred_leader: str = ""
     """The leader that an administrator chose, or "" for the first server in priority order."""
     members_index: int = 0
-    """The log index of the last membership change."""
+    """The log index of the last change to the members, or to their order in elections."""
     past_names: tuple[str, ...] = ()
     """The names of removed servers. A name appears once for each of its removed generations."""
     membership: int = 0
     """How many times a server has joined, left, come up, gone down, or started or stopped
-    draining.
+    draining, or the clients' server list has changed in another way.
     """
     index: int = 0
     """The log index of the last entry that was applied."""
@@ -329,6 +329,17 @@ class PoolState:
     """How long `licraft exec` keeps a command suspended without seats, by default."""
     is_new: bool = field(default=False, metadata=added_in_version(6))
     """Whether no application has used a seat yet. A restored or upgraded pool is not new."""
+    priority: tuple[str, ...] = field(default=(), metadata=added_in_version(6))
+    """The leader priority list as an administrator last set it (see `servers_by_priority`).
+
+    A removed server stays in it, so that a replacement with the same name takes its place.
+    """
+    last_backup_s: int = field(default=0, metadata=added_in_version(6))
+    """When a complete backup was last written, on the servers' wall clocks, or 0 if unknown."""
+    backup_interval_s: float | None = field(default=None, metadata=added_in_version(6))
+    """How often a backup is expected. It is 0 if that was turned off, and None if never set."""
+    backups_expected_since_s: int = field(default=0, metadata=added_in_version(6))
+    """When the current interval began: at the last backup, or when backups were scheduled."""
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:
@@ -384,10 +395,21 @@ class PoolState:
         return date.fromordinal(_UNIX_EPOCH_DAY + self.time_s // 86_400)
 
     @property
+    def servers_by_priority(self) -> list[ServerState]:
+        """The servers in the order of `priority`, and then the others in the order of joining."""
+        names = dict.fromkeys((*self.priority, *self.servers))
+        return [self.servers[name] for name in names if name in self.servers]
+
+    @property
+    def configured_priority(self) -> list[str]:
+        """The leader priority list as administrators see it: without witnesses."""
+        return [server.name for server in self.servers_by_priority if not server.witness]
+
+    @property
     def leader_priority(self) -> list[str]:
-        """The server names in order of preference for leadership."""
-        first = self.preferred_leader
-        return sorted(self.servers, key=lambda name: name != first)
+        """The server names in order of preference for leadership, with `preferred_leader` first."""
+        names = (server.name for server in self.servers_by_priority)
+        return sorted(names, key=lambda name: name != self.preferred_leader)
 
     @property
     def voters(self) -> list[str]:
@@ -427,5 +449,5 @@ class PoolState:
         return ""
 
     def reclaimable_servers(self) -> list[str]:
-        """Return the names of the servers whose seats peers may take, in priority order."""
+        """Return the names of the servers whose seats peers may take, in the order of joining."""
         return [server.name for server in self.servers.values() if server.has_reclaimable_seats]

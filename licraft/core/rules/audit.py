@@ -31,7 +31,7 @@ from licraft.core.log.commands import (
 )
 from licraft.core.log.events import Event
 from licraft.core.log.named_user_commands import AssignUser, RemoveUser
-from licraft.core.log.settings_commands import SetPool
+from licraft.core.log.settings_commands import SetLeaderPriority, SetPool
 from licraft.core.log.site_commands import JoinParent
 from licraft.core.pool.audit import MAX_RECENT_RECORDS, AuditRecord, AuditTail
 from licraft.core.pool.policy import PolicyFile
@@ -130,6 +130,12 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
             "public names": _format_value(state.public_names),
             "muted": _format_value(state.muted),
             "mail to": _format_value(state.mail_to),
+            "backup interval": f"{state.backup_interval_s or 0:.0f}",
+        }
+    if isinstance(command, SetLeaderPriority):
+        return {
+            "priority": _format_value(tuple(state.configured_priority)),
+            "leader by wish": state.preferred_leader,
         }
     if isinstance(command, AddAdministrator | RemoveAdministrator):
         known = state.administrators.get(command.name)

@@ -38,6 +38,7 @@ from licraft.core.log.commands import (
     SetWitness,
 )
 from licraft.core.log.events import Event, MembersChanged
+from licraft.core.log.settings_commands import SetLeaderPriority
 from licraft.core.pool.state import NEW_POOL_GRACE_S, PoolState, ServerState, ServerStatus
 from licraft.core.rules import seat_borrowing, upgrades
 from licraft.core.rules.registry import rule_for
@@ -69,7 +70,7 @@ def form_pool(state: PoolState, command: FormPool, events: list[Event]) -> Comma
 
 @rule_for(AddServer)
 def add_server(state: PoolState, command: AddServer, events: list[Event]) -> CommandOutcome:
-    """Add a server with the lowest priority, unless its name or one of its addresses is taken."""
+    """Add a server, unless its name or one of its addresses is taken."""
     new = command.member
     known = state.servers.get(new.name)
     if known is not None:
@@ -247,6 +248,29 @@ def prefer_leader(state: PoolState, command: PreferLeader, events: list[Event]) 
     state.preferred_leader = command.server
     events.append(command)
     return DONE
+
+
+@rule_for(SetLeaderPriority)
+def set_leader_priority(
+    state: PoolState, command: SetLeaderPriority, events: list[Event]
+) -> CommandOutcome:
+    """Reorder the leader priority list. `state.servers` keeps its order, so no seat moves."""
+    named = command.servers
+    if any(name not in state.servers for name in named):
+        return refused_outcome(DenialCode.NOT_FOUND)
+    if not named or len(set(named)) < len(named) or any(state.servers[n].witness for n in named):
+        return refused_outcome(DenialCode.INVALID_REQUEST)
+    others = (server.name for server in state.servers_by_priority if server.name not in named)
+    state.preferred_leader = ""
+    replace_priority(state, (*named, *others), events)
+    return DONE
+
+
+def replace_priority(state: PoolState, priority: tuple[str, ...], events: list[Event]) -> None:
+    """Store a leader priority list, and announce its order to the Raft engine and to clients."""
+    state.priority = priority
+    _record_membership_change(state)
+    events.append(SetLeaderPriority(priority))
 
 
 def clear_preferred_leader(state: PoolState, server: ServerState) -> None:

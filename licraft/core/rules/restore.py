@@ -26,6 +26,7 @@ from licraft.core.pool.backup import (
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.pool.state import PoolInstance, PoolState
 from licraft.core.rules.job_steps import record_activity
+from licraft.core.rules.membership import MAX_SERVERS, replace_priority
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.registry import rule_for
 from licraft.core.rules.seat_distribution import has_valid_borrowing_limits
@@ -116,6 +117,10 @@ def _restore_settings(state: PoolState, saved_state: PoolState, events: list[Eve
     update_pool_settings(state, settings, events)
     if state.version >= 6:
         update_pool_settings(state, SetPool(grace_s=saved_state.grace_s), events)
+        schedule = SetPool(backup_interval_s=saved_state.backup_interval_s)
+        update_pool_settings(state, schedule, events)
+        if saved_state.priority != state.priority:
+            replace_priority(state, saved_state.priority[:MAX_SERVERS], events)
     if state.version >= SetOldCa.SINCE:
         set_old_ca_expiry(state, SetOldCa(saved_state.old_ca_expires), events)
 

@@ -1,6 +1,6 @@
 """Rules for pool-wide settings, such as the checkout TTL and the display name.
 
-The other settings are the grace of jobs, the contacts, the public view and notifications.
+The others are the grace of jobs, the contacts, the public view, notifications and backups.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from licraft.core.command_outcomes import (
 )
 from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.log.events import Event
-from licraft.core.log.settings_commands import ForgetTtl, SetOldCa, SetPool
+from licraft.core.log.settings_commands import ForgetTtl, RecordBackup, SetOldCa, SetPool
 from licraft.core.pool.state import PoolState
+from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.registry import rule_for
 
 _MAX_TTL_S = 366 * 86400.0
@@ -33,7 +34,8 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
     ttl_s = command.ttl_s
     if not state.is_formed:
         return NO_EFFECT
-    if command.grace_s is not None and not 0 <= command.grace_s <= _MAX_TTL_S:
+    durations = command.grace_s, command.backup_interval_s
+    if any(each is not None and not 0 <= each <= _MAX_TTL_S for each in durations):
         return refused_outcome(DenialCode.INVALID_REQUEST)
     if ttl_s is not None:
         if not LEASES_PER_TTL * state.lease_s <= ttl_s <= _MAX_TTL_S:
@@ -43,6 +45,10 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
     if command.grace_s is not None:
         state.grace_s = command.grace_s
         events.append(command)
+    if command.backup_interval_s is not None:
+        if not state.backup_interval_s:
+            state.backups_expected_since_s = _read_wall_clock_s(state)
+        state.backup_interval_s = command.backup_interval_s
     if command.shown_as is not None:
         state.shown_as = command.shown_as
     contacts = state.contacts | dict(command.contacts)
@@ -56,6 +62,20 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
     if command.mail_to is not None:
         state.mail_to = tuple(dict.fromkeys(command.mail_to))
     return DONE
+
+
+@rule_for(RecordBackup)
+def record_backup(state: PoolState, command: RecordBackup, events: list[Event]) -> CommandOutcome:
+    """Record the time of a backup, from which the interval until the next one is counted."""
+    if not state.is_formed:
+        return NO_EFFECT
+    state.last_backup_s = _read_wall_clock_s(state)
+    state.backups_expected_since_s = state.last_backup_s
+    return DONE
+
+
+def _read_wall_clock_s(state: PoolState) -> int:
+    return max(0, min(state.median_wall_clock_s, MAX_TIMESTAMP_S))
 
 
 @rule_for(SetOldCa)

@@ -325,7 +325,7 @@ def _minimum_state_version(command: Command) -> int:
     For a command wrapped in `Audited`, the inner command is considered.
     """
     inner = unwrap_audited(command)
-    if isinstance(inner, SetPool) and inner.grace_s is not None:
+    if isinstance(inner, SetPool) and (inner.grace_s, inner.backup_interval_s) != (None, None):
         return 6  # An older encoding would silently drop the field.
     return max(command.SINCE, inner.SINCE)
 

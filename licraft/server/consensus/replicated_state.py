@@ -90,7 +90,7 @@ class ReplicatedState:
         if not state.is_formed:
             return None
         # Witnesses come last, so that they run for election only if no other server wins.
-        servers = sorted(state.servers.values(), key=lambda server: server.witness)
+        servers = sorted(state.servers_by_priority, key=lambda server: server.witness)
         return MemberList(
             state.members_index,
             {_member_id(server): server.peer for server in servers if server.is_voter},

@@ -21,6 +21,7 @@ from licraft.server.context import ServerContext
 from licraft.server.events.audit_log import AuditLog
 from licraft.server.events.stream import EventStream
 from licraft.server.health import license_alerts
+from licraft.server.health.backup_alerts import backup_alerts
 from licraft.server.health.booking_alerts import idle_booking_alerts
 from licraft.server.health.gossip import HealthGossip, HealthReport
 from licraft.server.health.ldap_alerts import ldap_alerts
@@ -148,6 +149,7 @@ class HealthChecks:
             *self._local_certificate_alerts(),
             *self._peer_certificate_alerts(),
             *self._old_ca_alerts(),
+            *backup_alerts(self._context.state),
             *(alert for _, report in self.gossip.peer_reports() for alert in report.alerts or ()),
         ]
         if self._lease.is_valid():  # Otherwise, this server's copy of the state may be stale.

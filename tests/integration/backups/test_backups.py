@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import stat
 import subprocess
@@ -71,7 +72,10 @@ def refused_save(pool, file):
 
 def test_a_backup_is_replaced_only_by_a_later_one_of_its_pool(pool, file):
     older = file.with_name("older.tgz")
+    run(pool, "pool", "save", file.with_name("missing") / file.name, status=2)
+    assert "\nlast backup: none recorded\n" in run(pool, "status").stdout
     run(pool, "pool", "save", older)
+    assert re.search(r"\nlast backup: \w+ ago\n", run(pool, "status").stdout)
     second = pool.get("alpha", "/v1/saved")["time"]  # Backups are ordered by this timestamp.
     wait_for(lambda: pool.get("alpha", "/v1/saved")["time"] > second, 30, "the next second")
     run(pool, "seats", "retire", "cad", "1")

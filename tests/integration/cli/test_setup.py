@@ -1,5 +1,6 @@
 """`licraft setup` in a home directory without systemd. docs/test_one_server.py has the rest."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -87,7 +88,9 @@ def test_setup_can_be_repeated_while_a_seat_is_held(office, vendor, tmp_path):
 
         now = datetime.now(UTC)
         path, _ = write_https_certificate(office.layout.pool, "alpha", now - timedelta(days=740))
+        assert "backup_interval" not in json.loads(office.run("status", "--json"))  # No timer.
         assert "backed up the pool" in office.setup("--daily")
+        assert json.loads(office.run("status", "--json"))["backup_interval"] == 86_400
         assert read_certificates(path)[0].not_valid_after_utc > now + timedelta(days=800)
         with run_application(tmp_path, other):
             assert "2 of 2 seats" in office.run("status")

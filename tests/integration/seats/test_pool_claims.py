@@ -2,6 +2,7 @@
 
 import time
 
+import pytest
 from support.real.processes import SHORT_LEASE_S, wait_for
 
 from licraft.client import Client
@@ -144,6 +145,29 @@ def test_r26_responses_include_the_priority_list_with_the_leader_first(make_pool
     assert newer["version"] > version
     assert newer["list"][0]["name"] != leader
     assert newer["list"][-1]["name"] == leader
+
+
+@pytest.mark.gate
+def test_r26_a_changed_priority_list_reaches_clients_and_survives_a_restart(make_pool):
+    pool = make_pool({"cad": 100}, ttl_s=6.0, lease_s=SHORT_LEASE_S)
+    order = ["gamma", "beta", "alpha"]
+    with Client([pool.urls["alpha"]], pool.client, user="ann") as client:
+        seat = client.checkout("cad")
+        changed = pool.licraft("server", "priority", "gamma", "beta")
+        assert changed.stdout == "leader priority: gamma, beta, alpha\n"
+
+        def has_new_order() -> bool:
+            leader = pool.leader()
+            expected = sorted(order, key=lambda name: name != leader)
+            listed = client._loop_thread.client._server_selector.listed_urls
+            return list(listed) == [pool.urls[name] for name in expected]
+
+        wait_for(has_new_order, 30, "the client has the new order")
+        assert seat.valid
+    pool.kill(*pool.names)
+    pool.start()
+    pool.wait_ready()
+    assert pool.get("beta", "/v1/pool")["leader_priority"] == order
 
 
 # -- B: balancing -------------------------------------------------------------------------

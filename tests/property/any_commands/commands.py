@@ -21,7 +21,13 @@ from licraft.core.log import commands as site
 from licraft.core.log.claim_commands import RekeyClaim, RenameClaim
 from licraft.core.log.ldap_commands import SetLdapLogin
 from licraft.core.log.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
-from licraft.core.log.settings_commands import ForgetTtl, SetOldCa, SetPool
+from licraft.core.log.settings_commands import (
+    ForgetTtl,
+    RecordBackup,
+    SetLeaderPriority,
+    SetOldCa,
+    SetPool,
+)
 from licraft.core.pool.ldap_groups import LdapGroupStatus, LdapLogin, LdapSync
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState, ServerState
@@ -435,7 +441,12 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of(None, False, True),
         s.one_of(None, (), ("full", "full", s.new)),
         s.one_of(None, (), (f"{s.new}@example.com",)),
+        backup_interval_s=s.one_of(None, 0.0, 86_400.0) if s.state.version >= 6 else None,
     ),
+    SetLeaderPriority: lambda s: SetLeaderPriority(
+        tuple(s.server.name for _ in range(s.one_of(1, 2)))
+    ),
+    RecordBackup: lambda s: RecordBackup(),
     site.SignalServer: lambda s: site.SignalServer(s.server.name, "reload"),
     site.AddAdministrator: lambda s: site.AddAdministrator(
         s.one_of("erika", s.new), "reads", s.new
@@ -537,7 +548,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
 ORDERS = [
     PLAUSIBLE[kind]
     for kind in (
-        *(core.AddServer, core.RemoveServer, core.Drain, core.PreferLeader),
+        *(core.AddServer, core.RemoveServer, core.Drain, core.PreferLeader, SetLeaderPriority),
         *(core.InstallLicense, core.SetClock, core.RemoveAuthorization),
         *(core.SetDistribution, core.AddAllocations, core.SetBorrowing),
         *(site.InstallPolicy, site.ServeFirst, site.EndKept, site.EndBooking),

@@ -77,7 +77,13 @@ from licraft.core.log.commands import (
 )
 from licraft.core.log.ldap_commands import SetLdapLogin
 from licraft.core.log.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
-from licraft.core.log.settings_commands import ForgetTtl, SetOldCa, SetPool
+from licraft.core.log.settings_commands import (
+    ForgetTtl,
+    RecordBackup,
+    SetLeaderPriority,
+    SetOldCa,
+    SetPool,
+)
 from licraft.core.log.site_commands import AcceptLease
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState
@@ -213,7 +219,10 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
         st.none() | st.lists(texts, max_size=2).map(tuple),
         st.none() | st.lists(texts, max_size=2).map(tuple),
         st.none() | st.floats(0, 1e6),
+        st.none() | st.floats(0, 1e6),
     ),
+    SetLeaderPriority: st.builds(SetLeaderPriority, st.lists(texts, max_size=3).map(tuple)),
+    RecordBackup: st.just(RecordBackup()),
     SignalServer: st.builds(SignalServer, texts, texts),
     AddAdministrator: st.builds(AddAdministrator, texts, texts, texts),
     RemoveAdministrator: st.builds(RemoveAdministrator, texts),

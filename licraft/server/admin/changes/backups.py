@@ -11,6 +11,7 @@ from licraft.core.backup_parts import PART_BYTES, decode_backup, encode_backup, 
 from licraft.core.codec import CodecError
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.log.commands import RestorePart, RestorePool
+from licraft.core.log.settings_commands import RecordBackup
 from licraft.core.log.site_commands import AddSite
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
@@ -34,7 +35,7 @@ _DAMAGED = "the backup is inconsistent: it was modified or is corrupt"
 
 
 class BackupHandler:
-    """Handlers for `GET /v1/saved` (back up the pool) and `PUT /v1/saved` (restore it)."""
+    """Handlers that back up the pool, record a completed backup, and restore the pool."""
 
     def __init__(self, context: ServerContext, change_handlers: AdminChangeHandlers) -> None:
         self._context = context
@@ -49,6 +50,20 @@ class BackupHandler:
         return SavedPool(
             state.pool, format_timestamp(min(state.median_wall_clock_s, MAX_TIMESTAMP_S)), text
         )
+
+    async def record_backup(self) -> Problem | None:
+        """Record that a complete backup has just been written."""
+        state = self._context.state
+        if state.is_formed and state.version < RecordBackup.SINCE:
+            steps = describe_upgrade_steps(state, RecordBackup.SINCE)
+            detail = f"cannot record backups yet: first {steps}"
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
+        requester = REQUESTER.set(None)  # Routine backups would crowd changes out of the audit log.
+        try:
+            outcome = await self._change_handlers.commit(RecordBackup())
+        finally:
+            REQUESTER.reset(requester)
+        return outcome if isinstance(outcome, Problem) else None
 
     async def restore(self, request: SavedPool) -> Problem | None:
         """Restore a lost pool from a backup. Return None once the whole backup is committed."""

@@ -36,7 +36,7 @@ from licraft.core.log.commands import (
     SetClock,
     SetDistribution,
 )
-from licraft.core.log.settings_commands import SetOldCa, SetPool
+from licraft.core.log.settings_commands import SetLeaderPriority, SetOldCa, SetPool
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
 from licraft.core.seat_distribution import format_distribution, parse_distribution
@@ -72,7 +72,13 @@ from licraft.schema.licenses import (
 from licraft.schema.policies import PolicyInstalled, PolicyRequest
 from licraft.schema.pool import PoolSettings, PoolView
 from licraft.schema.problems import Problem
-from licraft.schema.servers import ClockAnswer, LeaderAnswer, ServerAnswer, ServerRequest
+from licraft.schema.servers import (
+    ClockAnswer,
+    LeaderAnswer,
+    PriorityAnswer,
+    ServerAnswer,
+    ServerRequest,
+)
 from licraft.server.admin.changes.ldap_sync import LdapSynchronizer, NewGroups
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.checkout.eligibility.policy_evaluator import POLICY_RPC, PolicyEvaluator
@@ -344,7 +350,14 @@ class AdminChangeHandlers:
         public = request.public, request.public_names
         muted, to = (None if v is None else tuple(v) for v in (request.muted, request.mail_to))
         command = SetPool(
-            request.ttl, request.shown_as, contacts, *public, muted, to, request.grace
+            request.ttl,
+            request.shown_as,
+            contacts,
+            *public,
+            muted,
+            to,
+            request.grace,
+            request.backup_interval,
         )
         outcome = await self.commit(command)
         if isinstance(outcome, Problem):
@@ -385,11 +398,40 @@ class AdminChangeHandlers:
         )
         return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
 
-    def _cannot_lead_error(self, name: str) -> Problem:
+    async def set_leader_priority(self, names: Sequence[str]) -> PriorityAnswer | Problem:
+        """Put servers first in the leader priority list. The leader then hands over by itself."""
+        if refusal := await self._check_can_commit() or self._check_priority(names):
+            return refusal
+        outcome = await self.commit(SetLeaderPriority(tuple(names)))
+        if isinstance(outcome, Problem):
+            return outcome
+        if outcome.effect is not CommandEffect.DONE:
+            detail = "the priority was not changed, because the servers just changed: try again"
+            return self._check_priority(names) or Problem(409, DenialCode.INVALID_REQUEST, detail)
+        return PriorityAnswer(self._context.state.configured_priority, self._context.state.index)
+
+    def _check_priority(self, names: Sequence[str]) -> Problem | None:
+        """Explain why `names` cannot be put first in the leader priority list, if that is so."""
+        state = self._context.state
+        if state.version < SetLeaderPriority.SINCE:
+            steps = describe_upgrade_steps(state, SetLeaderPriority.SINCE)
+            detail = f"cannot change the leader priority yet: first {steps}"
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
+        for name in names:
+            if name not in state.servers:
+                return self._unknown_server_error(name, field="servers")
+            if names.count(name) > 1:
+                detail = f"{name} is named more than once: name each server at most once"
+                return Problem(400, DenialCode.INVALID_REQUEST, detail, field="servers")
+            if state.servers[name].witness:
+                return self._cannot_lead_error(name, field="servers")
+        return None
+
+    def _cannot_lead_error(self, name: str, field: str = "server") -> Problem:
         server = self._context.state.servers.get(name)
         if server is not None and server.witness:
             detail = f"{name} is a witness and cannot lead: choose a server that holds seats"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail, field="server")
+            return Problem(409, DenialCode.INVALID_REQUEST, detail, field=field)
         drained = server is not None and server.drained
         step = f"`licraft server undrain {name}`" if drained else "make sure that it is running"
         detail = f"{name} is {server.state_name if server else 'removed'} and cannot lead: {step}"

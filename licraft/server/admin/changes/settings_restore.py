@@ -17,7 +17,7 @@ from licraft.core.backup_parts import decode_backup
 from licraft.core.codec import CodecError
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.log.commands import AddAllocations, Command, SetBorrowing, SetDistribution
-from licraft.core.log.settings_commands import SetPool
+from licraft.core.log.settings_commands import SetLeaderPriority, SetPool
 from licraft.core.log.site_commands import SetSiteLimits
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
@@ -93,6 +93,7 @@ class SettingsRestorer:
         current = extract_backup(replace(state, pool_held={}, bookings={}))
         products = {code.feature for code in state.license.codes if code.price}
         steps = list(_diff_pool_settings(current, saved, licensed | products))
+        steps += _diff_priority(state, saved)
         for each in (current, saved):
             for seats in each.table.features.values():
                 seats.keep_settings_of(each.servers)
@@ -104,6 +105,15 @@ class SettingsRestorer:
                 reason = "uncounted" if is_uncounted else "not licensed"
                 steps.append(_SettingDiff(f"the settings of {name}: the feature is {reason}", None))
         return steps + list(_diff_site_limits(current, saved))
+
+
+def _diff_priority(state: PoolState, saved_state: PoolState) -> Iterator[_SettingDiff]:
+    """Yield the difference in the leader priority list, if an administrator had set that."""
+    old = state.configured_priority
+    named = tuple(name for name in dict.fromkeys(saved_state.priority) if name in old)
+    new = dict.fromkeys((*named, *old))
+    command = SetLeaderPriority(named)
+    yield from _diff_if_changed("leader priority", ", ".join(new), ", ".join(old), command)
 
 
 def _diff_site_limits(state: PoolState, saved_state: PoolState) -> Iterator[_SettingDiff]:

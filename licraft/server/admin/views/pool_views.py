@@ -17,6 +17,7 @@ from licraft import __version__
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, license_code_statuses
 from licraft.core.licenses.license_terms import parse_terms
+from licraft.core.log.settings_commands import RecordBackup
 from licraft.core.pool.server_priority_list import priority_list
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.seat_counts import SeatCounts
@@ -70,7 +71,7 @@ from licraft.server.seats.queue_statistics import (
     pool_wait_counts,
     wanted_seats,
 )
-from licraft.util.clock import format_timestamp
+from licraft.util.clock import format_known_time, format_timestamp
 from licraft.util.plurals import format_count
 from licraft.util.text_input import normalize_nfc
 
@@ -175,6 +176,11 @@ class PoolViews:
             site=state.uplink.connection.site if state.uplink else UNSET,
             parent=state.uplink.connection.parent if state.uplink else UNSET,
             next_steps=self._setup_progress.list_next_steps() or UNSET,
+            leader_priority=state.configured_priority,
+            last_backup=(format_known_time(state.last_backup_s) or "")
+            if state.version >= RecordBackup.SINCE
+            else UNSET,
+            backup_interval=UNSET if state.backup_interval_s is None else state.backup_interval_s,
         )
 
     def _build_server_views(
