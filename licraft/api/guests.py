@@ -25,19 +25,21 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, ClientInfo
 from licraft.schema.events import BOOKING_PREFIX, LINGERING, EventKind, EventList, PoolEvent
+from licraft.schema.failovers import FailoverList
 from licraft.schema.pool import PoolView
 from licraft.schema.problems import SEATS_MOVING, Problem
 from licraft.schema.queue import QueuedView, QueueList
 from licraft.schema.unreached_sites import UnreachedSite
 from licraft.server.admin.queue.pool_queue import DEFAULT_LIMIT
 from licraft.server.admin.views.event_subscriptions import EventRedactor, SubscriberCategory
+from licraft.server.health.failover_records import add_text, remove_names
 from licraft.server.license_server import LicenseServer
 from licraft.server.usage.anonymize import KINDS_WITH_SAFE_TEXT
 
-_UNREDACTED_ROUTES = ("features", "feature", "feature_changes", "history")
+_UNREDACTED_ROUTES = ("features", "feature", "feature_changes", "history", "transfers")
 _ROUTES_WITH_NAMES = (
     *("list_authorizations", "queue", "denials", "check", "rules"),
-    *("offline", "bookings", "asks", "ask", "named_users"),
+    *("offline", "bookings", "asks", "ask", "named_users", "failovers"),
 )
 _ANONYMOUS_PARAMETERS = {
     *("name", "feature", "server", "count", "version", "limit", "index"),
@@ -89,6 +91,7 @@ def _anonymized_handler(route: Route) -> RouteHandler | None:
         return _wrap_handler_with_redaction(_list_queue_for_guest, _anonymize_queue)
     changes: dict[str, Callable[[Any], Any]] = {
         "pool": _redact_pool_view,
+        "failovers": _anonymize_failovers,
         "check": _anonymize_dry_run,
         "denials": lambda found: EventList(list(filter(None, map(_anonymize_event, found.events)))),
     }
@@ -228,6 +231,10 @@ def _anonymize_queue(listing: QueueList) -> QueueList:
     )
 
 
+def _anonymize_failovers(listing: FailoverList) -> FailoverList:
+    return FailoverList([add_text(remove_names(record)) for record in listing.failovers])
+
+
 def _anonymize_dry_run(check: Check) -> Check:
     """Remove the holders from a dry-run result, and any reason that quotes a rule or a name."""
     if check.warning:
@@ -279,4 +286,5 @@ def _anonymize_event(event: PoolEvent) -> PoolEvent | None:
         times=event.times,
         licensed=event.licensed,
         product=event.product,
+        transfer=event.transfer,
     )

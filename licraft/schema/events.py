@@ -42,10 +42,14 @@ class EventKind(str, Enum):
     ASKED = "asked"
     """A user, the `asker`, asked the holder of a checkout to release its seats."""
     BORROWED = "borrowed"
+    TRANSFERRED = "transferred"
+    """Unused seats moved to or from the free pool, other than by borrowing."""
     MOVED = "moved"
     """A checkout moved to another server and continues to work as before."""
     ADOPTED = "adopted"
     """A checkout was taken over from a server that is down."""
+    UNDELIVERED = "undelivered"
+    """A checkin could not be forwarded to the checkout's server, so it is left to expire."""
     RECLAIMED = "reclaimed"
     OFFLINE = "offline"
     """Seats were checked out for offline use, or their offline use ended, in which case `reason`
@@ -84,6 +88,17 @@ class SeatChange(Struct, omit_defaults=True, frozen=True, gc=False):
     """The number of seats after the change; one billion for no limit."""
     uncounted: bool = False
     """Whether the feature is uncounted after the change."""
+
+
+class SeatTransfer(Struct, frozen=True, gc=False):
+    """From where to where seats moved, and why."""
+
+    source: str
+    """The server that had the seats; empty for the free pool."""
+    target: str
+    """The server that got the seats; empty for the free pool."""
+    reason: str
+    """The reason, as in `GET /v1/transfers`."""
 
 
 class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
@@ -149,6 +164,8 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """Whether the denial was for lack of a named-user place."""
     places: dict[str, SeatChange] | None = None
     """The features whose number of named-user places has changed."""
+    transfer: SeatTransfer | None = None
+    """For borrowed and transferred, the source, target and reason; omitted by earlier releases."""
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""

@@ -85,6 +85,10 @@ class ServerView(Struct, omit_defaults=True):
     """Whether the pool has an uncounted feature and the server is not drained."""
     version: str = ""
     """The licraft version that the server last ran; omitted if it is not known."""
+    seats_return_in: float | None = None
+    """For a down server, about how many seconds remain until the others can borrow its remaining
+    seats; 0 once they can. Omitted for other servers.
+    """
 
 
 class ClockAnswer(Struct):

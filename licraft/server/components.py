@@ -74,19 +74,21 @@ from licraft.server.events.audit_log import AuditLog
 from licraft.server.events.denials import DenialTracker
 from licraft.server.events.gossip import EventGossip
 from licraft.server.events.stream import EventStream
+from licraft.server.events.transfers import RecentTransfers
 from licraft.server.health.checks import HealthChecks
 from licraft.server.health.degradation_alerts import DegradationAlerts
+from licraft.server.health.failover_tracker import FailoverTracker
 from licraft.server.license.code_selection import CodeSelector
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.checkout_moves import CheckoutMover
-from licraft.server.seats.grant_times import PeerGrantTimes
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.lender import Lender
+from licraft.server.seats.peer_checkouts import PeerCheckouts
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.usage_ceilings import UsageCeilings
@@ -125,6 +127,7 @@ class EventComponents:
             keep_s=config.usage_keep_s,
             names=config.usage_names,
         )
+        self.transfers = RecentTransfers(self.events)
         self.usage_backfill = UsageBackfill(context, directory, self.usage_log.make_appender)
         self.site_logs = SiteLogs(context, directory)
 
@@ -150,10 +153,10 @@ class SeatComponents:
         grants.release_owed_seats = self.lender.release_owed_seats
         self.borrower = Borrower(context, grants)
         self.ledger_sync = LedgerSync(context, grants)
-        self.grant_times = PeerGrantTimes(events)
+        self.peer_checkouts = PeerCheckouts(context, events, self.ledger_sync)
         self.rosters = SharerRosters(grants, self.ledger_file, clock)
         self.mover = CheckoutMover(
-            name, grants, lease, context.proposer, clock, self.grant_times, self.rosters
+            name, grants, lease, context.proposer, clock, self.peer_checkouts, self.rosters
         )
 
 
@@ -224,7 +227,7 @@ class ClientComponents:
             pricing,
         )
         checkin_processor = CheckinProcessor(
-            context, grants, seats.ledger_sync, seat_modes, quota_claimer
+            context, grants, seats.ledger_sync, seats.peer_checkouts, seat_modes, quota_claimer
         )
         remote_seats = RemoteSeatBroker(
             context, lease, grants, mover, responses, seat_modes, checkin_processor, quota_claimer
@@ -473,6 +476,7 @@ class AdminComponents:
         self.history = UsageHistory(
             context.name, context.replicated, grants, activity.denials, context.clock, seat_counter
         )
+        self.failovers = FailoverTracker(context, lease, seats.peer_checkouts)
         self.health_checks = HealthChecks(
             context,
             lease,
@@ -487,6 +491,7 @@ class AdminComponents:
             lambda: self.queue.deadlock_alerts(),
             leased_seats,
             clients.proof_issuer.failures,
+            self.failovers,
         )
         self.setup_progress = SetupProgress(
             context, grants.ledger, clients.proof_issuer, self.health_checks

@@ -270,6 +270,7 @@ class LicenseServer:
                 }
             ),
             change_events.on_entry_applied,
+            self.admin.failovers.on_entry_applied,
             scheduler.on_entry_applied,
             leader.resume_borrows,
             lambda _: context.recheck_wait_conditions(),
@@ -285,6 +286,7 @@ class LicenseServer:
             grants.wait_queue.reevaluate_all,
             license_manager.refresh,
             change_events.on_snapshot_restored,
+            self.admin.failovers.on_snapshot_restored,
             scheduler.wake,
             context.recheck_wait_conditions,
             self.admin.administrators.publish_if_changed,
@@ -365,9 +367,8 @@ class LicenseServer:
         self.sites.tick(status)
         if self.lease.is_up:
             self.seats.ledger_sync.tick(status)
-            self.seats.grant_times.tick(
-                status, self.state, self.seats.ledger_sync, self._context.tasks
-            )
+            self.seats.peer_checkouts.tick(status)
+        self.admin.failovers.tick(status)
         self._change_events.tick(status)
         self.activity.denials.tick()
         self.events.tick()
@@ -439,8 +440,10 @@ class LicenseServer:
         """Stop granting, give clients a moment to move, and flush everything to disk."""
         self.lease.stop_granting()
         self.leader.close()
+        announcing = self._context.tasks.start(self.admin.failovers.announce_stop())
         await self._drainer.drain_before_stop(self.tick, self.config.tick_s)
         self.lease.release_permanently()
+        await asyncio.gather(announcing, self.activity.gossip.flush())
         self._context.tasks.cancel_all()
         self.admin.usage_reports.close()
         self.proposer.close()

@@ -25,29 +25,25 @@ from licraft.core.log.events import (
     MembersChanged,
     PoolHeldChanged,
     SeatsBorrowed,
+    SeatsRedistributed,
 )
 from licraft.core.prices import requested_feature
-from licraft.core.seats.borrow_types import BorrowSource
+from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.licensing.prices import format_prices
 from licraft.replication.engine import EngineStatus
 from licraft.schema.audit import parse_audit_change
-from licraft.schema.events import EventKind, SeatChange
+from licraft.schema.events import EventKind, SeatChange, SeatTransfer
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.model.responses import explain_license_status
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, product_view
+from licraft.server.events.transfers import describe_transfer
 from licraft.util.plurals import format_count
 
 _MAX_FEATURES_NAMED = 5
 _DISTRIBUTION_ACTIONS = ("set_distribution", "add_allocations", "set_borrowing")
-_BORROW_SOURCES: dict[str, str] = {
-    BorrowSource.LEADER: "the leader",
-    BorrowSource.FREE: "the free pool",
-    BorrowSource.DOWN: "a down server",
-    BorrowSource.OTHERS: "another server",
-}
 
 
 class ChangeEventEmitter:
@@ -101,11 +97,15 @@ class ChangeEventEmitter:
             and applied.server == self._context.name
             and applied.incarnation == self._lease.incarnation
         )
+        # A new license has its own event, which stands for the seats that it distributes.
+        is_new_license = any(isinstance(event, LicenseChanged) for event in applied.events)
         for event in applied.events:
             if self._lease.is_up:
                 self._emit_seat_event(event)
             if proposed:
                 self._emit_pool_event(event)
+            if proposed and isinstance(event, SeatsRedistributed) and not is_new_license:
+                self._emit_redistribution(event)
             if isinstance(event, LicenseChanged):
                 changed = self._detect_seat_count_changes()
                 how = "licensed" if self._context.state.uplink is None else "leased"
@@ -138,15 +138,18 @@ class ChangeEventEmitter:
         """Emit an event if this server has borrowed seats or taken over a checkout."""
         match event:
             case SeatsBorrowed(server=server) if server == self._context.name:
-                seats = format_count(event.count, self._unit_of(event.feature))
-                source = _BORROW_SOURCES[event.source]
+                is_early = event.reason == BorrowReason.REQUEST and not event.is_needed
+                reason = "threshold" if is_early else str(event.reason)
+                transfer = SeatTransfer(event.lender, server, reason)
+                unit = self._unit_of(event.feature)
                 self._events.emit(
                     EventKind.BORROWED,
-                    f"{server} borrowed {seats} of {event.feature} from {source}",
+                    describe_transfer(transfer, event.feature, event.count, unit),
                     feature=event.feature,
                     count=event.count,
                     reason=event.reason,
                     other=event.source,
+                    transfer=transfer,
                 )
             case CheckoutMoved(server=server, issuer="") if server == self._context.name:
                 self._events.emit(  # A job step received seats from its job's booking.
@@ -191,6 +194,20 @@ class ChangeEventEmitter:
                 self._events.emit(EventKind.SERVER, text, other=server)
             case _:
                 pass
+
+    def _emit_redistribution(self, event: SeatsRedistributed) -> None:
+        seats = self._context.state.table.features.get(event.feature)
+        if seats is None or seats.has_unlimited_seats:
+            return
+        reason = "out_of_service" if event.is_leaving else "distribution"
+        transfer = SeatTransfer(event.source, event.target, reason)
+        self._events.emit(
+            EventKind.TRANSFERRED,
+            describe_transfer(transfer, event.feature, event.count, self._unit_of(event.feature)),
+            feature=event.feature,
+            count=event.count,
+            transfer=transfer,
+        )
 
     def _emit_offline_event(self, event: PoolHeldChanged) -> None:
         """Emit an event for the start or end of an offline checkout."""

@@ -1,4 +1,4 @@
-"""Routes for the event stream, recent denials and the audit log."""
+"""Routes for the event stream, recent denials, failovers, transfers and the audit log."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from licraft.api.routes.common import Number, SmallLimit
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.audit import AuditView
 from licraft.schema.events import EventList, PoolEvent
+from licraft.schema.failovers import FailoverList, TransferList
 from licraft.schema.fields import Name, ShortText
 
 _StreamPosition = Annotated[str, Meta(max_length=1024)]
@@ -60,6 +61,28 @@ ROUTES: tuple[Route, ...] = (
             Parameter("feature", "query", Name, "Filter by feature", "cad"),
             Parameter("user", "query", Name, "Filter by user", "ann"),
         ),
+    ),
+    Route(
+        name="failovers",
+        method="GET",
+        path="/v1/failovers",
+        access=AccessLevel.ANY,
+        summary="List the pool's failovers, and what became of the checkouts, newest first",
+        handler=lambda server, *_: server.admin.failovers.records.list_all(),
+        responses={200: FailoverList},
+        problems={},
+    ),
+    Route(
+        name="transfers",
+        method="GET",
+        path="/v1/transfers",
+        access=AccessLevel.ANY,
+        summary="List the recent transfers of seats between servers, newest first",
+        handler=lambda server, *_: server.activity.transfers.list_recent(
+            server.clients.responses.unit_of
+        ),
+        responses={200: TransferList},
+        problems={},
     ),
     Route(
         name="audit",

@@ -82,6 +82,22 @@ class SeatsBorrowed:
     count: int
     has_surplus: bool = False
     """Whether that is more than its waiting requests needed."""
+    lender: str = ""
+    """The server that had the seats, or "" for the free pool."""
+    is_needed: bool = False
+    """Whether requests were waiting for seats. Otherwise, the server was above its threshold."""
+
+
+@dataclass(frozen=True, slots=True)
+class SeatsRedistributed:
+    """Unused seats moved from `source` to `target`, one of which is "", the free pool."""
+
+    feature: str
+    source: str
+    target: str
+    count: int
+    is_leaving: bool = False
+    """Whether `source` gave them up because it is stopping, draining or leaving the pool."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +216,7 @@ Event = (
     | BorrowOpened
     | Solicit
     | SeatsBorrowed
+    | SeatsRedistributed
     | BorrowEnded
     | Claim
     | CheckoutMoved

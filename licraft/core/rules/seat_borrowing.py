@@ -25,6 +25,7 @@ from licraft.core.log.events import (
     BorrowOpened,
     Event,
     SeatsBorrowed,
+    SeatsRedistributed,
 )
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import server_absence
@@ -94,6 +95,8 @@ def release_seats(state: PoolState, command: Release, events: list[Event]) -> Co
     seats.move(command.server, "", count)
     seats.retire_excess_seats(state.reclaimable_servers())
     events.append(AllocationsChanged(seats.feature))
+    if count:
+        events.append(SeatsRedistributed(seats.feature, command.server, "", count, not command.due))
     distribute_available_seats(state, seats, events)
     return CommandOutcome(CommandEffect.DONE, count)
 
@@ -170,8 +173,15 @@ def distribute_available_seats(state: PoolState, seats: FeatureSeats, events: li
     Servers with fewer seats than their target are served first. Servers that are waiting
     to borrow come next, oldest request first.
     """
+    before = dict(seats.allocations)
     if seats.rebalance_idle_seats(state.undrained_voters, state.reclaimable_servers()):
         events.append(AllocationsChanged(seats.feature))
+        for name in state.servers:
+            gain = seats.allocations.get(name, 0) - before.get(name, 0)
+            if gain > 0:
+                events.append(SeatsRedistributed(seats.feature, "", name, gain))
+            elif gain < 0:
+                events.append(SeatsRedistributed(seats.feature, name, "", -gain))
     for pending in sorted(seats.pending.values(), key=lambda b: (b.since, b.server)):
         if pending.reason is BorrowReason.REQUEST or pending.leader_gave:
             _fill_borrow_from_available_seats(state, seats, pending, events)
@@ -265,16 +275,22 @@ def _transfer_seats_to_borrower(
         server_absence.move_held_seats(state, seats, lender, pending.server, count)
     else:
         seats.move(lender, pending.server, count)
-    has_surplus = count > pending.need
+    borrowed = SeatsBorrowed(
+        seats.feature,
+        pending.server,
+        pending.id,
+        pending.reason,
+        source,
+        count,
+        has_surplus=count > pending.need,
+        lender=lender,
+        is_needed=pending.need > 0,
+    )
     pending.wanted_seats -= count
     pending.need = max(0, pending.need - count)
     pending.received[source] = pending.received.get(source, 0) + count
     events.append(AllocationsChanged(seats.feature))
-    events.append(
-        SeatsBorrowed(
-            seats.feature, pending.server, pending.id, pending.reason, source, count, has_surplus
-        )
-    )
+    events.append(borrowed)
     if not pending.wanted_seats:
         close_borrow(seats, pending, events)
     return count

@@ -7,6 +7,7 @@ checkouts arrive late but cost little.
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from itertools import islice
 
@@ -30,6 +31,7 @@ _RETRY_S = 5.0
 _NAMES_SINCE = 3
 """The first state version whose events identify clients by public ID rather than secret ID."""
 _RPC_TIMEOUT_S = 2.0
+_FLUSH_TIMEOUT_S = 0.5
 
 _decode_event = msgspec.json.Decoder(PoolEvent).decode
 
@@ -63,6 +65,17 @@ class EventGossip:
             key = "send events", server
             if self._sends[server].start_if_due(now) and not self._context.tasks.is_running(key):
                 self._context.tasks.start(self._send_batch(server, told), key)
+
+    async def flush(self) -> None:
+        """Send the last events to the connected peers, before this server stops."""
+        self._events.tick()
+        sends = [
+            self._context.tasks.start(self._send_batch(server, self._last_sent[server]))
+            for server in sorted(self._context.raft_status().connected & self._last_sent.keys())
+            if self._context.peers.supports(server, EVENTS_RPC)
+        ]
+        if sends:
+            await asyncio.wait(sends, timeout=_FLUSH_TIMEOUT_S)
 
     async def _send_batch(self, server: str, after: int) -> None:
         me = self._events.server

@@ -25,7 +25,7 @@ from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.site_records.sites import SITE_ID_PREFIX
 from licraft.schema.audit import AuditChange
 from licraft.schema.checkouts import ClientInfo, FeatureCount
-from licraft.schema.events import EventKind, PoolEvent, SeatChange
+from licraft.schema.events import EventKind, PoolEvent, SeatChange, SeatTransfer
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.util.clock import Clock
@@ -189,6 +189,7 @@ class EventStream:
         at_cap: bool = False,
         no_place: bool = False,
         places: dict[str, SeatChange] | None = None,
+        transfer: SeatTransfer | None = None,
         age_s: float = 0.0,
     ) -> PoolEvent:
         """Create an event that originates on this server, and add it to the stream immediately.
@@ -208,6 +209,7 @@ class EventStream:
             at_cap=at_cap,
             no_place=no_place,
             places=places,
+            transfer=transfer,
         )
 
     def tick(self) -> None:

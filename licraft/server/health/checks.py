@@ -23,6 +23,7 @@ from licraft.server.events.stream import EventStream
 from licraft.server.health import license_alerts
 from licraft.server.health.backup_alerts import backup_alerts
 from licraft.server.health.booking_alerts import idle_booking_alerts
+from licraft.server.health.failover_tracker import FailoverTracker
 from licraft.server.health.gossip import HealthGossip, HealthReport
 from licraft.server.health.ldap_alerts import ldap_alerts
 from licraft.server.health.named_user_alerts import NamedUserAlerts
@@ -63,7 +64,9 @@ class HealthChecks:
         deadlocks: Callable[[], list[Concern]],
         leased_seats: LeasedSeats,
         failures: proof_failures.ProofFailures,
+        failovers: FailoverTracker,
     ) -> None:
+        self.failovers = failovers
         self._proof_failures = failures
         self._context = context
         self._lease = lease
@@ -82,7 +85,12 @@ class HealthChecks:
         self._servers = ServerAlerts(context, lease, self.gossip)
         self.describe_local_state = self._servers.describe_local_state
         self.notifier = Notifier(
-            context, events, self.current_alerts, self.current_advice, self._servers.isolation_alert
+            context,
+            events,
+            self.current_alerts,
+            self.current_advice,
+            self._servers.isolation_alert,
+            failovers.records,
         )
         self._certificates: dict[str, float] = {}
         self._files: Sequence[Concern] = []

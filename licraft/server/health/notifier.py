@@ -12,6 +12,7 @@ never reported as resolved.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
@@ -41,6 +42,7 @@ from licraft.server.health.alert_changes import (
     select_resolved_alerts_to_evict,
 )
 from licraft.server.health.delivery_queue import ChannelQueue, Notification, to_outgoing_alert
+from licraft.server.health.failover_records import FailoverRecords
 from licraft.server.health.isolation_alerts import IsolationAlerter
 from licraft.system.notifications import (
     DeliveryError,
@@ -73,7 +75,9 @@ class Notifier:
         alert_source: AlertSource,
         advice: AlertSource,
         cut_off: Callable[[], Concern | None],
+        failovers: FailoverRecords,
     ) -> None:
+        self._failovers = failovers
         self._context = context
         self._events = events
         self._alert_source = alert_source
@@ -219,6 +223,9 @@ class Notifier:
         """
         if not self._queues:
             return
+        tracked_alerts = map(alert_from_notice, self._context.state.tracked_alerts.values())
+        if diff is not None and any(alert.code == "server_down" for alert in tracked_alerts):
+            self._failovers.start_fetch()  # The leader may be the server that was down.
         own = self._isolation.update(status)
         notifications = [*filter(None, [own]), *self._pending_notifications(diff)]
         for queue in self._queues.values():
@@ -255,9 +262,19 @@ class Notifier:
             alert = to_outgoing_alert(
                 state.pool, current_alert, self._notification_id(key, tracked), since, time
             )
+            if tracked.is_resolved and current_alert.code == "server_down":
+                details = self._describe_failover(current_alert.about, since)
+                alert = dataclasses.replace(alert, details=details)
             yield Notification(
                 kind, alert, tracked.progress, on_hold, current_alert.topic == "notices"
             )
+
+    def _describe_failover(self, server: str, raised_at: str) -> str:
+        """Return the record of the outage for which an alert was raised, or "" if there is none."""
+        for record in self._failovers.list_known():
+            if record.server == server and record.failed_at <= raised_at:
+                return record.text if (record.returned_at or raised_at) >= raised_at else ""
+        return ""
 
     def _append_delivery_error(self, alert: Concern) -> Concern:
         """Add the error details to the notification about a failing notification channel.

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import Adopt, Claim, HandOver
@@ -22,9 +22,9 @@ from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.proposer import Proposer
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.seats.checkout_ownership import find_client_checkout
-from licraft.server.seats.grant_times import PeerGrantTimes
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_file import SavedLedger
+from licraft.server.seats.peer_checkouts import PeerCheckouts
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.token_fields import NOBODY, TokenDetails, TokenFields
 from licraft.server.seats.tombstones import EndState
@@ -64,7 +64,7 @@ class CheckoutMover:
         lease: ServerLease,
         proposer: Proposer,
         clock: Clock,
-        grant_times: PeerGrantTimes,
+        peer_checkouts: PeerCheckouts,
         rosters: SharerRosters,
     ) -> None:
         self._rosters = rosters
@@ -73,7 +73,7 @@ class CheckoutMover:
         self._grants = grants
         self._lease = lease
         self._proposer = proposer
-        self._grant_times = grant_times
+        self._peer_checkouts = peer_checkouts
         self._pending_handovers: dict[str, _PendingHandover] = {}
         self._adoptions: dict[str, tuple[asyncio.Future[CommandOutcome], TokenDetails | None]] = {}
         self._burst_window = IntervalTimer(1.0)
@@ -225,8 +225,8 @@ class CheckoutMover:
 
     def on_checkout_moved(self, event: CheckoutMoved, index: int) -> None:
         """Update the ledger for a checkout move that was committed at log index `index`."""
-        if event.since_s:
-            self._grant_times.remember(event.id, event.since_s)
+        if event.has_moved:
+            event = replace(event, since_s=self._peer_checkouts.record_move(event))
         if not self._lease.incarnation:
             self._buffer_checkout_move(event, index)
             return
@@ -249,9 +249,14 @@ class CheckoutMover:
                 grants.advance_checkout_move_index(index)
 
     def _receive_checkout(self, event: CheckoutMoved, details: TokenDetails | None) -> None:
-        since_s = self._grant_times.pop(event.id)
         self._grants.receive_checkout(
-            event.feature, event.id, event.count, event.client, details, since_s, event.product
+            event.feature,
+            event.id,
+            event.count,
+            event.client,
+            details,
+            event.since_s,
+            event.product,
         )
         if event.sharers and (
             seat := find_client_checkout(self._grants.ledger, event.id, event.client)

@@ -19,6 +19,7 @@ from licraft.util.user_host_matching import user_host_key
 KINDS_WITH_SAFE_TEXT = {
     *(EventKind.LEADER, EventKind.SERVER, EventKind.LICENSE, EventKind.MISSED),
     *(EventKind.BORROWED, EventKind.MOVED, EventKind.ADOPTED, EventKind.RECLAIMED),
+    EventKind.TRANSFERRED,
 }
 """The event kinds whose text contains no user or host names, and can therefore be kept."""
 

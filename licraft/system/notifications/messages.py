@@ -73,9 +73,11 @@ class NotifiedAlert:
     severity: str = "warning"
     params: Mapping[str, str | int | float] = field(default_factory=dict)
     fix: str = ""
+    details: str = ""
+    """For a resolved alert, what happened while it lasted; may be empty."""
 
     def __post_init__(self) -> None:
-        for name in ("text", "code", "subject", "fix"):
+        for name in ("text", "code", "subject", "fix", "details"):
             object.__setattr__(self, name, sanitize_line(getattr(self, name)))
         params = {k: sanitize_line(v) if isinstance(v, str) else v for k, v in self.params.items()}
         object.__setattr__(self, "params", params)
@@ -144,10 +146,13 @@ class NotificationMessage:
 
     @property
     def body(self) -> str:
-        """The alerts and their fixes as plain text."""
-        return "".join(
-            f"{line}\n" for line in (*self.lines, *(f"Fix: {f}" for f in self.fix_commands))
-        )
+        """The alerts, their details and their fixes as plain text."""
+        fixes = [f"Fix: {fix}" for fix in self.fix_commands]
+        return "".join(f"{line}\n" for line in (*self.lines, *self._detail_lines, *fixes))
+
+    @property
+    def _detail_lines(self) -> list[str]:
+        return [f"Details: {alert.details}" for alert in self.alerts if alert.details]
 
     def chat_text(self, max_chars: int) -> str:
         """Format the notification for a chat service, with mentions and markup neutralized."""
@@ -157,7 +162,10 @@ class NotificationMessage:
         )
         lines = [f"- {neutralize_markup(line)}" for line in self.lines]
         omitted = "- and {} more: run `licraft status`"
-        footer = [*fixes, *filter(None, [self.link])]
+        details = _take_lines_that_fit(
+            list(map(neutralize_markup, self._detail_lines)), max_chars // 4
+        )
+        footer = [*details, *fixes, *filter(None, [self.link])]
         room = max_chars - sum(len(line) + 3 for line in (title, omitted, *footer))
         shown = _take_lines_that_fit(lines, room) or [lines[0][:room]]
         if len(shown) < len(lines):

@@ -56,6 +56,23 @@ async def test_alert_is_sent_once_when_raised_and_once_when_resolved(people):
         await pool.advance(120.0)
         begun = [line for line in people.heard() if not line.startswith("RESOLVED: ")]
         assert people.heard() == [*begun, *(f"RESOLVED: {line}" for line in begun)]
+        assert "\nDetails: gamma failed at 2026-" in people.got[-1].body
+
+
+async def test_all_clear_of_a_former_leader_has_the_record_that_only_its_peers_saw(people):
+    async with a_pool(people, after_s=15.0) as pool:
+        await pool.install({"cad": 6})
+        await pool.checkout("alpha", CheckoutRequest("cad"))
+        await pool.advance(2.0)
+        pool.crash("alpha")
+        await pool.until(lambda: bool(people.got), within_s=60.0)
+        await pool.advance(40.0)
+        pool.start("alpha")
+        await pool.until(lambda: people.got[-1].is_resolved, within_s=60.0)
+        all_clear = people.got[-1]
+        assert all_clear.server == "alpha"
+        for text in (all_clear.alerts[0].details, all_clear.body, all_clear.chat_text(3000)):
+            assert "; 0 of 1 checkout moved, and 1 expired; alpha came back at " in text
 
 
 async def test_short_lived_alert_is_not_sent(people):

@@ -75,7 +75,7 @@ def test_a_borrow_ends_when_it_has_all_it_wants():
     events = pool.ask(BETA, borrow("b7", BETA, 4)).events
     assert events == (
         AllocationsChanged(CAD),
-        SeatsBorrowed(CAD, BETA, "b7", BorrowReason.REQUEST, BorrowSource.FREE, 4),
+        SeatsBorrowed(CAD, BETA, "b7", BorrowReason.REQUEST, BorrowSource.FREE, 4, is_needed=True),
         BorrowEnded(CAD, BETA, "b7", False),
     )
     assert pool.feature().pending == {}
@@ -360,7 +360,16 @@ def test_lender_and_borrower_change_in_one_entry():
     )
     assert applied.events == (
         AllocationsChanged(CAD),
-        SeatsBorrowed(CAD, BETA, "beta-1", BorrowReason.REQUEST, BorrowSource.OTHERS, 4),
+        SeatsBorrowed(
+            CAD,
+            BETA,
+            "beta-1",
+            BorrowReason.REQUEST,
+            BorrowSource.OTHERS,
+            4,
+            lender=ALPHA,
+            is_needed=True,
+        ),
         BorrowEnded(CAD, BETA, "beta-1", False),
     )
     assert pool.seats() == {ALPHA: 6, BETA: 14, GAMMA: 10}

@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -19,10 +20,10 @@ from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.events.stream import EventStream
 from licraft.server.seats import checkout_moves as moves_module
 from licraft.server.seats.checkout_moves import CheckoutMover
-from licraft.server.seats.grant_times import PeerGrantTimes
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
+from licraft.server.seats.peer_checkouts import PeerCheckouts
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tombstones import Tombstones
@@ -92,7 +93,7 @@ class Bench:
             cast(ServerLease, self.lease),
             cast(Proposer, self.commands),
             self.clock,
-            PeerGrantTimes(events),
+            PeerCheckouts(SimpleNamespace(name="beta", state=state), events, None),
             SharerRosters(self.grants, self.log, self.clock),
         )
         self.grants.release_owed_seats = lambda _: False

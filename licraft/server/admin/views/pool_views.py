@@ -211,6 +211,9 @@ class PoolViews:
                 witness=server.witness,
                 uncounted=not server.drained and any(seats.is_unlimited for seats in unlimited),
                 version=self._health_checks.gossip.find_version(server.name),
+                seats_return_in=self._health_checks.failovers.estimate_seconds_until_reclaim(
+                    server
+                ),
             )
             for server in state.servers.values()
         ]

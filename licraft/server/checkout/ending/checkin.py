@@ -22,6 +22,7 @@ from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_ownership import locate_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_sync import LedgerSync
+from licraft.server.seats.peer_checkouts import PeerCheckouts
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tombstones import EndState
 
@@ -53,12 +54,14 @@ class CheckinProcessor:
         context: ServerContext,
         grants: GrantManager,
         ledger_sync: LedgerSync,
+        peer_checkouts: PeerCheckouts,
         seat_modes: SeatModes,
         quota_claimer: QuotaClaimer,
     ) -> None:
         self._context = context
         self._grants = grants
         self._ledger_sync = ledger_sync
+        self._peer_checkouts = peer_checkouts
         self._seat_modes = seat_modes
         self._quota_claimer = quota_claimer
         context.peers.register(CHECKIN_RPC, lambda _, tokens: self._check_in_tokens_locally(tokens))
@@ -184,4 +187,6 @@ class CheckinProcessor:
                 ids[id]: ENDED for id in await self._ledger_sync.revoke_on_peer(server, list(ids))
             }
         except (PeerUnreachable, msgspec.MsgspecError):
+            for token in tokens:
+                self._peer_checkouts.report_undelivered_checkin(remote_checkouts[token].id)
             return {}
