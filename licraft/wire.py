@@ -20,6 +20,8 @@ from licraft.schema.checkouts import (
     HeartbeatResult,
     WaitingFor,
 )
+from licraft.schema.events import SeatTransfer
+from licraft.schema.failovers import ExpiredHolder, FailoverRecord, TransferView
 from licraft.schema.features import (
     AllocationsRequest,
     AllocationView,
@@ -148,6 +150,8 @@ __all__ = [
     "ConnectionFile",
     "DistributionRequest",
     "Doubt",
+    "ExpiredHolder",
+    "FailoverRecord",
     "FeatureCount",
     "FeatureList",
     "FeatureView",
@@ -189,6 +193,7 @@ __all__ = [
     "SavedPool",
     "SeatCount",
     "SeatCounts",
+    "SeatTransfer",
     "ServerAnswer",
     "ServerEntry",
     "ServerList",
@@ -209,6 +214,7 @@ __all__ = [
     "SiteView",
     "SiteWriteOff",
     "Token",
+    "TransferView",
     "UnreachedSite",
     "UsageStatement",
     "VersionView",

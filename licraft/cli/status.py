@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 
 import click
 import msgspec
 
 from licraft.alerts.alerts import alert_type_of, needs_attention
+from licraft.alerts.failover_text import describe_failover
 from licraft.alerts.pool_alerts import collect_health_items, servers_for_display
 from licraft.alerts.verdict import read_verdict, sort_by_severity
 from licraft.cli.common.connection.fast_http import fetch_json
@@ -35,14 +37,17 @@ from licraft.cli.common.views.site_summary import describe_parent, describe_site
 from licraft.cli.features import FEATURE_COLUMNS as FEATURES
 from licraft.cli.features import print_features, print_products
 from licraft.cli.server.listing import SERVER_COLUMNS as SERVERS
-from licraft.errors import NotAuthorized
+from licraft.errors import ClientError, NotAuthorized
+from licraft.schema.failovers import FailoverList, FailoverRecord
 from licraft.schema.features import FeatureList, FeatureView
 from licraft.schema.pool import PoolView
 from licraft.schema.servers import ServerView
 from licraft.schema.site_status import ParentView, SiteList, SiteView
+from licraft.util.clock import format_timestamp
 from licraft.util.plurals import format_count
 
 _MAX_FEATURES_SHOWN = _MAX_SITES_SHOWN = 20
+_FAILOVER_SHOWN_S = 30 * 86400
 _SERVER_COLUMNS: Columns[ServerView] = {
     **select_columns(SERVERS, "SERVER", "ROLE", "STATE", "IN USE", "ALLOCATED", "URL"),
     "VERSION": lambda server: server.version or None,
@@ -68,8 +73,8 @@ def status(pool_options: PoolOptions) -> None:
     Of more than 20 features or products, the 20 that most need attention are shown. Alerts do not
     change the exit status, so use `licraft check` for health checks.
 
-    --json prints the response of /v1/pool plus `features`. With sites, `site_status` has the
-    response of /v1/sites or /v1/parent.
+    --json prints the response of /v1/pool plus `features`, and `last_failover` if there was one in
+    the last 30 days. With sites, `site_status` has the response of /v1/sites or /v1/parent.
 
     \b
     licraft status
@@ -83,10 +88,13 @@ def print_status(pool_options: PoolOptions) -> None:
     seen, features = _fetch_status(pool_options)
     found, ends = collect_health_items(seen), _fetch_sites(pool_options, seen)
     found += find_waiting_servers(pool_options, seen)
+    failover = _fetch_recent_failover(pool_options, seen)
     if pool_options.as_json:
         alerts = [alert.text for alert in found if not alert_type_of(alert).advice]
         more: dict[str, object] = {"features": features, "trouble": alerts, "concerns": found}
         more["health"] = read_verdict(seen)
+        if failover is not None:
+            more["last_failover"] = failover
         if ends is not None:
             more["site_status"] = ends
         print_json(msgspec.to_builtins(seen) | more)
@@ -104,6 +112,8 @@ def print_status(pool_options: PoolOptions) -> None:
         click.echo(wrap_to_terminal(describe_parent(ends)))
     for alert in sort_by_severity(found):
         click.echo(wrap_to_terminal(f"{'!' if needs_attention(alert) else '*'} {alert.text}"))
+    if failover is not None:
+        click.echo(wrap_to_terminal(f"last failover: {describe_failover(failover, None)}"))
     if isinstance(seen.last_backup, str):
         age = f"{format_age(seen.last_backup)} ago" if seen.last_backup else "none recorded"
         click.echo(f"last backup: {age}")
@@ -131,6 +141,19 @@ def _fetch_status(pool_options: PoolOptions) -> tuple[PoolView, list[FeatureView
         return seen, listed.features
     with pool_options.create_client() as client:
         return client.pool(), client.features()
+
+
+def _fetch_recent_failover(pool_options: PoolOptions, pool: PoolView) -> FailoverRecord | None:
+    """Fetch the latest failover, if it is recent. Servers of earlier releases record none."""
+    if len(pool.servers) == 1 and not pool.removed:
+        return None
+    listed = fetch_json(pool_options, "/v1/failovers", FailoverList)
+    records = listed.failovers if listed else []
+    if listed is None:
+        with suppress(ClientError), pool_options.create_client() as client:
+            records = client.failovers()
+    oldest = format_timestamp(time.time() - _FAILOVER_SHOWN_S)
+    return records[0] if records and records[0].failed_at >= oldest else None
 
 
 def _fetch_sites(pool_options: PoolOptions, pool_view: PoolView) -> ParentView | SiteList | None:

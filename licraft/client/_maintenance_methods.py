@@ -1,15 +1,24 @@
-"""The `AsyncClient` and `Client` methods that set the leader priority and record backups."""
+"""The `AsyncClient` and `Client` methods for failovers, the leader priority and backups."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
 from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
+from licraft.schema.failovers import FailoverList, FailoverRecord, TransferList, TransferView
 from licraft.schema.servers import PriorityAnswer, PriorityRequest
 
 
 class AsyncMaintenanceMethods(AsyncAdminMethods):
-    """The methods of `AsyncClient` that maintain the pool. They require the admin token."""
+    """The methods of `AsyncClient` that maintain the pool. Changes require the admin token."""
+
+    async def failovers(self) -> list[FailoverRecord]:
+        """List the pool's failovers, and what became of the checkouts, newest first."""
+        return (await self._send_request("GET", "/v1/failovers", FailoverList)).failovers
+
+    async def transfers(self) -> list[TransferView]:
+        """List the recent transfers of seats between servers, newest first."""
+        return (await self._send_request("GET", "/v1/transfers", TransferList)).transfers
 
     async def set_leader_priority(self, servers: Iterable[str]) -> PriorityAnswer:
         """Put `servers` first in the leader priority list, like `licraft server priority`.
@@ -26,7 +35,9 @@ class AsyncMaintenanceMethods(AsyncAdminMethods):
 
 
 class MaintenanceMethods(AdminMethods):
-    """The methods of `Client` that maintain the pool. They require the admin token."""
+    """The methods of `Client` that maintain the pool. Changes require the admin token."""
 
+    failovers = make_blocking(AsyncMaintenanceMethods.failovers)
+    transfers = make_blocking(AsyncMaintenanceMethods.transfers)
     set_leader_priority = make_blocking(AsyncMaintenanceMethods.set_leader_priority)
     record_backup = make_blocking(AsyncMaintenanceMethods.record_backup)

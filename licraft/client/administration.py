@@ -23,6 +23,7 @@ from contextlib import suppress
 from datetime import datetime
 from functools import partial, update_wrapper
 from inspect import signature
+from types import FunctionType
 from typing import Any, TypeVar
 
 import msgspec
@@ -865,9 +866,11 @@ def make_blocking(
 ) -> Callable[Concatenate[AdminMethods, P], T]:
     """Turn an `AsyncClient` method into a blocking `Client` method with the same signature."""
 
-    def called(self: AdminMethods, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def run(self: AdminMethods, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._run_blocking(lambda client: call(client, *args, **kwargs))
 
+    # `typing.get_type_hints` looks up the names in `call`'s annotations in these globals.
+    called = FunctionType(run.__code__, call.__globals__, closure=run.__closure__)
     update_wrapper(called, call)
     called.__qualname__ = call.__qualname__.replace("Async", "")
     # Drop `__wrapped__`: some frameworks await a function if it wraps a coroutine function.

@@ -28,6 +28,7 @@ from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
+from licraft.cli.server.failovers import failovers, transfers
 from licraft.cli.server.listing import list_servers
 from licraft.cli.server.priority import priority
 from licraft.errors import PoolUnavailable
@@ -75,7 +76,7 @@ _POLL_S = 0.5
 _MAX_HOLDERS_SHOWN = 5
 
 
-@click.group(commands=[list_servers, priority, reload_server])
+@click.group(commands=[failovers, list_servers, priority, transfers, reload_server])
 def server() -> None:
     """List, add, drain and remove license servers."""
 

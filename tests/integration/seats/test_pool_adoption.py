@@ -86,6 +86,15 @@ def test_r8_r16_the_clients_of_a_lost_leader_are_adopted_in_two_steps_and_once(m
     pool.wait_ready(home)
     assert pool.checkout(home).code == "no_seats"
     assert pool.unbalanced() == []
+    # Every server, the failed one too, says what happened.
+    assert f"{home} is down, because its lease has expired" in pool.logs()
+    for command in (["status"], ["server", "failovers"]):
+        wait_for(
+            lambda command=command: f"{home} failed at " in pool.licraft(*command, at=home).stdout,
+            20,
+            "the failover is listed",
+        )
+    assert f"moved from {home} to {here} (" in pool.licraft("server", "transfers", at=here).stdout
 
 
 def test_r9_r17_a_draining_server_hands_over_its_checkout_with_its_seats(make_pool):

@@ -152,7 +152,7 @@ def test_no_route_reveals_a_name_to_guests_when_only_seats_are_public(busy):
     found = allowed_responses(busy, "")
     assert found.keys() - {"healthz", "readyz", "me"} == {
         *("pool", "features", "feature", "feature_changes", "history"),
-        *("check", "list_authorizations", "queue", "denials"),
+        *("check", "list_authorizations", "queue", "denials", "failovers", "transfers"),
     }
     assert all(answer.status == 200 for answer in found.values())
     lists = found["list_authorizations"]["authorizations"], found["queue"]["waiting"]
@@ -182,7 +182,7 @@ def test_public_names_show_users_but_not_administrator_activity(busy):
     found = allowed_responses(busy, "")
     assert found.keys() - {"healthz", "readyz", "me"} == {
         *("pool", "features", "feature", "feature_changes", "history"),
-        *("check", "list_authorizations", "queue", "denials"),
+        *("check", "list_authorizations", "queue", "denials", "failovers", "transfers"),
         *("rules", "offline", "bookings", "asks", "ask", "named_users"),
     }
     assert found["queue"]["waiting"][0]["client"]["user"] == "secret-waiter"

@@ -10,6 +10,8 @@ from support.virtual.failover_helpers import TTL_S, make_failover_pool, wait_unt
 from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkout
 from support.virtual.virtual_balancer import VirtualBalancer
 
+from licraft.api.guests import guest_route_variants
+from licraft.api.routes import ROUTES
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind
 from licraft.schema.failovers import ExpiredHolder
@@ -80,6 +82,10 @@ async def test_record_of_a_killed_leader(caplog):
         assert record.text.endswith(
             "; 2 of 4 checkouts moved, 1 was checked in, and 1 expired (ann on ws-ann)"
         )
+        route = next(each for each in ROUTES if each.name == "failovers")
+        *_, nameless = guest_route_variants(route)
+        (shown,) = (await nameless.handler(pool.server("gamma"), None, {})).failovers
+        assert "ann" not in repr(shown).replace("planned", "")
         for line in (
             f"{pool.leader} was elected leader in term 2, after alpha",
             "alpha is down, because its lease has expired",
@@ -226,7 +232,7 @@ async def test_record_agrees_with_what_clients_experienced(seed, tmp_path, monke
             front.resume(victim) if seed % 4 == 0 else pool.start(victim)
             await pool.advance(60)
             assert all(seat.valid for seat in seats[finished:])
-            (record,) = await list_failovers(pool, victim)
+            (record,) = await client.failovers()
         assert (record.server, record.checkouts, record.final) == (victim, had, True)
         assert {holder.user for holder in record.expired_holders} == set(vanished)
         assert record.moved + record.kept + record.ended == 6
@@ -250,7 +256,8 @@ async def test_transfers_name_their_source_target_and_reason():
         transfer = (await list_new())[-1]
         assert (transfer.source, transfer.target, transfer.reason) == ("", "beta", "threshold")
         assert transfer.text == (
-            "beta borrowed 5 seats of cad from the free pool (beta was above its borrowing threshold)"
+            "beta borrowed 5 seats of cad from the free pool "
+            "(beta was above its borrowing threshold)"
         )
         token = await must_checkout(pool, "alpha", 4)
         assert ("gamma", "alpha", "request") in [
