@@ -7,8 +7,10 @@ listens, and has no such route itself.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
-from licraft.config.settings import Settings
+if TYPE_CHECKING:
+    from licraft.config.settings import Settings
 
 DEMO_POOL = "demo"
 CONTROLS_HOST = "127.0.0.1"

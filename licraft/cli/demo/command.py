@@ -15,7 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -33,6 +33,7 @@ from licraft.cli.common.parameters.param_types import (
 from licraft.cli.common.terminal.errors import UNAVAILABLE, CommandError
 from licraft.cli.common.terminal.next_steps import licraft_shell_command
 from licraft.cli.demo.controls import ControlServer, DemoControls
+from licraft.cli.demo.history import write_history
 from licraft.cli.demo.processes import DemoServer, ServerProcesses
 from licraft.cli.demo.rush import RushRunner
 from licraft.cli.demo.sites import NAMES as SITE_NAMES
@@ -62,6 +63,8 @@ from licraft.provisioning.pool_files import (
     plan_local_servers,
     write_new_pool_files,
 )
+from licraft.server.usage.simulated_usage import simulated_usage_path
+from licraft.util.demo_ports import mark_demo_port
 from licraft.util.plurals import format_count
 
 LICENSE_NAME = "demo.lic"
@@ -138,7 +141,7 @@ class _DemoInterrupted(Exception):
 @click.option(
     "--simulate",
     is_flag=True,
-    help="Add simulated users who check seats out and in, and show how to try a failover.",
+    help="Add simulated users and weeks of simulated usage, and show how to try a failover.",
 )
 @click.option(
     "--sites",
@@ -166,7 +169,8 @@ def demo(
 ) -> None:
     """Try licraft: run a complete pool on this machine.
 
-    The pool has a sample license and no access tokens. It runs until Ctrl-C.
+    The pool has a sample license and no access tokens. It runs until Ctrl-C. The Servers view of
+    its web UI can kill and restart each server, and send it a rush of users so that it borrows.
 
     The sample features are cad, sim and render. The license is bound to this pool, and the command
     prints the path of the vendor key. --json prints one line with `servers` (URLs by name),
@@ -175,7 +179,8 @@ def demo(
     --simulate adds up to 30 users, who always leave some seats of the first feature free, and queue
     for the other feature with the fewest seats. With at least 3 servers, the demo prints a command
     that kills the leader, and a line for each failover (with --json, on standard error). --ttl
-    defaults to 60s, or to 15s with --simulate and without --dir.
+    defaults to 60s, or to 15s with --simulate and without --dir. Usage reports also get five weeks
+    of simulated history, which usage statements and backups never include.
 
     --sites adds lyon and pune, each with one server on the next API port, a floor of 10% of each
     feature and a third of the simulated users. A site's link is cut while the file lyon.cut or
@@ -213,7 +218,10 @@ def demo(
         environ = _build_server_environment(ttl, control_server.port)
         processes = ServerProcesses(everyone, partial(_start_demo_server, pool_dir, environ))
         stack.enter_context(_stop_servers_on_exit(processes))
+        started = datetime.now(UTC)
         processes.start_all()
+        for member in members:
+            stack.enter_context(closing(mark_demo_port(member.settings.api.listen.port)))
         servers = list(processes.children.values())
         _wait_until_ready(everyone, servers, stopped)
         if installed := _install_license(pool_dir, members, licensed, prices):
@@ -223,10 +231,16 @@ def demo(
             demo_sites.connect([m.settings for m in members], int(lease) if lease else None)
             _wait_until_connected(demo_sites, servers[len(members) :], stopped)
         seats = _fetch_seats_in_service(members, licensed) if simulate else {}
+        usage_logs = [member.settings.data_dir / "usage" for member in members]
+        if seats:
+            write_history(usage_logs, seats, started)
         # The environment can give the pool access tokens, which the controls must not bypass.
         if is_demo_pool(load_settings(members[0].config, environ)):
             rushes = stack.enter_context(RushRunner(report))
-            controls = DemoControls(members, processes, rushes, report, has_simulated_usage=False)
+            has_history = simulated_usage_path(usage_logs[0]).exists()
+            controls = DemoControls(
+                members, processes, rushes, report, has_simulated_usage=has_history
+            )
             stack.enter_context(control_server.serve(controls))
         kept = directory is not None
         welcome = (

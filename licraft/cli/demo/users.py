@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from licraft.client import AsyncClient, AsyncSeat, LicraftError, SeatState
 
 DEFAULT_SEED = 1
-_USER_NAMES = (
+USER_NAMES = (
     *("ann", "bob", "carla", "dev", "elena", "femi", "gus", "hana", "ivan", "jo", "kemal", "lena"),
     *("mei", "nils", "omar", "priya", "quinn", "rosa", "sam", "tariq", "uma", "vera", "wei"),
     *("ximena", "yuki", "zoe", "amir", "bea", "chen", "dora"),
@@ -97,7 +97,7 @@ def create_simulated_users(seats: Mapping[str, int]) -> list[SimulatedUser]:
         workloads.append(Workload(oversubscribed, users, seats_per_user, (15.0, 30.0), (1.0, 3.0)))
     per_user = [workload for workload in workloads for _ in range(workload.user_count)]
     return [
-        SimulatedUser(_USER_NAMES[index], f"ws{index + 1:02}", workload)
+        SimulatedUser(USER_NAMES[index], f"ws{index + 1:02}", workload)
         for index, workload in enumerate(per_user)
     ]
 

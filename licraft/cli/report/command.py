@@ -334,6 +334,7 @@ def _build_usage_report(
     )
     from licraft.reports.model.site_usage import describe_leased_seats, describe_missing_usage
     from licraft.reports.usage_report_builder import UsageReportBuilder
+    from licraft.server.usage.simulated_usage import SIMULATED_NOTE
 
     now = datetime.now().astimezone()
     if directories:
@@ -344,7 +345,7 @@ def _build_usage_report(
     if begin >= end:
         raise click.UsageError(f"--from {begin:%Y-%m-%d}: expected a day before {end:%Y-%m-%d}")
     if not directories:
-        logs = fetch_logs_from_pool(pool_options, begin)
+        logs = fetch_logs_from_pool(pool_options, begin, with_simulated=True)
     logs = logs.select_site(site)
     begun = floor_to_hour(logs.begin)
     if begun >= end:
@@ -379,6 +380,8 @@ def _build_usage_report(
         has_license=logs.has_license,
         named_users=logs.named_users,
     )
+    if logs.has_simulated:
+        usage_report.notes.insert(0, SIMULATED_NOTE)
     usage_report.notes += describe_missing_usage(logs.sites, period)
     if logs.parent:
         usage_report.notes.append(describe_leased_seats(logs.parent))
@@ -406,9 +409,11 @@ def _print_usage_report(usage_report: UsageReport) -> None:
         list_products,
         optional_hour_columns,
     )
+    from licraft.server.usage.simulated_usage import SIMULATED_NOTE
 
     begin, end = (datetime.fromisoformat(time) for time in (usage_report.begin, usage_report.end))
-    click.echo(f"Usage from {begin:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M}")
+    mark = " (with simulated usage)" if SIMULATED_NOTE in usage_report.notes else ""
+    click.echo(f"Usage from {begin:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M}{mark}")
     click.echo()
     print_table(
         _name_headings(

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
@@ -17,6 +18,7 @@ from licraft.cli.common.checkout_paging import fetch_checkouts
 from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal
+from licraft.config.demo import DEMO_POOL
 from licraft.errors import Denied, InvalidRequest, LicraftError, PoolUnavailable
 from licraft.reports.log.log_events import CurrentCheckouts, UsageLogReader
 from licraft.reports.log.log_summary import LogPart
@@ -72,6 +74,7 @@ class UsageLogs:
     parent: str = ""
     has_license: bool = True
     named_users: Mapping[str, NamedUserCounts] | None = None
+    has_simulated: bool = False
 
     def select_site(self, name: str) -> UsageLogs:
         """Return only the log of one site, or the pool's own for `OWN_USAGE`, or all for ""."""
@@ -84,7 +87,13 @@ class UsageLogs:
             more = ", ..." if self.sites[_MAX_SITES_NAMED:] else ""
             raise CommandError(f"--site {name}: no such site; this pool has {known}{more}")
         return replace(
-            self, logs=[], parts=(), current_checkouts=None, sites=sites, has_license=False
+            self,
+            logs=[],
+            parts=(),
+            current_checkouts=None,
+            sites=sites,
+            has_license=False,
+            has_simulated=False,
         )
 
 
@@ -136,8 +145,13 @@ def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
     )
 
 
-def fetch_logs_from_pool(pool_options: PoolOptions, begin: datetime) -> UsageLogs:
-    """Fetch the usage log since `begin`, and the pool's current checkouts and seat counts."""
+def fetch_logs_from_pool(
+    pool_options: PoolOptions, begin: datetime, *, with_simulated: bool = False
+) -> UsageLogs:
+    """Fetch the usage log since `begin`, and the pool's current checkouts and seat counts.
+
+    With `with_simulated`, a demo's log begins with its simulated history.
+    """
     with pool_options.create_client() as client:
         view, features = client.pool(), client.features()
         found, offline = fetch_checkouts(client, features), _fetch_offline_checkouts(client)
@@ -151,6 +165,10 @@ def fetch_logs_from_pool(pool_options: PoolOptions, begin: datetime) -> UsageLog
             paid_with.setdefault(product.name, []).append(feature.feature)
     logs = fetch_longest_log(pool_options.with_one_url_per_server(view), begin, with_sites=True)
     logs = replace(logs, parent=view.parent or "", has_license=not view.parent)
+    if with_simulated and view.pool == DEMO_POOL:
+        logs = _prepend_simulated_usage(
+            logs, pool_options.for_server(view, view.server), view.server, begin
+        )
     named = {each.feature: each.named_users for each in features if each.named_users}
     return replace(
         logs,
@@ -159,6 +177,27 @@ def fetch_logs_from_pool(pool_options: PoolOptions, begin: datetime) -> UsageLog
         seats=seats,
         licensed=licensed,
         paid_with=paid_with,
+    )
+
+
+def _prepend_simulated_usage(
+    logs: UsageLogs, pool_options: PoolOptions, server: str, begin: datetime
+) -> UsageLogs:
+    from licraft.server.usage.simulated_usage import SIMULATED
+
+    query = {"from": format_timestamp(begin.timestamp()), "file": f"{server}/{SIMULATED}"}
+    try:
+        blocks = list(_stream_lines(pool_options, pool_options.urls[0], "/v1/usage", query))
+    except LicraftError:
+        return logs  # A real pool with the demo's name may be older, or behind a proxy.
+    if not blocks:
+        return logs
+    return replace(
+        logs,
+        begin=min(logs.begin, *first_and_last_event_times(blocks[0])),
+        logs=[chain(blocks, *logs.logs)],
+        parts=chain([LogPart(blocks)], logs.parts or ()),
+        has_simulated=True,
     )
 
 

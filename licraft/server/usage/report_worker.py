@@ -26,6 +26,7 @@ from msgspec.structs import astuple, replace
 from licraft.reports.denials import build_denial_report
 from licraft.reports.log.log_events import UsageLogReader
 from licraft.reports.log.log_replay import replay_log
+from licraft.reports.log.log_summary import LogPart
 from licraft.reports.model.periods import ReportPeriod, floor_to_hour, period_end, start_of_day
 from licraft.reports.model.site_usage import (
     describe_leased_seats,
@@ -40,6 +41,7 @@ from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.log_files import read_time_range
 from licraft.server.usage.log_parts import load_or_build_summary, read_log_parts
 from licraft.server.usage.report_jobs import EXIT_OUT_OF_MEMORY, ReportJob, StatementJob, SummaryJob
+from licraft.server.usage.simulated_usage import SIMULATED_NOTE, read_simulated_usage
 from licraft.server.usage.site_log_files import SITES, describe_site_logs
 from licraft.server.usage.site_replay import replay_sites
 from licraft.server.usage.statement_usage import compute_monthly_usage
@@ -66,9 +68,11 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
     result.notes += job.trouble
     sites = list(describe_site_logs(directory, job.now_s, job.sites))
     firsts = list_first_events(sites)
-    firsts += (
-        e.time for e in islice(UsageLogReader().read([read_time_range(directory, "", "")]), 1)
-    )
+    own_log = chain(read_simulated_usage(directory, ""), read_time_range(directory, "", ""))
+    firsts += (e.time for e in islice(UsageLogReader().read([own_log]), 1))
+    simulated = read_simulated_usage(directory, format_timestamp(begin.timestamp()))
+    if days.site in ("", OWN_USAGE) and any(simulated):
+        result.notes.insert(0, SIMULATED_NOTE)
     if not firsts:
         result.notes.append(f"{job.server} has no usage log yet")
         return result
@@ -151,8 +155,10 @@ def _replay_logs(
     directory, has_own = Path(job.folder), job.days.site in ("", OWN_USAGE)
     log, begin_s, done = UsageLogReader(), period.begin.timestamp(), 0.0
     since = format_timestamp(begin.timestamp())
+    simulated = LogPart(read_simulated_usage(directory, since))
+    parts = chain([simulated], read_log_parts(directory, since))
     for reached_s in chain(
-        replay_log(read_log_parts(directory, since) if has_own else (), log, usage),
+        replay_log(parts if has_own else (), log, usage),
         replay_sites(
             sites, lambda name: read_log_parts(directory / SITES / name, since), period, log, usage
         ),

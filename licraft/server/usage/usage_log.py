@@ -33,6 +33,7 @@ from licraft.server.usage.log_files import (
     select_files,
 )
 from licraft.server.usage.repeated_checkouts import RepeatedCheckoutSummarizer
+from licraft.server.usage.simulated_usage import SIMULATED, read_simulated_usage
 from licraft.server.usage.site_log_files import SITES
 from licraft.server.usage.summary_files import export_summaries
 from licraft.system.task_error_logging import log_task_failure
@@ -165,13 +166,18 @@ class UsageLog:
     def read_file(
         self, name: str, begin: str, end: str, site: str = ""
     ) -> AsyncIterator[bytes] | Problem:
-        """Like `read`, but only for one of the files that `read_summaries` has listed."""
+        """Like `read`, but only for one of the files that `read_summaries` has listed.
+
+        A demo's simulated history is not listed, and can only be read here, by its name.
+        """
         server, _, name = name.partition("/")
         if server != self._events.server:  # A load balancer may have picked another server.
             detail = (
                 f"the file belongs to the usage log of {server}: send the request to that server"
             )
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="file")
+        if name == SIMULATED:
+            return self._stream(read_simulated_usage(self._find_directory(site), begin, end))
         files = select_files(self._find_directory(site), begin, end)
         return self._stream(block for file in files if file.name == name for block in file.read())
 

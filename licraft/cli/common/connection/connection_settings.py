@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from licraft.client import Client
     from licraft.schema.pool import PoolView
 
-DEFAULT_URL = "http://127.0.0.1:7700"
+_DEFAULT_PORT = 7700
+DEFAULT_URL = f"http://127.0.0.1:{_DEFAULT_PORT}"
 CA_FILE_NAMES = ("ca.crt", "ca-both.crt")
 _MAX_FAST_PARSED_URLS = 10
 _CANONICAL_URL = re.compile(r"http://[a-z0-9.-]*[a-z0-9]:([1-9][0-9]{1,3}|[1-5][0-9]{4})")
@@ -75,7 +76,7 @@ class PoolOptions:
     def urls(self) -> tuple[str, ...]:
         """The servers to try, in order."""
         if self.given_urls or self.known is None:
-            return self.given_urls or (DEFAULT_URL,)
+            return self.given_urls or self._list_default_urls()
         from licraft.offline.saved_servers import list_server_urls
 
         urls = list_server_urls(self.known.connection)
@@ -83,6 +84,18 @@ class PoolOptions:
             # Earlier releases used only this address, which may be a tunnel.
             return tuple(dict.fromkeys((*urls, DEFAULT_URL)))
         return urls
+
+    def _list_default_urls(self) -> tuple[str, ...]:
+        """Return the default URL, and if a demo runs there, those of its other servers.
+
+        A demo needs no access token, so a command that has one never sends it to further ports.
+        """
+        from licraft.util.demo_ports import is_demo_port
+
+        urls: list[str] = []
+        while not self.given_token and is_demo_port(port := _DEFAULT_PORT + len(urls)):
+            urls.append(f"http://127.0.0.1:{port}")
+        return tuple(urls) or (DEFAULT_URL,)
 
     @property
     def token(self) -> str | None:
