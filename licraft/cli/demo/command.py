@@ -234,10 +234,10 @@ def demo(
         usage_logs = [member.settings.data_dir / "usage" for member in members]
         if seats:
             write_history(usage_logs, seats, started)
+        has_history = simulated_usage_path(usage_logs[0]).exists()
         # The environment can give the pool access tokens, which the controls must not bypass.
         if is_demo_pool(load_settings(members[0].config, environ)):
             rushes = stack.enter_context(RushRunner(report))
-            has_history = simulated_usage_path(usage_logs[0]).exists()
             controls = DemoControls(
                 members, processes, rushes, report, has_simulated_usage=has_history
             )
@@ -247,7 +247,15 @@ def demo(
             [_format_json_summary(pool_dir, members, licensed, sites)]
             if as_json
             else list(
-                _welcome_lines(pool_dir, members, licensed, prices, demo_sites, keeps_files=kept)
+                _welcome_lines(
+                    pool_dir,
+                    members,
+                    licensed,
+                    prices,
+                    demo_sites,
+                    keeps_files=kept,
+                    has_history=has_history,
+                )
             )
         )
         if simulate:
@@ -695,6 +703,7 @@ def _welcome_lines(
     demo_sites: DemoSites,
     *,
     keeps_files: bool,
+    has_history: bool,
 ) -> Iterator[str]:
     """Yield the startup message: the server URLs and some commands to try."""
     first = members[0].url
@@ -720,6 +729,8 @@ def _welcome_lines(
     if prices:
         yield f"  {licraft} why {feature}"
     yield f"  {licraft} exec {feature} -- sh -c 'echo working; sleep 30'"
+    if has_history:
+        yield f"  {licraft} report usage"
     if demo_sites.sites:
         yield from demo_sites.welcome_lines(feature)
     yield "Ctrl-C stops the pool"

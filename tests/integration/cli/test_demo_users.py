@@ -1,15 +1,14 @@
 """`licraft demo --simulate`: simulated users queue for seats and survive the loss of the leader."""
 
-import os
 import re
 import signal
 import subprocess
-import sys
 from collections import Counter
 from itertools import islice
 
 import pytest
-from support.real.processes import free_demo_port, wait_for
+from support.real.demo import run_demo
+from support.real.processes import wait_for
 
 from licraft.cli.demo.users import (
     DEFAULT_SEED,
@@ -23,22 +22,8 @@ TIMEOUT_S = 60.0
 
 @pytest.fixture
 def demo(tmp_path):
-    """A running demo: its process, its server URLs, and a function that returns its output."""
-    port, output = free_demo_port(), tmp_path / "output"
-    environ = {key: value for key, value in os.environ.items() if not key.startswith("LICRAFT_")}
-    with output.open("w") as file:
-        process = subprocess.Popen(
-            [sys.executable, "-m", "licraft", "demo", "--simulate", "--port", str(port)],
-            env=environ | {"TMPDIR": str(tmp_path)},
-            stdout=file,
-            stderr=subprocess.STDOUT,
-        )
-    try:
-        wait_for(lambda: "Ctrl-C" in output.read_text(), TIMEOUT_S, "the startup message")
-        yield process, [f"http://127.0.0.1:{port + n}" for n in range(3)], output.read_text
-    finally:
-        process.kill()
-        process.wait()
+    with run_demo(tmp_path) as running:
+        yield running
 
 
 def long_running_users():
@@ -85,6 +70,14 @@ def test_users_queue_take_turns_and_keep_their_seats_when_the_leader_is_killed(d
             assert after[user].granted_at == before[user].granted_at
             assert after[user].count == before[user].count
         wait_for(lambda: "needs all remaining" in read_output(), TIMEOUT_S, "a new leader")
+
+    export = re.search(r"  export LICRAFT_SERVERS=.*", read_output())[0]
+    suggested = re.findall(r"^  (\S*licraft .*)", read_output().replace("sleep 30", ""), re.M)
+    assert len(suggested) == 3
+    script = "\n".join([export, *suggested])
+    done = subprocess.run(["sh", "-ec", script], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert "(with simulated usage)" in done.stdout
 
     process.send_signal(signal.SIGINT)
     assert process.wait(TIMEOUT_S) == 0

@@ -1,0 +1,65 @@
+"""The demo's web UI: a visitor sees usage, causes a borrow, and kills and restarts servers."""
+
+from __future__ import annotations
+
+import pytest
+from support.real.demo import run_demo
+from support.real.processes import wait_for
+
+from licraft.client import Client, LicraftError
+from page.browser import missing
+from page.helpers import accessibility_problems
+
+if reason := missing():
+    pytest.skip(reason, allow_module_level=True)
+
+from playwright.sync_api import expect
+
+pytestmark = pytest.mark.gate
+
+TIMEOUT_S = 60.0
+
+
+def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser, tmp_path):
+    with run_demo(tmp_path) as demo, browser.new_context() as context, Client(demo.urls) as client:
+        page, errors = context.new_page(), []
+        page.on("pageerror", errors.append)
+        page.goto(f"{demo.urls[0]}/#/use")
+        expect(page.get_by_role("note")).to_contain_text("Simulated usage")
+        expect(page.get_by_role("region", name="Chart")).to_contain_text("you have 20 seats")
+
+        page.goto(f"{demo.urls[0]}/#/")
+        page.get_by_role("link", name="Kill a server").click()
+        controls = page.get_by_role("region", name="Demo controls")
+
+        def click(name):
+            controls.get_by_role("button", name=name).click()
+
+        def count_allocated(name):
+            return sum(view.servers[name].allocated for view in client.features())
+
+        click("Send a rush to gamma")
+        expect(controls).to_contain_text("from gamma, which has to borrow")
+        expect(controls.get_by_role("button", name="Send a rush to beta")).to_be_disabled()
+        wait_for(lambda: count_allocated("gamma") > 170 / 3 + 10, TIMEOUT_S, "gamma has borrowed")
+        assert accessibility_problems(page) == []
+
+        click("Kill alpha")
+        expect(controls).to_contain_text("If you kill another server, the pool loses its quorum")
+        click("Kill beta")
+        expect(controls).to_contain_text("The pool has lost its quorum")
+        click("Restart alpha")
+        click("Restart beta")
+        expect(controls).to_contain_text("Kill the leader")
+        with Client(demo.urls[:1]) as alpha:
+            wait_for(lambda: is_led(alpha), TIMEOUT_S, "alpha is back")
+        assert "server alpha exited: killed by SIGKILL" in demo.read_output()
+        assert "Traceback" not in demo.read_output()
+        assert errors == []
+
+
+def is_led(client: Client) -> bool:
+    try:
+        return client.pool().leader is not None
+    except LicraftError:
+        return False
