@@ -26,7 +26,7 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
         page.on("pageerror", errors.append)
         page.goto(f"{demo.urls[0]}/#/use")
         expect(page.get_by_role("note")).to_contain_text("Simulated usage")
-        expect(page.get_by_role("region", name="Chart")).to_contain_text("you have 20 seats")
+        expect(page.get_by_role("region", name="Chart")).to_contain_text("20 licensed")
 
         page.goto(f"{demo.urls[0]}/#/")
         page.get_by_role("link", name="Kill a server").click()
@@ -48,6 +48,7 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
         expect(controls).to_contain_text("If you kill another server, the pool loses its quorum")
         click("Kill beta")
         expect(controls).to_contain_text("The pool has lost its quorum")
+        wait_for(lambda: "lost its quorum" in demo.read_output(), TIMEOUT_S, "the terminal says so")
         click("Restart alpha")
         click("Restart beta")
         expect(controls).to_contain_text("Kill the leader")

@@ -622,7 +622,7 @@ def _run_simulation(
 
 
 class _LeaderReporter:
-    """A reporter that announces each new leader of the demo pool.
+    """A reporter that announces each new leader of the demo pool, and the loss of its quorum.
 
     If the pool would keep its quorum without the leader, it also prints the command that kills the
     leader.
@@ -648,22 +648,24 @@ class _LeaderReporter:
             self._report("\n".join(lines))
 
     def poll_leader_announcement(self) -> list[str]:
-        """Query the pool, and return the lines that announce a new leader, if there is one."""
+        """Query the pool, and return the lines that announce a change, if there is one."""
         self._next_poll_at = time.monotonic() + _LEADER_POLL_S
-        try:
-            leader = self._client.pool().leader
-        except LicraftError:
-            return []
-        if leader not in self._urls or not self._processes.is_running(leader):
-            return []
-        lines = self._describe_leader(leader)
-        if lines == self._announced:
+        lines = self._describe_leader()
+        if not lines or lines == self._announced:
             return []
         self._announced = lines
         return lines
 
-    def _describe_leader(self, leader: str) -> list[str]:
+    def _describe_leader(self) -> list[str]:
         running = list(filter(self._processes.is_running, self._urls))
+        if len(running) <= len(self._urls) // 2:
+            return ["the pool has lost its quorum: restart a server in the web UI's Servers view"]
+        try:
+            leader = self._client.pool().leader
+        except LicraftError:
+            return []
+        if leader is None or leader not in running:
+            return []
         if len(self._urls) < _MIN_FAILOVER_SERVERS:
             return [f"{leader} is the leader; to try a failover, use at least 3 servers"]
         web_ui = [] if next(iter(self._urls)) in running else [f"web UI: {self._urls[leader]}"]

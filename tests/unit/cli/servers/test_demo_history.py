@@ -42,7 +42,7 @@ def test_a_report_is_marked_and_recommends_the_feature_that_is_short(usage):
     found = report(usage, date(2026, 10, 27), date(2026, 11, 25))
     assert found.notes == [SIMULATED_NOTE]
     advice = {use.feature: use.advice for use in found.features}
-    assert "you have 10 seats" in advice["render"]
+    assert "have 10 seats" in advice["render"]
     assert ": buy " in advice["render"]
     assert "buy" not in advice["sim"]
     assert report(usage, date(2026, 11, 26), date(2026, 11, 26)).notes == []
