@@ -95,7 +95,7 @@ export function DemoControls() {
 /** Leads a first-time visitor of the overview to the controls. */
 export function DemoHint() {
   if (!controlsUrl) return null;
-  return html`<p class="hints">
+  return html`<p class="box">
     This is a demo. <a href=${viewUrl({ page: "servers" })}><b>Kill a server, or make one borrow seats</b></a>, and see what happens to its users.
   </p>`;
 }

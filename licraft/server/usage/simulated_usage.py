@@ -14,7 +14,7 @@ from licraft.server.usage.log_files import line_timestamp, read_blocks
 
 SIMULATED = "simulated"
 """The name of the file without its suffix, and of the server that its events come from."""
-SIMULATED_NOTE = "the usage before the demo's first start is simulated"
+SIMULATED_NOTE = "licraft demo has simulated the usage before its first start"
 
 
 def simulated_usage_path(directory: Path) -> Path:
