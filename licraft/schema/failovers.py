@@ -84,7 +84,7 @@ class TransferView(Struct, frozen=True):
     later releases may add reasons.
     """
     why: str
-    """The reason as a phrase, such as `requests needed them`."""
+    """The reason as a phrase, such as `requests at beta needed more seats`."""
     text: str
     """The transfer as a sentence."""
 

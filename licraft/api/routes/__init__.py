@@ -52,6 +52,7 @@ EXAMPLES = {
     **offline.EXAMPLES,
     **bookings.EXAMPLES,
     **seat_release.EXAMPLES,
+    **events.EXAMPLES,
     **features.EXAMPLES,
     **named_users.EXAMPLES,
     **policy.EXAMPLES,

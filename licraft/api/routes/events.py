@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta
 
@@ -99,3 +99,38 @@ ROUTES: tuple[Route, ...] = (
         parameters=(Parameter("after", "query", Number, "Only records after this number", "40"),),
     ),
 )
+
+EXAMPLES: dict[str, Any] = {
+    "FailoverList": {
+        "failovers": [
+            {
+                "id": "alpha.3",
+                "server": "alpha",
+                "failed_at": "2026-11-21T09:14:03Z",
+                "was_leader": True,
+                "leader": "beta",
+                "leader_since": "2026-11-21T09:14:04Z",
+                **{"checkouts": 42, "moved": 41, "ended": 0, "kept": 0, "expired": 1, "pending": 0},
+                "expired_holders": [{"user": "ann", "host": "ws7", "feature": "cad"}],
+                "final": True,
+                "text": "alpha failed at 2026-11-21 09:14:03 UTC; beta became leader at 09:14:04; "
+                "41 of 42 checkouts moved, and 1 expired (ann on ws7)",
+            }
+        ]
+    },
+    "TransferList": {
+        "transfers": [
+            {
+                "time": "2026-11-21T12:00:00.125000Z",
+                "feature": "cad",
+                "count": 4,
+                "source": "alpha",
+                "target": "beta",
+                "reason": "request",
+                "why": "requests at beta needed more seats",
+                "text": "beta borrowed 4 seats of cad from alpha "
+                "(requests at beta needed more seats)",
+            }
+        ]
+    },
+}
