@@ -67,8 +67,8 @@ PRODUCT_COLUMNS: Columns[ProductView] = {
     "PRODUCT": lambda product: product.name,
     "PAID WITH": lambda product: product.paid_with,
     "PRICE": lambda product: product.price or None,
-    "IN USE": lambda product: product.in_use,
-    "UNITS": lambda product: product.units,
+    "IN USE": lambda product: product.in_use + product.in_use_at_sites,
+    "UNITS": lambda product: product.units + product.units_at_sites,
     "CAP": lambda product: product.cap,
     "LEVEL": lambda product: (
         ",".join(product.level) + (" (adds up)" if product.add_up else "") or None
@@ -103,8 +103,8 @@ def features(
     is the number of seats that the license codes grant. IN SERVICE adds any overdraft, and omits
     retired and withheld seats. Servers borrow from the FREE POOL, the seats in service that are
     neither allocated to a server nor offline, booked, leveled or leased. KEPT counts idle seats
-    that are reserved, booked or held for a down server. WAITING counts requests in the whole pool.
-    NAMED USERS shows how many of the licensed places are assigned.
+    that are reserved, booked or held for a down or recovering server. WAITING counts requests in
+    the whole pool. NAMED USERS shows how many of the licensed places are assigned.
 
     SHORTAGES counts the requests that the responding server has refused for lack of seats or units
     since it started. For the whole pool's denials, whatever their reason, see `licraft top`.
@@ -246,7 +246,7 @@ def _print_feature_details(pool_options: PoolOptions, seats: FeatureView) -> Non
         "leveled": counts.leveled,
         "lingering": counts.lingering,
         "at sites": counts.at_sites,
-        "held for a down server": counts.held_for_down,
+        "held for a down or recovering server": counts.held_for_down,
         "held for waiting requests": counts.held_for_queue,
         "withheld for sites": seats.withheld or 0,
         "retired": _show_if_counted(seats, seats.retired),
@@ -307,9 +307,11 @@ def print_allocations(columns: Columns[tuple[str, AllocationView]], seats: Featu
 def _print_product_details(seats: FeatureView) -> None:
     """Print the use and the prices of a product that has no seats of its own."""
     click.echo(f"{'product':<10} {sanitize_for_terminal(seats.feature)}")
-    more = f"the unused units would pay for {seats.seat_counts.unused} more"
+    counts = seats.seat_counts
+    at_sites = f", {counts.in_use_at_sites} of them at sites" if counts.in_use_at_sites else ""
+    more = f"the unused units would pay for {counts.unused} more"
     rest = _show_if_counted(seats, more, "its units are uncounted")
-    click.echo(f"{'seats':<10} {seats.in_use} in use; {rest}")
+    click.echo(f"{'seats':<10} {counts.in_use} in use{at_sites}; {rest}")
     if seats.warning:
         click.echo(f"! {sanitize_for_terminal(seats.warning)}")
     print_products(seats.prices or ())

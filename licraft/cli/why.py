@@ -42,7 +42,7 @@ from licraft.core.seat_counts import SEAT, UNIT
 from licraft.errors import ClientError
 from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
-from licraft.schema.problems import NAMED_USERS, SEATS_MOVING
+from licraft.schema.problems import NAMED_USERS, OVER_LIMIT, SEATS_MOVING
 from licraft.schema.queue import QueuedView, QueueList, QueuePosition
 from licraft.util.user_host_matching import is_same_host, is_same_user
 
@@ -285,7 +285,7 @@ def suggest_actions(
             yield "All rules", "licraft policy show"
         case _ if check.help:
             yield "What would help", check.help
-    if check.reason == "limit_reached":
+    if check.reason == "limit_reached" and check.cause != OVER_LIMIT:
         yield from _suggest_releasing_own_seats(releasable)
     if check.contact and not check.granted:
         yield "Contact", check.contact

@@ -40,7 +40,7 @@ class Check(Struct):
     `in_service` and `holders` refer to the units. `unused` always counts seats of the product.
 
     `holders`, `place`, `ahead` and `usual` are filled in only for a shortage of seats. After
-    another kind of denial, the counts of seats and of waiting requests may be 0.
+    another kind of denial, `waiting` is 0. So are the counts of seats, except at a policy limit.
     """
 
     feature: str

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from licraft.schema.audit import AuditChange
 from licraft.schema.checkouts import ClientInfo, FeatureCount
+from licraft.schema.demand import DeniedRequester, SharedLimit
 
 LINGERING = "lingering."
 """The ID prefix of lingering checkouts, which keep a seat after one application exits for the
@@ -166,6 +167,14 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """The features whose number of named-user places has changed."""
     transfer: SeatTransfer | None = None
     """For borrowed and transferred, the source, target and reason; omitted by earlier releases."""
+    blocked: float = 0.0
+    """The first part of a wait of `seconds` that more seats would not have shortened."""
+    no_demand: bool = False
+    """Whether more seats would not have prevented a `no_seats` denial."""
+    limit: SharedLimit | None = None
+    """The smallest policy limit that a granted or denied request counts against."""
+    requesters: list[DeniedRequester] | None = None
+    """Who was denied, if the event sums up several denials for lack of seats or places."""
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""

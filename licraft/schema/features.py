@@ -160,6 +160,10 @@ class ProductView(Struct):
     """The seats of the product that are in use, offline or booked, not counting sites."""
     units: int = 0
     """The units that the seats in `in_use` have cost."""
+    in_use_at_sites: int = 0
+    """The seats of the product that sites last reported in use, offline or booked."""
+    units_at_sites: int = 0
+    """The units that the seats in `in_use_at_sites` have cost."""
 
 
 class FeatureView(Struct):
@@ -173,8 +177,8 @@ class FeatureView(Struct):
     program which does not know the flag still finds free seats. Do not show those numbers.
 
     For a product without seats of its own, the numbers are the seats that its units can pay for.
-    Its `in_use` includes offline and booked seats, and its waiting and denied requests are counted
-    under the feature that pays.
+    Its `in_use` includes offline and booked seats, and its waiting and denied requests are also
+    counted under the feature that pays.
     """
 
     feature: str

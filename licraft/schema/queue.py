@@ -18,7 +18,7 @@ class WaitReason(str, Enum):
     SEATS = "seats"
     """The request needs free seats, which go to earlier requests first."""
     LIMIT = "limit"
-    """A limit in the policy, or a product's cap, has been reached."""
+    """A policy limit or a product's cap is used up, or earlier requests need the rest of it."""
     RESERVATION = "reservation"
     """The free seats are reserved for others."""
     HOURS = "hours"

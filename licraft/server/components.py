@@ -186,6 +186,8 @@ class ClientComponents:
         self.policy_evaluator = policy_evaluator = PolicyEvaluator(
             replicated, lambda: license_manager.terms
         )
+        events.find_limit = policy_evaluator.find_holder_limit
+        denials.find_limit = policy_evaluator.find_smallest_limit
         self.pricing = pricing = Pricing(replicated, license_manager, proof_signer, code_selector)
         context.peers.register(POLICY_RPC, lambda _, text: policy_evaluator.preload_from_peer(text))
         self.quota_claimer = quota_claimer = QuotaClaimer(
@@ -501,6 +503,7 @@ class AdminComponents:
         )
         self.notifier = self.health_checks.notifier
         product_views = ProductViews(context, grants, license_manager, leased_seats, seat_counter)
+        sites.link.list_product_use = product_views.list_own_use
         self.views = views = PoolViews(
             context,
             lease,

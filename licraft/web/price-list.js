@@ -19,6 +19,10 @@ function PriceNotes({ product }) {
     ${status !== "valid" && html`<small class="bad">${status.replaceAll("_", " ")}</small>`}`;
 }
 
+// A server of an earlier release does not report the use at sites.
+const countSeats = (product) => product.in_use + (product.in_use_at_sites ?? 0);
+const countUnits = (product) => product.units + (product.units_at_sites ?? 0);
+
 /** The breakdown of a counted feature's use. The rows add up to its units that are in use or booked. */
 export function ProductTable({ seats, selected }) {
   if (!seats.products?.length) return null;
@@ -37,8 +41,8 @@ export function ProductTable({ seats, selected }) {
                 <a href=${viewUrl({ feature: product.name })} aria-current=${product.name === selected ? "true" : undefined}>${product.name}</a>
               </td>
               <td class="wraps what">${product.price && formatPrice(product)}<${PriceNotes} product=${product} /></td>
-              <td class="number">${formatNumber(product.in_use)}</td>
-              <td class="number">${formatNumber(product.units)}</td>
+              <td class="number">${formatNumber(countSeats(product))}</td>
+              <td class="number">${formatNumber(countUnits(product))}</td>
             </tr>`,
           )}
           ${direct > 0 && html`<tr><td class="soft wraps" colspan="3">Not used for a product</td><td class="number">${formatNumber(direct)}</td></tr>`}
@@ -62,7 +66,8 @@ const Prices = ({ all }) =>
       const free = units?.uncounted
         ? "no limit"
         : `${formatUnits({ feature: product.paid_with, count: units ? freeSeats(units) : 0 })} free`;
-      const used = `${formatCount(product.in_use, "seat")} in use for ${formatUnits({ feature: product.paid_with, count: product.units })}`;
+      const atSites = product.in_use_at_sites ? ` (${formatNumber(product.in_use_at_sites)} at sites)` : "";
+      const used = `${formatCount(countSeats(product), "seat")} in use${atSites} for ${formatUnits({ feature: product.paid_with, count: countUnits(product) })}`;
       return html`<li>
         ${product.price && `${formatPrice(product)}. `}${used}, <a href=${viewUrl({ feature: product.paid_with })}>${free}</a>.
         <${PriceNotes} product=${product} />

@@ -273,6 +273,16 @@ class _FeatureMetrics:
             "Seats of a product in use or booked, but not at sites",
             labels=["feature", "product"],
         )
+        site_units = GaugeMetricFamily(
+            "licraft_pool_product_units_at_sites",
+            "Units that a product takes at sites, as last reported",
+            labels=["feature", "product"],
+        )
+        site_seats = GaugeMetricFamily(
+            "licraft_pool_product_seats_at_sites",
+            "Seats of a product in use or booked at sites, as last reported",
+            labels=["feature", "product"],
+        )
         leveled = _feature_gauge("licraft_pool_seats_leveled", "Units in use by leveled products")
         server = self._server
         for name in features:
@@ -282,10 +292,14 @@ class _FeatureMetrics:
                 denials.add_metric(key, server.activity.denials.product_counts[key])
                 units.add_metric(key, product.units)
                 seats.add_metric(key, product.in_use)
+                site_units.add_metric(key, product.units_at_sites)
+                site_seats.add_metric(key, product.in_use_at_sites)
             if products and (counted := server.state.table.features.get(name)):
                 leveled.add_metric([name], counted.leveled)
         if denials.samples:
             yield from (denials, units, seats, leveled) if self._leads else (denials,)
+            if self._leads and server.state.sites:
+                yield from (site_units, site_seats)
 
     def _collect_local_metrics(self, features: Sequence[str]) -> Iterator[Metric]:
         """Yield this server's own metrics for the features."""

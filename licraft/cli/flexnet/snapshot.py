@@ -201,7 +201,7 @@ class LmstatSnapshot:
         # The seats of a product and leveled units are known only for the pool as a whole.
         if _has_only_prices(seats):
             known = listed.total() + sum(entry.count for entry in set_aside)
-            return {min(self.unlisted): seats.in_use - known}
+            return {min(self.unlisted): seats.seat_counts.in_use - known}
         if seats.leveled:
             return {min(self.unlisted): seats.in_use - listed.total()}
         return {

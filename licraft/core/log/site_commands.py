@@ -8,6 +8,7 @@ from typing import ClassVar
 from licraft.core.log.commands import Command
 from licraft.core.pool.ldap_groups import LdapGroup
 from licraft.core.pool.policy import PolicyFile
+from licraft.core.prices import ProductUse
 from licraft.core.site_records.sites import (
     ClassSeats,
     DaySupply,
@@ -141,6 +142,7 @@ class RenewSite(Command):
     renew_s: int
     checks: tuple[LeaseCheck, ...] = field(default=(), metadata=added_in_version(5))
     is_closed: bool = field(default=False, metadata=added_in_version(5))
+    products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(6))
 
 
 @dataclass(frozen=True, slots=True)

@@ -122,6 +122,7 @@ def renew_site(state: PoolState, command: RenewSite, events: list[Event]) -> Com
     is_same_instance = site.instance in ("", command.instance)
     record_instance(state, site, command.instance)
     site.serial, site.has_new_seats = command.serial, False
+    site.products = command.products
     site.has_left = state.version >= 5 and command.is_closed and not command.seats
     site.contact_at_s, site.renew_s = state.median_wall_clock_s, command.renew_s
     default_s = resolve_limits(site.limits, "").lease_s

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import date
 
+from licraft.core.prices import ProductUse
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.state_version import added_in_version
 
@@ -182,6 +183,8 @@ class Site:
     """Until when, on the pool clock, an earlier license's price forbids a feature's write-off."""
     has_left: bool = field(default=False, metadata=added_in_version(5))
     """Whether its pool has returned all seats after `licraft site leave`, and will not renew."""
+    products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(6))
+    """What it last reported that its units are spent on. Only for display."""
 
     @property
     def longest_restored_lease_s(self) -> int:

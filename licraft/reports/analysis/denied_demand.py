@@ -17,8 +17,9 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from licraft.reports.analysis.usage_tables import Denials, Requester, UsageTables
+from licraft.reports.analysis.usage_tables import Denials, UsageTables
 from licraft.reports.log.columns import Integers
+from licraft.reports.log.summarizer import Requester
 from licraft.util.user_host_matching import user_host_key
 
 _UNKNOWN = -1
@@ -51,7 +52,7 @@ class DeniedDemandEstimator:
         `usual_ms` has the median checkout duration for each denial.
         """
         rows = np.flatnonzero(denials.reason == self._usage_tables.reasons["no_seats"])
-        streak, until = self._find_streaks(feature, denials.client[rows], denials.next_grant[rows])
+        streak, until = self._find_streaks(feature, Denials(*(column[rows] for column in denials)))
         order = np.lexsort((denials.asked[rows], streak))
         streak, until, rows = streak[order], until[order], rows[order]
         is_first = np.concatenate(([True], streak[1:] != streak[:-1]))
@@ -64,13 +65,15 @@ class DeniedDemandEstimator:
             asked[counted], end[counted], seats[counted], denials.client[rows[counted]]
         )
 
-    def _find_streaks(
-        self, feature: str, clients: Integers, next_grants: Integers
-    ) -> tuple[Integers, Integers]:
+    def _find_streaks(self, feature: str, denials: Denials) -> tuple[Integers, Integers]:
         """Return a number for the streak of each denial, and the time at which the streak ends."""
+        clients, next_grants = denials.client, denials.next_grant
         requesters = self._requesters[clients]
         until = np.full(len(clients), self._usage_tables.length_ms, np.int64)
         granted, times = self._usage_tables.read_grants(feature)
+        if denials.is_late.any():
+            by_time = np.searchsorted(np.maximum.accumulate(times), denials.asked, "right")
+            next_grants = np.where(denials.is_late, np.minimum(next_grants, by_time), next_grants)
         # In this order, a denial is followed by the next grant to its requester, if there is one.
         grants = self._requesters[granted] << _ROW_BITS | np.arange(len(granted))
         grants = np.append(grants, np.iinfo(np.int64).max)

@@ -1,7 +1,8 @@
 """Computation of one feature's seats in use, and seats in demand, over time.
 
-Seats are in demand ("wanted") from the moment they are requested. A request that waited adds to the
-demand while it waits, and a denied request adds to it for the median checkout duration. The demand
+Seats are in demand ("wanted") from the moment they are requested. A request adds to the demand
+while it waits for seats, and for the median checkout duration if it is denied for lack of them (see
+`licraft.schema.demand`), in both cases only as far as its policy limit allows. The demand
 at the moment of a request, including the request itself, is the pool size that would have granted
 that request immediately. A checkout that costs no units is a request, but not a part of the demand.
 
@@ -23,6 +24,7 @@ from numpy.typing import NDArray
 
 from licraft.reports.analysis.denied_demand import DeniedDemand, DeniedDemandEstimator
 from licraft.reports.analysis.instant_checkouts import cancel_false_overlaps
+from licraft.reports.analysis.limited_demand import cut_demand_to_limits
 from licraft.reports.analysis.usage_tables import Checkouts, Denials, Loops, UsageTables
 from licraft.reports.log.columns import Integers
 from licraft.reports.log.log_events import name_denial_reason
@@ -115,9 +117,9 @@ class FeatureTimeline:
             durations.append(_list_durations_s(batch))
             if feature in usage_tables.products:
                 clients.append(batch.client[batch.is_request])
-                self.waited += int(usage_tables.find_capped(batch).sum())
+            self.waited += int(usage_tables.find_blocked(batch).sum())
         self.granted_request_count = sum(map(len, durations)) + int(loops.times.sum())
-        if "no_seats" in self.denials_by_reason:
+        if (denials.reason == usage_tables.reasons.get("no_seats", -1)).any():
             usual_ms = np.full(len(denials.asked), _find_median_ms(durations, loops.times))
             if feature in usage_tables.products:
                 _fill_in_product_medians(usual_ms, usage_tables, denials, durations, clients, loops)
@@ -127,6 +129,11 @@ class FeatureTimeline:
                 _pack(denied.end, -denied.seats),
             )
         del durations, clients
+        if demand and len(usage_tables.limit_index.seats) > 1:
+            own = usage_tables.read_checkouts(feature, product)
+            demand.append(
+                _pack(*cut_demand_to_limits(usage_tables.limit_index, own, self.denied_demand))
+            )
         if has_instants:
             usage += self._cancel_false_overlaps(usage_tables.read_checkouts(feature, product))
 
@@ -246,7 +253,9 @@ class _Sweep:
 
     def list_request_levels(self) -> Integers:
         """Return the level immediately after each request."""
-        return self._levels[1:][self._find_requests()]
+        # What a limit cuts from several requests at one instant is subtracted before the first.
+        requests = self._find_requests()
+        return np.maximum(self._levels[1:][requests], self._changes[requests])
 
     def find_levels_at(self, times: Integers) -> Integers:
         """Return the level after all deltas up to and including each of `times`."""

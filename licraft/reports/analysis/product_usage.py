@@ -48,7 +48,7 @@ def summarize_products(
             (checkouts.asked < checkouts.start) & checkouts.is_request,
             usage_tables.find_capped(checkouts),
         )
-        np.add.at(waited, product[for_units | for_cap], 1)
+        np.add.at(waited, product[for_units | usage_tables.find_blocked(checkouts)], 1)
         np.add.at(capped, product[for_cap], 1)
         for_units &= (checkouts.asked >= busiest.start) & (checkouts.asked < busiest.stop)
         np.add.at(unmet, product[for_units], checkouts.seats[for_units])

@@ -19,11 +19,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from licraft.reports.analysis.instant_checkouts import GroupHolds
+from licraft.reports.analysis.referred_denials import ReferralMatcher
 from licraft.reports.log.columns import Integers, TableReader
-from licraft.reports.log.log_events import LoggedClient, UsageEvent
+from licraft.reports.log.log_events import UsageEvent
 from licraft.reports.log.log_replay import SpanningCheckouts
 from licraft.reports.log.log_summary import LogSummary
-from licraft.reports.log.summarizer import is_capped
+from licraft.reports.log.summarizer import Requester, describe_requester
 from licraft.reports.model.periods import ReportPeriod
 from licraft.schema.events import LINGERING
 
@@ -31,19 +32,13 @@ _BATCH_ROWS = 32_768
 """Checkouts are read in batches of about this many, which bounds the size of temporary arrays."""
 _TIME_COLUMNS = ("start", "asked", "at")
 _CHECKOUT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired", "is_request")
-_NOBODY = LoggedClient()
 
 
-class Requester(NamedTuple):
-    """Who requested seats, and for what. In a log without names, `asker` may hold a pseudonym."""
+class LimitIndex(NamedTuple):
+    """The `seats` of each policy limit, and the index of each client's limit, or 0 for none."""
 
-    user: str
-    host: str
-    asker: str
-    product: str = ""
-    is_capped: bool = False
-    """Whether the request was denied, or had to wait, because of the product's cap."""
-    site: str = ""
+    seats: Integers
+    of_client: Integers
 
 
 class ProductIndex(NamedTuple):
@@ -97,6 +92,8 @@ class Denials(NamedTuple):
     """The number of grants in `UsageTables.read_grants` that were logged before the denial."""
     number: Integers
     """The position among the denials of all features."""
+    is_late: Integers
+    """Whether the denial was logged as part of a total, so that `next_grant` may be too high."""
 
 
 class Loops(NamedTuple):
@@ -153,6 +150,7 @@ class UsageTables:
         and denials in the log matters even if a clock was wrong.
         """
         self._next_part = 0
+        self._has_sites = False
         self._denial_count = 0
         self._replayed = defaultdict[str, "array[int]"](lambda: array("q"))
         self._steps = defaultdict[str, "array[int]"](lambda: array("q"))
@@ -167,6 +165,7 @@ class UsageTables:
         tables = {"grants": summary.grants, "denials": summary.denials, "loops": summary.loops}
         lines = zlib.decompress(summary.clients)
         if site:
+            self._has_sites = True
             requesters = [who._replace(site=site) for who in _decode_requesters(lines)]
             lines = msgspec.json.Encoder().encode_lines(requesters)
         clients = lines.splitlines()
@@ -235,6 +234,30 @@ class UsageTables:
         is_capped: NDArray[np.bool_] = self._is_client_capped[checkouts.client]
         return is_capped & checkouts.is_request & (checkouts.start > 0)
 
+    @cached_property
+    def _was_client_blocked(self) -> NDArray[np.bool_]:
+        return np.fromiter((each.was_blocked for each in self.list_requesters()), np.bool_)
+
+    def find_blocked(self, checkouts: Checkouts) -> NDArray[np.bool_]:
+        """Return which checkouts were granted in the period after a wait that was not for seats."""
+        was_blocked: NDArray[np.bool_] = self._was_client_blocked[checkouts.client]
+        return was_blocked & checkouts.is_request & (checkouts.start > 0)
+
+    @cached_property
+    def limit_index(self) -> LimitIndex:
+        """The limit of each value of a `client` array. Read it once the tables are complete."""
+        numbers = defaultdict[tuple[str, str, int], int](count(1).__next__)
+        of_client = [
+            numbers[each.site, each.limit.key, each.limit.seats] if each.limit else 0
+            for each in self.list_requesters()
+        ]
+        seats = [0, *(seats for _, _, seats in numbers)]
+        return LimitIndex(np.array(seats, np.int64), np.array(of_client, np.int64))
+
+    @cached_property
+    def _referrals(self) -> ReferralMatcher:
+        return ReferralMatcher(self.list_requesters())
+
     def list_requesters(self) -> Sequence[Requester]:
         """Return the requester that each value of a `client` array stands for."""
         if len(self._requesters) < len(self._clients):
@@ -283,7 +306,7 @@ class UsageTables:
     def read_denials(self, feature: str, product: str = "") -> Denials:
         """Return the denials of the requests for a feature that were made in the period."""
         parts = self._in_period
-        names = ("client", "asked", "count", "times", "reason", "next_grant", "number")
+        names = ("client", "asked", "count", "times", "reason", "next_grant", "number", "is_late")
         denials = Denials(*(self._read(parts, "denials", feature, name) for name in names))
         if not len(denials.asked):
             return denials
@@ -292,6 +315,10 @@ class UsageTables:
         denials.next_grant[:] += np.repeat(np.cumsum([0, *grants[:-1]]), rows)
         denials.number[:] += np.repeat([part.first_denial for part in parts], rows)
         inside = (denials.asked >= 0) & (denials.asked < self.length_ms)
+        if self._has_sites:
+            own = denials.client, denials.asked
+            answers = map(np.concatenate, zip(self.read_grants(feature), own, strict=True))
+            inside &= ~self._referrals.find_referred(*own, *answers)
         return self._select(Denials(*(column[inside] for column in denials)), product)
 
     def read_denial_messages(self, numbers: Iterable[int]) -> dict[int, tuple[str, str]]:
@@ -316,16 +343,13 @@ class UsageTables:
 
     def _add_client(self, event: UsageEvent, site: str) -> int:
         """Register the feature and the client of a replayed checkout, and return the client."""
-        who = event.client or _NOBODY
         self.features.add(event.feature)
-        if event.product is None:
-            plain = who.user, who.host, ""
-            return self._clients[
-                msgspec.json.encode(Requester(*plain, site=site) if site else plain)
-            ]
-        self.products[event.feature].add(event.product.feature)
-        requester = Requester(who.user, who.host, "", event.product.feature, is_capped(event), site)
-        return self._clients[msgspec.json.encode(requester)]
+        if event.product is not None:
+            self.products[event.feature].add(event.product.feature)
+        line = msgspec.json.encode(describe_requester(event))
+        if site:
+            line = msgspec.json.encode(_decode_requesters(line)[0]._replace(site=site))
+        return self._clients[line]
 
     def _select(self, rows: _Rows, product: str) -> _Rows:
         if not product:

@@ -12,6 +12,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
+from licraft.schema.demand import DeniedRequester, SharedLimit
 from licraft.schema.events import SeatChange
 
 MAX_SEATS = 2**20 - 1
@@ -25,6 +26,8 @@ CAP_REACHED = "cap_reached"
 """The reason that reports give for a denial at a product's cap, which more units do not prevent."""
 NO_PLACE = "no_place"
 """The reason under which summaries keep the `not_licensed` denials of a named-user place."""
+NO_DEMAND = "no_demand"
+"""The reason under which they keep the `no_seats` denials that more seats would not prevent."""
 _MAX_NUMBER = 2**31
 """Larger numbers are damage, and would overflow the 64-bit sums of a report."""
 _PAGE = 4096
@@ -71,6 +74,10 @@ class UsageEvent(Struct, gc=False, omit_defaults=True):
     silent: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
     no_place: bool = False
     places: dict[str, SeatChange] | None = None
+    blocked: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
+    no_demand: bool = False
+    limit: SharedLimit | None = None
+    requesters: list[DeniedRequester] | None = None
 
     @property
     def changes_running_checkout(self) -> bool:
@@ -100,7 +107,7 @@ class CurrentCheckouts:
 
 def name_denial_reason(stored: str) -> str:
     """Return the reason that reports give for a reason in a summary."""
-    return "not_licensed" if stored == NO_PLACE else stored
+    return {NO_PLACE: "not_licensed", NO_DEMAND: "no_seats"}.get(stored, stored)
 
 
 def unix_ms(time: datetime) -> int:

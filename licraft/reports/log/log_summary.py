@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from msgspec import Struct
 
-SUMMARY_VERSION = 4
+SUMMARY_VERSION = 5
 """Increment this whenever the same events would get a different summary, also through a change of
 `UsageEvent`. Stored summaries of any other version are rebuilt.
 """
@@ -55,8 +55,8 @@ class LogSummary(Struct, array_like=True):
     clients: bytes
     """Compressed lines of `[user, host, asker]` in JSON. Column `client` is a line number.
 
-    For units, a line also has the product and whether the request was held up by its cap. Logs
-    without products therefore need no further columns.
+    A line has the further fields of `Requester` if any of them is set. Logs without products or
+    limits therefore need no further columns.
     """
     grants: Table
     """One row per grant, with the columns `client`, `start`, `duration`, `wait`, `count`,
@@ -69,7 +69,8 @@ class LogSummary(Struct, array_like=True):
     """The sorted hashes of the IDs of the checkouts that are only in `grants`."""
     denials: Table
     """The columns are `client`, `asked`, `count`, `times`, `reason` (an index of `reasons`),
-    `next_grant` (the number of earlier grants of the feature) and `number` (among all denials).
+    `next_grant` (the number of earlier grants of the feature), `number` (among all denials) and
+    `is_late` (true for the requesters of a total, which is logged up to a minute later).
     """
     reasons: list[str]
     denial_messages: bytes

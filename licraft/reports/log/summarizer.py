@@ -16,19 +16,15 @@ from licraft.reports.log.columns import encode_id_set, encode_rows, encode_table
 from licraft.reports.log.log_events import (
     CAP_REACHED,
     END_KINDS,
+    NO_DEMAND,
     NO_PLACE,
     LoggedClient,
     UsageEvent,
     unix_ms,
 )
 from licraft.reports.log.log_summary import LogSummary
+from licraft.schema.demand import MIN_WAIT_S, SharedLimit, is_seat_shortage
 from licraft.schema.events import LINGERING
-
-MIN_WAIT_S = 1.0
-"""The shortest delay that is reported as waiting for a seat.
-
-A shorter delay is just the time that a server takes to borrow seats from a peer.
-"""
 
 DENIAL_DELAY_S = 3.0
 """The delay after which a denial is logged, if no server has granted the request by then."""
@@ -40,10 +36,24 @@ _EARLIEST = datetime.min.replace(tzinfo=UTC)
 
 _GRANT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired", "is_request")
 _END_COLUMNS = ("id", "place", "time", "line")
-_DENIAL_COLUMNS = ("client", "asked", "count", "times", "reason", "next_grant", "number")
+_DENIAL_COLUMNS = ("client", "asked", "count", "times", "reason", "next_grant", "number", "is_late")
 _LOOP_COLUMNS = ("client", "at", "count", "times", "held", "below")
 _Rows = defaultdict[str, list[tuple[int, ...]]]
-_ClientLine = tuple[str, str, str] | tuple[str, str, str, str, bool]
+
+
+class Requester(NamedTuple):
+    """Who requested seats, and for what. In a log without names, `asker` may hold a pseudonym."""
+
+    user: str
+    host: str
+    asker: str
+    product: str = ""
+    is_capped: bool = False
+    """Whether the request was denied, or had to wait, because of the product's cap."""
+    was_blocked: bool = False
+    """Whether it was granted after a wait, but did not wait for seats."""
+    limit: SharedLimit | None = None
+    site: str = ""
 
 
 class _Pairing(NamedTuple):
@@ -62,7 +72,7 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
     The checkouts with `replay_ids` are kept as events.
     """
     ends, others, open_grants, early_ends = _pair_events(events, replay_ids)
-    clients = defaultdict[_ClientLine, int](count().__next__)
+    clients = defaultdict[tuple[object, ...], int](count().__next__)
     reasons = defaultdict[str, int](count().__next__)
     grants, denials, loops = _Rows(list), _Rows(list), _Rows(list)
     messages: list[tuple[str, str]] = []
@@ -73,19 +83,21 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
         kind = line.kind
         if kind not in ("granted", "denied", "summed"):
             continue
-        who, at = line.client or _NOBODY, unix_ms(line.time)
-        if line.product is None:
-            client = clients[who.user, who.host, line.asker]
-        else:
-            client = clients[who.user, who.host, line.asker, line.product.feature, is_capped(line)]
+        at = unix_ms(line.time)
         if kind == "denied":
-            asked = at - int((line.seconds + DENIAL_DELAY_S) * 1000)
-            first_ms = min(first_ms, asked)
-            order = len(grants.get(line.feature, ())), len(messages)
             reason = reasons[_classify_denial(line)]
-            denials[line.feature].append((client, asked, line.count, line.times, reason, *order))
-            messages.append((line.text, line.help))
-        elif kind == "summed":
+            for denial in _split_denial(line):
+                asked = at - int((denial.seconds - denial.blocked + DENIAL_DELAY_S) * 1000)
+                first_ms = min(first_ms, asked)
+                order = len(grants.get(line.feature, ())), len(messages), denial is not line
+                client = clients[describe_requester(denial)]
+                denials[line.feature].append(
+                    (client, asked, denial.count, denial.times, reason, *order)
+                )
+                messages.append((line.text, line.help))
+            continue
+        client = clients[describe_requester(line)]
+        if kind == "summed":
             held_ms = round(line.seconds * 1000)
             loops[line.feature].append((client, at, line.count, line.times, held_ms, line.place))
         else:
@@ -128,11 +140,46 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
 
 
 def wait_ms(grant: UsageEvent) -> int:
-    """Return how long a request waited for seats. A wait at a product's cap does not count."""
-    return int(grant.seconds * 1000) if grant.seconds >= MIN_WAIT_S and not grant.at_cap else 0
+    """Return how long a request waited for seats. A wait for anything else does not count."""
+    seconds = grant.seconds - grant.blocked
+    return int(seconds * 1000) if seconds >= MIN_WAIT_S and not grant.at_cap else 0
 
 
-def is_capped(event: UsageEvent) -> bool:
+def describe_requester(event: UsageEvent) -> tuple[object, ...]:
+    """Return the fields of an event's `Requester`, without the optional ones if none is set."""
+    who = event.client or _NOBODY
+    if event.product is None and event.limit is None and not event.blocked:
+        return who.user, who.host, event.asker
+    has_waited = event.kind == "granted" and event.seconds >= MIN_WAIT_S
+    return Requester(
+        who.user,
+        who.host,
+        event.asker,
+        event.product.feature if event.product else "",
+        _is_capped(event),
+        has_waited and not wait_ms(event),
+        event.limit,
+    )
+
+
+def _split_denial(event: UsageEvent) -> list[UsageEvent]:
+    """Return an event for each requester of a total, or else the event itself."""
+    return [
+        msgspec.structs.replace(
+            event,
+            client=LoggedClient(each.user, each.host),
+            asker=each.asker,
+            count=each.count,
+            times=each.times,
+            seconds=each.seconds,
+            blocked=DENIAL_DELAY_S,  # These seconds include the delay.
+            limit=each.limit,
+        )
+        for each in event.requesters or ()
+    ] or [event]
+
+
+def _is_capped(event: UsageEvent) -> bool:
     """Return whether a request was denied, or had to wait, because of its product's cap."""
     return event.at_cap and (event.kind == "denied" or event.seconds >= MIN_WAIT_S)
 
@@ -141,7 +188,9 @@ def _classify_denial(event: UsageEvent) -> str:
     # Earlier releases logged the cause only as text.
     if event.no_place or (event.reason == "not_licensed" and " named user" in event.text):
         return NO_PLACE
-    return CAP_REACHED if is_capped(event) else event.reason
+    if _is_capped(event):
+        return CAP_REACHED
+    return NO_DEMAND if event.reason == "no_seats" and not is_seat_shortage(event) else event.reason
 
 
 def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _Pairing:

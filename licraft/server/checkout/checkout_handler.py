@@ -7,6 +7,7 @@ seats. Most take unused seats and are answered synchronously from memory. The re
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable
 
 import msgspec
@@ -381,7 +382,8 @@ class CheckoutHandler:
         else:
             acquired = await self._acquirer.acquire_all(acquire_request)
         if isinstance(acquired, Denied):
-            return self._deny(acquired.request, await self._add_holders(acquired))
+            problem = await self._add_holders(acquired)
+            return self._deny(acquired.request, problem, acquired.demand_s)
         checkouts = acquired.checkouts
         status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in checkouts) else 201
         return status, [self._acquirer.build_response(each) for each in checkouts]
@@ -399,7 +401,9 @@ class CheckoutHandler:
             else problem
         )
 
-    def _deny(self, request: SeatRequest, problem: Problem) -> tuple[int, Problem]:
+    def _deny(
+        self, request: SeatRequest, problem: Problem, demand_s: float | None = math.inf
+    ) -> tuple[int, Problem]:
         """Record a denial, and return its HTTP status and body.
 
         The message is extended with a hint about seat sharing and with whom to contact.
@@ -423,7 +427,9 @@ class CheckoutHandler:
             problem = msgspec.structs.replace(
                 problem, detail=problem.detail + hint, summary=summary
             )
-        self._denials.record_refusal(strip_generated_id(request.client_request), problem, paid)
+        self._denials.record_refusal(
+            strip_generated_id(request.client_request), problem, paid, demand_s
+        )
         # Only licraft's own clients record their tokens, and they all send a process ID.
         if self._replicated.state.ttl_s > LONG_TTL_S and request.client and request.client.pid:
             problem = add_crash_hint(problem, request.client_request.feature)

@@ -13,16 +13,13 @@ from statistics import median
 from typing import NamedTuple
 
 from licraft.schema.checkouts import ClientInfo
+from licraft.schema.demand import MIN_WAIT_S
 from licraft.schema.events import LINGERING, EventKind
 from licraft.schema.queue import NON_COMPETING_REASONS
 from licraft.server.events.stream import EventStream, StoredEvent
 
 _WAITS, _HOLDS = 20, 50
 """How many recent waits and checkouts are kept for each feature."""
-_MIN_WAIT_S = 1.0
-"""The shortest delay that counts as a wait. Borrowing a seat from another server takes less
-time.
-"""
 _MAX_CLIENTS = 20_000
 """The maximum number of clients that are remembered as not competing for seats."""
 _ENDS = (EventKind.RETURNED, EventKind.EXPIRED)
@@ -92,7 +89,7 @@ class QueueStats:
                 self._non_competing[event.client] = None
             if len(self._non_competing) > _MAX_CLIENTS:
                 self._non_competing.popitem(last=False)
-        elif event.kind is EventKind.GRANTED and event.seconds >= _MIN_WAIT_S:
+        elif event.kind is EventKind.GRANTED and event.seconds >= MIN_WAIT_S:
             if event.client in self._non_competing:
                 return
             end_s = datetime.fromisoformat(event.time).timestamp()

@@ -25,7 +25,8 @@ from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.site_records.sites import SITE_ID_PREFIX
 from licraft.schema.audit import AuditChange
 from licraft.schema.checkouts import ClientInfo, FeatureCount
-from licraft.schema.events import EventKind, PoolEvent, SeatChange, SeatTransfer
+from licraft.schema.demand import SharedLimit
+from licraft.schema.events import EventKind, PoolEvent, SeatChange
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.util.clock import Clock
@@ -55,6 +56,15 @@ class StoredEvent(msgspec.Struct, frozen=True, gc=False):
     line: bytes
 
 
+class FinishedWait(msgspec.Struct, frozen=True, gc=False):
+    """How long a request waited for its grant, and for what."""
+
+    seconds: float
+    demand_s: float
+    """The last part of the wait, which more seats would have prevented."""
+    at_cap: bool = False
+
+
 class _BacklogEntry(msgspec.Struct, gc=False):
     """The start or end of a checkout, queued until it is turned into an event.
 
@@ -69,6 +79,7 @@ class _BacklogEntry(msgspec.Struct, gc=False):
     reason: str = ""
     previous: int = 0
     at_cap: bool = False
+    blocked_s: float = 0.0
 
 
 class EventStream:
@@ -104,6 +115,8 @@ class EventStream:
         """The ID of the latest event from each server."""
         self.listeners: list[Callable[[StoredEvent], None]] = []
         """Callbacks that are invoked with each event as it is added to the stream."""
+        self.find_limit: Callable[[LedgerCheckout], SharedLimit | None] = lambda _: None
+        """A hook that returns the smallest policy limit that a checkout counts against."""
 
     @property
     def has_backlog(self) -> bool:
@@ -112,12 +125,15 @@ class EventStream:
 
     # -- this server's events ---------------------------------------------------------------
 
-    def record_grant_after_wait(
-        self, checkout: LedgerCheckout, waited_s: float, at_cap: bool = False
-    ) -> None:
-        """Queue the event for a checkout that was granted after waiting `waited_s` seconds."""
+    def record_grant_after_wait(self, checkout: LedgerCheckout, wait: FinishedWait) -> None:
+        """Queue the event for a checkout that was granted after a wait."""
         self.backlog["+" + checkout.id] = _BacklogEntry(
-            EventKind.GRANTED, checkout.granted_at_s, checkout, waited_s, at_cap=at_cap
+            EventKind.GRANTED,
+            checkout.granted_at_s,
+            checkout,
+            wait.seconds,
+            at_cap=wait.at_cap,
+            blocked_s=wait.seconds - wait.demand_s,
         )
 
     def record_checkout_end(self, checkout: LedgerCheckout, kind: EventKind) -> None:
@@ -186,15 +202,13 @@ class EventStream:
         summary: str = "",
         change: AuditChange | None = None,
         product: FeatureCount | None = None,
-        at_cap: bool = False,
-        no_place: bool = False,
-        places: dict[str, SeatChange] | None = None,
-        transfer: SeatTransfer | None = None,
+        blocked: float = 0.0,
         age_s: float = 0.0,
+        **fields: Any,
     ) -> PoolEvent:
         """Create an event that originates on this server, and add it to the stream immediately.
 
-        It is dated `age_s` seconds ago.
+        It is dated `age_s` seconds ago. `fields` are any other fields of `PoolEvent`.
         """
         now = self._clock.wall() - age_s
         about = feature, count, checkout, client, reason, help, other
@@ -206,10 +220,8 @@ class EventStream:
             *about,
             _round_duration(seconds),
             *more,
-            at_cap=at_cap,
-            no_place=no_place,
-            places=places,
-            transfer=transfer,
+            blocked=_round_duration(blocked),
+            **fields,
         )
 
     def tick(self) -> None:
@@ -254,6 +266,8 @@ class EventStream:
                 product=product_view(checkout.product),
                 previous=noted.previous,
                 at_cap=noted.at_cap,
+                blocked=noted.blocked_s and _round_duration(noted.blocked_s),
+                limit=self.find_limit(checkout) if noted.kind is EventKind.GRANTED else None,
                 silent=self._measure_silence(noted) if noted.kind is EventKind.EXPIRED else 0.0,
             )
         if not oldest:
@@ -268,6 +282,8 @@ class EventStream:
 
     def _create_event(self, kind: EventKind, at_s: float, *rest: Any, **named: Any) -> PoolEvent:
         self._emitted_count += 1
+        if not named.get("blocked", True):
+            del named["blocked"]  # The encoder omits a float only if it is the default object.
         id = f"{self.server}.{self._start}.{self._emitted_count}"
         event = PoolEvent(id, self._format_timestamp(at_s), kind, self.server, *rest, **named)
         self.append(event, _encode(event))

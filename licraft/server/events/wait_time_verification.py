@@ -9,14 +9,17 @@ or to itself before a restart.
 
 from __future__ import annotations
 
+import math
 from datetime import datetime
 from typing import NamedTuple
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.demand import is_seat_shortage
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.schema.fields import SLICE_S
 from licraft.schema.public_client_ids import hash_client_id
+from licraft.schema.queue import NON_COMPETING_REASONS
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.util.clock import Clock
 
@@ -25,6 +28,12 @@ MAX_GAP_S = 120.0
 _MAX_EVENT_DELAY_S = 2.0
 """The maximum assumed delay between an event and its arrival at this server."""
 _MAX_TRACKED = 50_000
+RETRYABLE_CODES = (
+    DenialCode.NO_QUORUM,
+    DenialCode.RECOVERING,
+    DenialCode.DRAINING,
+    DenialCode.OVERLOADED,
+)
 _FINAL_DENIALS = [
     (EventKind.DENIED, code) for code in (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
 ]
@@ -37,6 +46,8 @@ class _ObservedWait(NamedTuple):
     since_s: float
     until_s: float
     """When the wait is considered abandoned if the client sends no further request."""
+    demand_since_s: float = math.inf
+    """Since when the client has needed only seats, if it did when it was last seen."""
 
 
 class WaitTimeTracker:
@@ -66,14 +77,25 @@ class WaitTimeTracker:
         since_s = self._record_request(_wait_key(request), now, 0.0)
         return min(now - since_s, _claimed_wait_s(request) + request.wait)
 
-    def _record_request(self, key: _WaitKey, since_s: float, wait_s: float) -> float:
+    def find_demand_start_s(self, request: CheckoutRequest) -> float:
+        """Return since when a request that continues its wait on this server has needed seats."""
+        known = self._observed.get(_wait_key(request))
+        return min(self._clock.now(), known.demand_since_s if known else math.inf)
+
+    def _record_request(
+        self, key: _WaitKey, since_s: float, wait_s: float, demand_since_s: float | None = None
+    ) -> float:
         """Record that a client is requesting seats, and return when its current wait began."""
         now = self._clock.now()
         until_s = now + min(wait_s, SLICE_S) + MAX_GAP_S
         known = self._observed.pop(key, None)
         if known is not None and now <= known.until_s:
             since_s, until_s = min(since_s, known.since_s), max(until_s, known.until_s)
-        self._observed[key] = _ObservedWait(since_s, until_s)
+            if demand_since_s is None:
+                demand_since_s = known.demand_since_s
+        self._observed[key] = _ObservedWait(
+            since_s, until_s, math.inf if demand_since_s is None else demand_since_s
+        )
         if len(self._observed) > _MAX_TRACKED:
             del self._observed[next(iter(self._observed))]
         return since_s
@@ -89,13 +111,24 @@ class WaitTimeTracker:
         asked = event.product or event
         wish = event.client.id, asked.feature, asked.count
         if event.kind is EventKind.WAITING:
-            self._record_request(wish, self._monotonic_time_s(event), event.seconds)
+            at_s = self._monotonic_time_s(event)
+            self._record_request(wish, at_s, event.seconds)
+            known = self._observed[wish]
+            is_demand = event.reason not in NON_COMPETING_REASONS
+            since_s = min(at_s, known.demand_since_s) if is_demand else math.inf
+            self._observed[wish] = known._replace(demand_since_s=since_s)
         elif event.kind is EventKind.REFUSED:
-            self._record_request(wish, self._clock.now() - event.seconds, 0.0)
-        elif event.kind is EventKind.GRANTED and (known := self._observed.get(wish)) is not None:
+            since_s = self._clock.now() - event.seconds
+            # A server that fails a request does not change what the client needs.
+            demand_since_s = None if event.reason in RETRYABLE_CODES else math.inf
+            if is_seat_shortage(event):
+                demand_since_s = since_s + event.blocked
+            self._record_request(wish, since_s, 0.0, demand_since_s)
+        elif event.kind is EventKind.GRANTED and wish in self._observed:
             # The client may have requested more seats since this grant.
-            self._observed[wish] = _ObservedWait(
-                max(known.since_s, self._monotonic_time_s(event)), known.until_s
+            known, at_s = self._observed[wish], self._monotonic_time_s(event)
+            self._observed[wish] = known._replace(
+                since_s=max(known.since_s, at_s), demand_since_s=max(known.demand_since_s, at_s)
             )
         elif (event.kind, event.reason) in _FINAL_DENIALS and self._is_before_startup(event):
             # Only before startup: a more recent wait may still be going on.

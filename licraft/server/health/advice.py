@@ -81,23 +81,25 @@ class AdviceCollector:
         day: FeatureHistory,
         licensed: int | None,
         offline: int,
-        unit_shortages: Sequence[bool] | None = None,
+        shortages: Sequence[bool],
+        *,
+        in_units: bool = False,
     ) -> None:
         """Scan a feature's last day for shortages, rising denials and overdraft use.
 
         If `licensed` is given, usage above that number of seats counts as overdraft (extra seats
         that are allowed beyond the license).
 
-        For a counted feature, `unit_shortages` says in which steps a request was denied for lack of
-        units. Units run short while some are still free, because a product needs many at once.
+        `shortages` says in which steps a request was denied for lack of seats.
+        Units run short while some are still free, because a product needs many at once.
         """
-        steps = zip(day.in_use, day.in_service, day.waiting, day.denied, strict=True)
-        if unit_shortages is None:
+        steps = zip(day.in_use, day.in_service, day.waiting, shortages, strict=True)
+        if not in_units:
             short = sum(0 < there <= used and waited + no > 0 for used, there, waited, no in steps)
         else:
             short = sum(
                 used > 0 and (was_denied or waited > max(0, there - used))
-                for (used, there, waited, _), was_denied in zip(steps, unit_shortages, strict=True)
+                for used, there, waited, was_denied in steps
             )
         if (short_s := short * self._step_s) >= _FULL_S:
             self._found[self._full][feature] = format_duration(short_s)

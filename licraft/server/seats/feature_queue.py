@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
+from licraft.core.prices import Product
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.server.seats.waiters import QueueEntry, QueueOrder, Waiter
 
@@ -86,6 +87,8 @@ class FeatureQueue:
     """When a borrow last delivered seats."""
     denied: int = 0
     """The number of requests denied for lack of seats since the process started."""
+    denied_products: Counter[str] = field(default_factory=Counter)
+    """The part of `denied` that was for each product."""
     borrowed: Counter[str] = field(default_factory=Counter)
     """The seats borrowed since the process started, by their `BorrowSource`."""
     cached_at_index: int = -1
@@ -101,6 +104,13 @@ class FeatureQueue:
     """Whether seats that are freed here may be owed to another server or to the free pool."""
     turns: tuple[str, ...] | None = None
     """At a site, while other pools wait: the tickets of the only requests that may get seats."""
+
+    def count_denials(self, product: Product | None, change: int = 1) -> None:
+        """Count a denial for lack of seats, or with -1 take back one that was only a timeout."""
+        self.denied = max(0, self.denied + change)
+        if product is not None:
+            known = self.denied_products[product.feature]
+            self.denied_products[product.feature] = max(0, known + change)
 
     @property
     def is_searching_for_seats(self) -> bool:

@@ -22,7 +22,7 @@ from licraft.core.site_records.sites import resolve_limits
 from licraft.schema.events import EventKind
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.server.events.stream import BUSY, EventStream
+from licraft.server.events.stream import BUSY, EventStream, FinishedWait
 from licraft.server.seats.checkout_ownership import (
     derive_unused_id,
     find_client_checkout,
@@ -272,14 +272,13 @@ class GrantManager:
         count: int,
         client: ClientIdentity,
         details: TokenDetails | None,
-        waited_s: float,
-        at_cap: bool = False,
+        wait: FinishedWait | None,
     ) -> LedgerCheckout:
-        """Grant the seats that were held for a request, after a wait of `waited_s` seconds."""
+        """Grant the seats that were held for a request, after its `wait` if it had one."""
         queue.set_aside -= count
         granted = self.grant(queue.feature, id, count, client, details)
-        if waited_s:
-            self._events.record_grant_after_wait(granted, waited_s, at_cap)
+        if wait is not None and wait.seconds:
+            self._events.record_grant_after_wait(granted, wait)
         else:
             self._unemitted_grants[id] = granted
         return granted

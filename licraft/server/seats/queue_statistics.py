@@ -98,11 +98,7 @@ def longest_wait_s(requests: list[Waiter], now: float) -> float:
 
     Time spent blocked for one of the `NON_COMPETING_REASONS` does not count.
     """
-    # A request's own condition is updated only when it is at the head of its wait list.
-    competing = (
-        r for r in requests if NON_COMPETING_REASONS.isdisjoint((r.wait_reason, r.condition.reason))
-    )
-    return now - min((max(r.began_s, r.held_until_s) for r in competing), default=now)
+    return now - min((r.competing_since_s for r in requests if r.competes_for_seats), default=now)
 
 
 def _add_to_counts(counts: WaitCounts, reason: str, requests: int, seats: int) -> None:

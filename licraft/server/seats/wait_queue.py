@@ -499,7 +499,10 @@ class WaitQueue:
         if self._is_enqueued(waiter):
             self._remove_from_feature_queue(waiter)
         if old.reason in NON_COMPETING_REASONS:
-            waiter.held_until_s = self._clock.now()
+            if not waiter.is_held_briefly(self._clock.now()):
+                waiter.held_until_s = self._clock.now()
+        elif old.feature and condition.reason in NON_COMPETING_REASONS:
+            waiter.interrupted_s = self._clock.now()
         waiter.condition, waiter.order = condition, order
         insort(waiter.entry.alternatives, waiter, key=_rank)
         insort(queue.waiters.setdefault(waiter.entry, []), waiter, key=_rank)

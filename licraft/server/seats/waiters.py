@@ -12,8 +12,9 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.prices import Product
 from licraft.core.seats.borrow_types import BorrowReason
+from licraft.schema.demand import MIN_WAIT_S
 from licraft.schema.public_client_ids import hash_client_id
-from licraft.schema.queue import WaitReason
+from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
 from licraft.server.seats.checkout_ownership import has_own_client_id
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.wait_history import WaitHistory
@@ -113,6 +114,8 @@ class QueueEntry:
     """How long the request's alternatives were tried before `began_s`."""
     former_checkout: TokenFields | None = None
     """Set if the client had these seats when an outage began, so that it is served first."""
+    has_moved: bool = False
+    """Whether the client has waited on another server, which has yet to learn that it is here."""
 
     def age_s(self, now: float) -> float:
         """Return the time since the request arrived, by which a parent pool orders it."""
@@ -166,6 +169,8 @@ class Waiter:
     """When the request was last held back (see `NON_COMPETING_REASONS`). Its wait for seats is
     measured from then.
     """
+    interrupted_s: float = float("-inf")
+    """When the request was last held back after it had been competing for seats."""
     placeholders: tuple[Waiter, ...] = ()
     """Placeholders that keep its turn for its other features while the pool is searched."""
     search_order: QueueOrder = (0, 0.0, 0)
@@ -200,6 +205,25 @@ class Waiter:
         is kept up to date, so all of them report its reason.
         """
         return (self.wait_list[0] if self.wait_list else self).condition.reason
+
+    @property
+    def competes_for_seats(self) -> bool:
+        """Whether more seats would end the wait."""
+        # A request's own condition is updated only when it is at the head of its wait list.
+        return NON_COMPETING_REASONS.isdisjoint((self.wait_reason, self.condition.reason))
+
+    def is_held_briefly(self, now: float) -> bool:
+        """Return whether the request was competing for seats until a moment ago.
+
+        A peer's request briefly counts twice against a limit while it is being granted. That does
+        not end the other requests' waits for seats.
+        """
+        return now - self.interrupted_s < MIN_WAIT_S
+
+    @property
+    def competing_since_s(self) -> float:
+        """When the request began to wait for seats, if it `competes_for_seats`."""
+        return max(self.began_s, self.held_until_s)
 
 
 def insert_sorted(wait_list: list[Waiter], waiter: Waiter) -> None:

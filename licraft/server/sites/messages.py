@@ -21,6 +21,7 @@ from licraft.schema.fields import Name, Waited
 from licraft.server.usage.log_transfer import CopyProgress, LogBatch
 
 _MAX_FEATURES = 10_000
+MAX_PRODUCTS = 1000
 _MAX_CLASSES = 5000
 MAX_WISHES = 16
 MAX_QUEUED = 128
@@ -139,6 +140,16 @@ class FeatureReport(Struct, omit_defaults=True):
         return cap + min(cap, sum(sum(each.gives.values()) for each in self.trades))
 
 
+class ProductReport(Struct, array_like=True):
+    """A `ProductUse` at a site. It is only for display, so no value may fail a renewal."""
+
+    feature: str
+    product: str
+    terms: str
+    seats: _Number
+    units: _Number
+
+
 class LeaseRequest(SiteRequest):
     """A request to renew the site's lease. The seats of a feature that it omits are returned."""
 
@@ -154,6 +165,8 @@ class LeaseRequest(SiteRequest):
     """Whether the parent has said that another pool is the site, which a restore may forget."""
     is_closed: bool = False
     """Whether the site is leaving, and has no more holders."""
+    products: Annotated[list[ProductReport], Meta(max_length=MAX_PRODUCTS)] = []
+    """What the units in use at the site are spent on."""
 
 
 class CatalogCode(Struct, array_like=True):

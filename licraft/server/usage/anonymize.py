@@ -2,7 +2,8 @@
 
 A report still needs to know whether the same user is denied repeatedly, and when that user gets
 seats. The events about such a user therefore carry a pseudonym in their `asker` field. It is
-derived with a random key that changes daily and is never written to disk.
+derived with a random key that changes daily and is never written to disk. The name of a policy
+limit gets such a pseudonym too, once a request under it has lacked seats.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from hashlib import blake2b
 from msgspec.structs import replace
 
 from licraft.schema.checkouts import ClientInfo
+from licraft.schema.demand import MIN_WAIT_S, DeniedRequester, SharedLimit
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.util.user_host_matching import user_host_key
 
@@ -32,11 +34,18 @@ class EventAnonymizer:
         self._key = b""
         self._denied: set[str] = set()
         """The pseudonyms of the users who were denied seats today."""
+        self._awaited_limits: set[str] = set()
+        """The pseudonyms of the limits of the requests that waited or were denied today."""
 
     def anonymize(self, event: PoolEvent) -> PoolEvent:
         """Return a copy of `event` without user or host names."""
         client = event.client
-        asker = self._pseudonym(event.time[:10], client) if client is not None else ""
+        if event.time[:10] > self._day:
+            self._day, self._key = event.time[:10], os.urandom(16)
+            self._denied.clear()
+            self._awaited_limits.clear()
+        asker = self._name_requester(client) if client is not None else ""
+        was_short = event.kind is EventKind.DENIED or event.seconds - event.blocked >= MIN_WAIT_S
         if event.kind is EventKind.DENIED:
             self._denied.add(asker)
         text = event.text if event.kind in KINDS_WITH_SAFE_TEXT else ""
@@ -48,17 +57,32 @@ class EventAnonymizer:
             change=None,
             client=ClientInfo(id=client.id) if client is not None and client.id else None,
             asker=asker if asker in self._denied else "",
+            limit=self._anonymize_limit(event.limit, was_short=was_short),
+            requesters=event.requesters and list(map(self._anonymize_requester, event.requesters)),
         )
 
-    def _pseudonym(self, day: str, client: ClientInfo) -> str:
+    def _anonymize_requester(self, requester: DeniedRequester) -> DeniedRequester:
+        asker = self._name_requester(requester)
+        self._denied.add(asker)
+        limit = self._anonymize_limit(requester.limit, was_short=True)
+        return replace(requester, user="", host="", asker=asker, limit=limit)
+
+    def _anonymize_limit(self, limit: SharedLimit | None, *, was_short: bool) -> SharedLimit | None:
+        if limit is None:
+            return None
+        key = self._pseudonym(limit.key)
+        if was_short:
+            self._awaited_limits.add(key)
+        return SharedLimit(key, limit.seats) if key in self._awaited_limits else None
+
+    def _name_requester(self, client: ClientInfo | DeniedRequester) -> str:
         """Return a pseudonym for a user and host, which stays the same for one day.
 
         Return "" if both names are unknown.
         """
-        if day > self._day:
-            self._day, self._key = day, os.urandom(16)
-            self._denied.clear()
         if not (client.user or client.host):
             return ""
-        who = "\n".join(user_host_key(client.user, client.host))
-        return blake2b(who.encode(), digest_size=6, key=self._key).hexdigest()
+        return self._pseudonym("\n".join(user_host_key(client.user, client.host)))
+
+    def _pseudonym(self, name: str) -> str:
+        return blake2b(name.encode(), digest_size=6, key=self._key).hexdigest()

@@ -10,6 +10,7 @@ from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind
 from licraft.schema.problems import Problem
+from licraft.server.usage.log_transfer import MAX_LINE_BYTES
 from licraft.testing import InProcessPool
 
 REFUSED = 3000
@@ -29,12 +30,15 @@ async def test_flood_of_denials_is_aggregated_into_a_few_log_lines(wish):
         await pool.advance(70.0)
         lines = [part async for part in server.activity.usage_log.read("", "")]
         denied = [line for line in b"".join(lines).splitlines() if b'"denied"' in line]
-        assert len(denied) <= 102
+        # Only the totals of a seat shortage list their requesters, in lines that a site can copy.
+        assert len(denied) <= (160 if wish == "cad" else 102)
+        assert max(map(len, denied)) < MAX_LINE_BYTES
         begin = datetime(2026, 11, 21, tzinfo=UTC)
         usage = UsageReportBuilder(ReportPeriod(begin, begin + timedelta(days=1)))
         usage.process_events(UsageLogReader().read([lines]))
         report = usage.build_report()
         assert sum(sum(use.denied.values()) for use in report.features) == REFUSED
+        assert max(use.enough["100"] for use in report.features) == (wish == "cad") * 100 * REFUSED
 
 
 async def test_occasional_denials_are_logged_individually_with_their_client():

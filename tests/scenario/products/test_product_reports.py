@@ -155,7 +155,8 @@ async def test_a_request_that_goes_on_to_wait_for_units_is_demand():
             await pool.checkin(seat.server, seat.token)
             assert isinstance(await task, Authorization)
         use, products = await report_usage(pool, begin)
-        assert (use.peak, use.enough["100"]) == (50, 92)
+        # Until the first checkin, only the cap keeps the second seat of mesh from being granted.
+        assert (use.peak, use.enough["100"]) == (50, 25 + 25 + 21)
         assert {name: (row.capped, row.unmet) for name, row in products.items()} == {
             "sim": (0, 25),
             "mesh": (0, 21),

@@ -458,3 +458,15 @@ async def test_a_product_that_has_left_a_down_server_counts_once():
         await heartbeat_and_confirm(pool, "beta", sim.token)
         await pool.advance(REPORTED_S)
         assert breakdown(pool, "alpha") == {"sim": (1, 25), "solve": (8, 12)}
+
+
+async def test_a_product_counts_its_own_waiting_and_denied_requests():
+    async with InProcessPool(1) as pool:
+        await pool.install({"units": 25}, prices=[SIM, SOLVE])
+        await ask(pool, "alpha", "ann", "sim")
+        await ask(pool, "alpha", "bob", "solve")
+        waiting = asyncio.ensure_future(ask(pool, "alpha", "eve", "sim", wait=5.0))
+        await pool.advance(1.0)
+        views = map(pool.server("alpha").admin.views.get_feature, ("sim", "solve", "units"))
+        assert [(view.waiting, view.denied) for view in views] == [(1, 0), (0, 1), (1, 1)]
+        waiting.cancel()

@@ -71,3 +71,16 @@ async def test_dry_run_matches_a_checkout_under_random_policies(seed):
             assert (said.granted, said.reason) == (not reason, reason), (
                 f"{step}\n{request}\n{said}\n{got}\n{pool.server(server).state.policy.text}"
             )
+
+
+async def test_a_request_above_its_limit_is_told_what_is_free_and_not_to_wait_for_a_checkin():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 50})
+        policy = PolicyRequest("number: 1\nrules:\n" + RULES[0].format(2))
+        await pool.server("alpha").admin.change_handlers.install_policy(policy)
+        await pool.advance(1.0)
+        await pool.checkout("alpha", CheckoutRequest("cad", client=ClientInfo("b", "bob", "ws2")))
+        check = await pool.server("alpha").check("cad", 3, "", "ann", "ws1")
+        assert (check.reason, check.cause) == ("limit_reached", "over_limit")
+        assert (check.unused, check.in_use, check.in_service) == (2, 1, 50)
+        assert "checkin" not in check.help

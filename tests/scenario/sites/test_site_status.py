@@ -241,6 +241,22 @@ async def test_the_denial_of_a_product_names_the_site_that_has_the_units():
         assert "site lyon has 8 on lease" in (await ask(company.parent, feature="sim")).detail
 
 
+async def test_the_use_of_a_product_includes_sites_until_their_leases_end():
+    async with Company({}) as company:
+        await company.parent.install({"units": 20}, prices=[PriceCode("sim", "units", 4)])
+        site = await company.add_site(floor=8)
+        await ask(site, feature="sim", count=2)
+        views = company.parent.server("alpha").admin.views
+        await company.parent.until(lambda: views.get_feature("sim").in_use_at_sites == 2)
+        sim, (product,) = views.get_feature("sim"), views.get_feature("units").products
+        assert (sim.in_use, sim.counts.in_use, sim.deployed) == (0, 2, 2 + sim.counts.unused)
+        assert (product.in_use, product.in_use_at_sites, product.units_at_sites) == (0, 2, 8)
+        for name in list(site.running):
+            site.crash(name)
+        await company.parent.advance(2 * LEASE_S)
+        assert views.get_feature("sim").counts.in_use == 0
+
+
 async def test_a_site_does_not_warn_of_an_expiry_that_the_parent_has_renewed():
     async with Company({}) as company:
         parent = company.parent

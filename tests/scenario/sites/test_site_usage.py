@@ -79,6 +79,18 @@ def run_report(*arguments):
     return json.loads(result.stdout)
 
 
+async def test_a_denial_at_a_site_does_not_count_if_the_parent_then_grants():
+    async with Company() as company:
+        parent, lyon = company.parent, await company.add_site(servers=1, cap=1)
+        for user in ("ann", "bob"):
+            assert isinstance(await ask(lyon, 2, user), Problem)
+        await ask(parent, 2, "bob")
+        await parent.advance(UPLOADED_S + 3.0)
+        found = await get_report(parent)
+        assert [each["user"] for each in found["denials"]["askers"]] == ["ann"]
+        assert found["features"][0]["wanted"] == 4
+
+
 async def test_reports_at_the_parent_cover_all_sites_although_names_and_ids_are_the_same():
     async with Company() as company:
         parent, lyon = company.parent, await company.add_site(servers=1, cap=4)

@@ -17,7 +17,8 @@ def topics(steps, licensed=None, offline=0, unit_shortages=None):
         FeatureHistory(*map(list, zip(*steps, strict=True))),
         licensed,
         offline,
-        unit_shortages,
+        unit_shortages or [step[3] > 0 for step in steps],
+        in_units=unit_shortages is not None,
     )
     for found in advice.build_advice():
         assert parse_legacy_alert(legacy_text(found)).params == found.params

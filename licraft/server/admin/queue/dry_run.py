@@ -290,7 +290,7 @@ class CheckoutDryRun:
             if refusal is None and seats.is_unlimited:
                 refusal = deny_for_earlier_requests(request)
         if refusal is not None and refusal.code != DenialCode.NO_SEATS:
-            return _denied_result(request, refusal)
+            return await self._explain_limit(request, client, seats, refusal)
         (needed,) = list_needed_seats([(request, plan)])
         others = await self._poll_peer_seats_until_stable(seats, needed.count)
         seats = self._context.state.table.features.get(request.feature, seats)
@@ -299,6 +299,20 @@ class CheckoutDryRun:
             return check
         use = self._list_use(request.feature, others)
         return await self._explain_shortage(waiter, request, seats, use, check, refusal)
+
+    async def _explain_limit(
+        self, request: SeatRequest, client: ClientInfo, seats: FeatureSeats, refusal: Problem
+    ) -> Check:
+        """Return the result for a request that the policy refuses, with the feature's counts."""
+        check, counts = _denied_result(request, refusal), self._views.seat_counter.count(seats)
+        check.in_use, check.taken = counts.online + counts.leveled, counts.taken
+        check.in_service = seats.shown_in_service
+        if request.price is None and request.count > 1:  # The caller does this for a product.
+            unused = await self._count_obtainable_units(request, client)
+            check.unused = self._count_affordable_seats(
+                request, client, min(unused, request.count - 1)
+            )
+        return check
 
     def _check_combined_places(
         self, request: SeatRequest, client: ClientInfo, plan: GrantPlan

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -9,7 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.core.licenses.license import CodeStatus, LicenseCode
-from licraft.core.prices import Price, ProductUse
+from licraft.core.prices import Price, ProductUse, requested_feature
 from licraft.core.seat_counts import SeatCounts
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.schema.features import BorrowingView, FeatureView, ProductView
@@ -19,7 +20,9 @@ from licraft.server.checkout.model.responses import explain_code_status
 from licraft.server.context import ServerContext
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
+from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.queue_statistics import visible_waiters
 from licraft.util.memoization import memoize_by
 
 
@@ -35,7 +38,7 @@ class ProductViews:
     """Breaks the use of counted features down by product.
 
     The use of offline seats, bookings and leveled groups is in the replicated state. The rest is
-    exact for this server, and as last reported for its peers, like a feature's seats in use.
+    exact for this server, and as last reported for peers and sites, like a feature's seats in use.
     """
 
     def __init__(
@@ -85,6 +88,10 @@ class ProductViews:
         """Return a product's prices in the order of use."""
         return self._breakdown().prices.get(product, [])
 
+    def list_own_use(self) -> list[ProductUse]:
+        """Return the use of each price in this pool, without its sites."""
+        return _add_up((*self._held_by_pool(), *self._iter_server_use()))
+
     def build_feature_view(self, product: str) -> FeatureView:
         """Describe a product that has no seats of its own as if it were a feature."""
         state, terms, prices = (
@@ -109,16 +116,18 @@ class ProductViews:
                 more = max(more, min(cap - view.in_use, _count_seats_for(price, unused)))
                 available = max(available, min(cap - view.in_use, _count_seats_for(price, free)))
         is_valid = status is CodeStatus.VALID
+        at_sites = sum(each.in_use_at_sites for each in prices)
+        total, queues = in_use + at_sites + more, self._list_queues(product)
         return FeatureView(
             feature=product,
             version=code.version,
-            entitled=max(maximum, in_use + more),
-            deployed=in_use + more,
+            entitled=max(maximum, total),
+            deployed=total,
             free=in_use + more,
             in_use=in_use,
-            commuters=0,
-            waiting=0,
-            denied=0,
+            commuters=at_sites,
+            waiting=_count_waiting(queues, product),
+            denied=sum(queue.denied_products[product] for queue in queues),
             starts=code.starts.isoformat() if code.starts else None,
             expires=code.expires.isoformat() if code.expires else None,
             status=status,
@@ -128,13 +137,21 @@ class ProductViews:
             expires_in_days=(code.expires - state.pool_day).days if code.expires else None,
             warning=None if is_valid else explain_code_status(status, code.starts, code.expires),
             uncounted=is_unlimited or UNSET,
+            at_sites=at_sites if state.sites else UNSET,
+            in_use_at_sites=at_sites if state.sites else UNSET,
             prices=prices,
             counts=SeatCounts(
-                total=None if is_unlimited else in_use + more,
+                total=None if is_unlimited else total,
                 online=in_use,
+                at_sites=at_sites,
+                in_use_at_sites=at_sites,
                 reserved=more - available,
             ).add_up(is_valid=is_valid),
         )
+
+    def _list_queues(self, product: str) -> list[FeatureQueue]:
+        queues = self._grants.queues
+        return [queues[name] for name in self.list_counted_features(product) if name in queues]
 
     def _count_spendable_units(self, seats: FeatureSeats) -> tuple[int, int]:
         """Return the units that somebody could spend now, and those that anyone could."""
@@ -154,7 +171,8 @@ class ProductViews:
                 found.prices.setdefault(product, []).append(view)
             if product not in found.prices and code.price is not None:
                 found.prices[product] = [_build_price_view(code, code.price, status)]
-        for use in (*self._held_by_pool(), *self._iter_server_use()):
+
+        def find_row(use: ProductUse) -> ProductView:
             prices = found.prices.setdefault(use.product, [])
             # A running checkout keeps a price that the license may no longer have.
             alike = (each for each in prices if each.paid_with == use.feature)
@@ -162,8 +180,16 @@ class ProductViews:
             if row is None:
                 row = ProductView(use.product, use.feature, "", status=CodeStatus.REMOVED.value)
                 prices.append(row)
+            return row
+
+        for use in self.list_own_use():
+            row = find_row(use)
             row.in_use += use.seats
             row.units += use.units
+        for use in self._iter_site_use():
+            row = find_row(use)
+            row.in_use_at_sites += use.seats
+            row.units_at_sites += use.units
         for _, prices in sorted(found.prices.items()):
             for feature in dict.fromkeys(each.paid_with for each in prices):
                 merged = _merge_prices([each for each in prices if each.paid_with == feature])
@@ -194,12 +220,33 @@ class ProductViews:
             if name == self._context.name or not server.products:
                 continue
             # Checkouts may have moved away with their units since the server reported them.
-            left = self._grants.in_use(name)
-            for use in server.products:
-                units = min(use.units, left.get(use.feature, 0))
-                left[use.feature] = left.get(use.feature, 0) - units
-                seats = use.seats * units // use.units if use.units else use.seats
-                yield use._replace(seats=seats, units=units)
+            yield from _limit_use(server.products, self._grants.in_use(name))
+
+    def _iter_site_use(self) -> Iterator[ProductUse]:
+        for site in self._context.state.sites.values():
+            if site.products and site.leases:
+                # A lease may have ended since the site's report.
+                in_use = Counter[str]()
+                for lease in site.leases.values():
+                    in_use[lease.seat_class.feature] += lease.in_use
+                yield from _limit_use(site.products, in_use)
+
+
+def _limit_use(uses: Iterable[ProductUse], left: dict[str, int]) -> Iterator[ProductUse]:
+    """Yield the reported `uses`, scaled down to the units in `left`, which they are taken from."""
+    for use in uses:
+        units = min(use.units, left.get(use.feature, 0))
+        left[use.feature] = left.get(use.feature, 0) - units
+        seats = use.seats * units // use.units if use.units else use.seats
+        yield use._replace(seats=seats, units=units)
+
+
+def _count_waiting(queues: Iterable[FeatureQueue], product: str) -> int:
+    """Count the requests for a product once each, although they may wait in several queues."""
+    waiters = (waiter for queue in queues for waiter in visible_waiters(queue))
+    return len(
+        {each.entry for each in waiters if requested_feature("", each.condition.product) == product}
+    )
 
 
 def _add_up(uses: Iterable[ProductUse]) -> list[ProductUse]:
@@ -234,6 +281,8 @@ def _merge_prices(prices: list[ProductView]) -> ProductView:
         cap=sum(caps) if len(caps) == len(prices) else None,
         in_use=sum(each.in_use for each in prices),
         units=sum(each.units for each in prices),
+        in_use_at_sites=sum(each.in_use_at_sites for each in prices),
+        units_at_sites=sum(each.units_at_sites for each in prices),
     )
 
 

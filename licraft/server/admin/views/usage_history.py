@@ -11,8 +11,8 @@ from array import array
 from collections import Counter, deque
 from collections.abc import Iterator
 
-from licraft.core.command_outcomes import DenialCode
 from licraft.core.seats.allocation_table import FeatureSeats
+from licraft.schema.demand import is_seat_shortage
 from licraft.schema.events import PoolEvent
 from licraft.schema.history import FeatureHistory, History
 from licraft.schema.pool import Concern
@@ -106,7 +106,7 @@ class UsageHistory:
                 if event is self._last_denial:
                     break
                 self._denied[event.feature] += event.times
-                if event.reason == DenialCode.NO_SEATS and not event.at_cap:
+                if is_seat_shortage(event):
                     self._shortages[-1].add(event.feature)
             self._last_denial = recent[-1]
 
@@ -145,9 +145,8 @@ class UsageHistory:
                         day,
                         seats.entitled if seats.overdraft else None,
                         counts.offline,
-                        [name in some for some in shortages[-len(day.denied) :]]
-                        if counts.kind == "units"
-                        else None,
+                        [name in some for some in shortages[-len(day.denied) :]],
+                        in_units=counts.kind == "units",
                     )
             if number % _BATCH_SIZE == 0:
                 yield

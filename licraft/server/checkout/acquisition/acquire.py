@@ -9,6 +9,7 @@ therefore holds no quota claims, and each decision is based on the current state
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from dataclasses import replace
@@ -21,7 +22,7 @@ from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.problems import Problem
-from licraft.schema.queue import WaitReason
+from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher
@@ -167,6 +168,9 @@ class SeatAcquirer:
                         attempt.phase = Phase.ACQUIRING
                 elif not self._hold_for_other_pools(attempt, result):
                     if attempt.phase is Phase.CONFIRMING_DENIAL or not result.is_for_capacity:
+                        if result.demand_s is not None:
+                            demand_s = attempt.measure_demand_s(self._context.now())
+                            result = replace(result, demand_s=demand_s)
                         attempt.denial = result
                         return result
                     if not await self._await_group_changes(attempt, result.request):
@@ -251,6 +255,8 @@ class SeatAcquirer:
         id, client = request.parts[0].id, request.client
         entry = request.race.entry if request.race else None
         seats, waited_s = dict[str, int](), 0.0
+        first = strip_generated_id(request.parts[0].client_request)
+        has_moved = bool(first.waited) and not self._denials.is_refusal_pending(first)
         for part in request.parts:
             seats[part.feature] = seats.get(part.feature, 0) + part.count
             if part.client_request.waited:
@@ -267,8 +273,11 @@ class SeatAcquirer:
                 id, client, request.reason, waited_s, request.since
             )
             waiter.entry.former_checkout = request.options.former_checkout
+            waiter.entry.has_moved = has_moved
             if request.arrived_s is not None:
                 waiter.entry.tried_s = waiter.began_s - request.arrived_s
+        if waited_s:
+            waiter.held_until_s = self._denials.wait_times.find_demand_start_s(first)
         if history:
             waiter.history.resume(history, waited_s)
         return waiter
@@ -286,8 +295,13 @@ class SeatAcquirer:
             attempt.withdrawal.set()
         if (denied := attempt.denial) is not None:
             self._wait_queue.dequeue_or_hold_position(waiter)
-            if denied.problem.code == DenialCode.NO_SEATS and acquire_request.is_counted:
-                self._grants.queue(denied.request.feature).denied += 1
+            is_short = waiter.condition.reason in _NO_SEATS_WAIT_REASONS or not attempt.has_waited
+            if (
+                denied.problem.code == DenialCode.NO_SEATS
+                and acquire_request.is_counted
+                and is_short
+            ):
+                self._grants.queue(denied.request.feature).count_denials(denied.request.product)
         else:
             self._wait_queue.dequeue(waiter)
         if waiter.condition.feature:
@@ -494,7 +508,11 @@ class SeatAcquirer:
             # The client's previous request timed out, but the client is still waiting.
             if acquire_request.is_counted and waiter.condition.reason in _NO_SEATS_WAIT_REASONS:
                 queue = self._grants.queue(waiter.condition.feature)
-                queue.denied = max(0, queue.denied - 1)
+                queue.count_denials(waiter.condition.product, -1)
+            if acquire_request.is_counted and waiter.entry.has_moved:
+                # Otherwise the previous server would count its timeout as a denial.
+                waiter.entry.has_moved = False
+                self._announce(waiter)
         elif self._context.now() < attempt.timeouts.deadline_s:
             for part in acquire_request.parts:
                 self._denials.record_wait(strip_generated_id(part.client_request))
@@ -576,8 +594,9 @@ class SeatAcquirer:
             and attempt.phase is Phase.ACQUIRING
         ):
             return None
+        demand_s = None if quota_check.reason in NON_COMPETING_REASONS else math.inf
         if denial is None:
-            return Denied(request, deny_for_earlier_requests(request))
+            return Denied(request, deny_for_earlier_requests(request), demand_s)
         is_informed = (
             attempt.has_waited
             or attempt.phase is Phase.CONFIRMING_DENIAL
@@ -587,7 +606,7 @@ class SeatAcquirer:
         if is_informed or self.wait_evaluator.has_earlier_quota_waiter(
             attempt.waiter, request, quota_check
         ):
-            return Denied(request, denial)
+            return Denied(request, denial, demand_s)
         # The log may contain checkins that this server has not applied yet, so propose the claim
         # and let the state machine decide. A leveled claim cannot be made without its seats.
         # The state machine knows nothing of the queue, so it cannot decide while others wait.
@@ -684,7 +703,11 @@ class SeatAcquirer:
         if now < attempt.timeouts.blocked_s and attempt.phase is Phase.ACQUIRING:
             return Retry(RetryReason.QUOTAS_CHANGED)
         denial = self.wait_evaluator.quota_checker.find_denial(request, plan)
-        return Denied(request, denial or self._build_retry_error(RetryReason.QUOTAS_CHANGED))
+        return Denied(
+            request,
+            denial or self._build_retry_error(RetryReason.QUOTAS_CHANGED),
+            None if plan.kind is GrantKind.BOOKED else math.inf,
+        )
 
     # -- granting ---------------------------------------------------------------------------
 
@@ -765,10 +788,7 @@ class SeatAcquirer:
             self._seat_modes.sharing,
         )
         if checkout is None or plan.takeover.ended:
-            now = self._context.now()
-            waited_s = now - attempt.waiter.began_s if attempt.has_waited else 0.0
-            at_cap = attempt.has_just_waited_at_cap(request.product_name, now)
-            checkout = attempt.grant(request, details, waited_s, at_cap)
+            checkout = attempt.grant(request, details, self._context.now())
         else:
             self._grants.renew(checkout)
             return AcquiredCheckout(

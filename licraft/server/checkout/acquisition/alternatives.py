@@ -118,7 +118,7 @@ class AlternativeAcquirer:
             untried.update(successors if is_exhaustive else successors[:1])
         denied = _combine_denials(denials, len(choices))
         if denied.problem.code == DenialCode.NO_SEATS and not request.wait_s:
-            self._grants.queue(denied.request.feature).denied += 1
+            self._grants.queue(denied.request.feature).count_denials(denied.request.product)
         return denied
 
     async def _wait_for_first(
@@ -200,5 +200,7 @@ def _combine_denials(denials: Sequence[Denied], parts: int) -> Denied:
     problem, more = first.problem, "".join(f"; {reason}" for reason in reasons)
     summary = problem.summary and problem.summary + more
     return Denied(
-        first.request, structs.replace(problem, detail=problem.detail + more, summary=summary)
+        first.request,
+        structs.replace(problem, detail=problem.detail + more, summary=summary),
+        first.demand_s,
     )

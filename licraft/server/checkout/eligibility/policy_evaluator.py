@@ -15,6 +15,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import NO_LICENSE
 from licraft.core.pool.policy import NO_POLICY
 from licraft.core.product_version import count_too_old_versions
+from licraft.core.seats.ledger import LedgerCheckout
 from licraft.errors import TextError
 from licraft.policies.ldap_membership import LdapMembership
 from licraft.policies.lint import find_unsupported_rules
@@ -30,12 +31,14 @@ from licraft.policies.schedule import to_utc_datetime
 from licraft.policies.site_rules import adapt_for_site
 from licraft.policies.subjects import PolicyClient
 from licraft.schema.checkouts import ClientInfo
+from licraft.schema.demand import SharedLimit
 from licraft.schema.problems import Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.rpc import EMPTY, RAW, Rpc
 from licraft.server.license.terms import LicensedTerms
 from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import format_timestamp
 from licraft.util.user_host_matching import fold_name
 
@@ -83,6 +86,7 @@ class PolicyEvaluator:
         self._keys_cache: dict[tuple[_CacheKey, tuple[str, ...]], tuple[str, ...]] = {}
         self._recountable_cache: dict[str, bool] = {}
         self._timers_by_address = frozenset[str]()
+        self._has_limits_by_address = False
         self._reservation_keys_cache: dict[str, frozenset[str]] = {}
         self._generation = 0
         self._ldap = LdapMembership()
@@ -192,6 +196,9 @@ class PolicyEvaluator:
         self.current, self.loading = policy, None
         self._timers_by_address = TIMER_VERBS.intersection(
             rule.verb for rule in policy.rules if _depends_on_address(rule)
+        )
+        self._has_limits_by_address = any(
+            rule.verb == "limit" and _depends_on_address(rule) for rule in policy.rules
         )
         self._period_s = 60 if policy.has_schedules else _DAY_S
         self._invalidate_caches()
@@ -313,6 +320,22 @@ class PolicyEvaluator:
         """Return whether a request for `count` seats may be served before larger waiting ones."""
         rule = self.find_rule("overtake", feature, client)
         return rule is not None and count <= rule.seats
+
+    def find_smallest_limit(
+        self, feature: str, client: ClientInfo | None, product: str = ""
+    ) -> SharedLimit | None:
+        """Return the smallest limit on a client's seats of a feature, if there is any."""
+        demand = self.quota_demand(feature, client, product)
+        if demand is None or not demand.limits:
+            return None
+        return SharedLimit(*min(demand.limits, key=lambda limit: limit[1]))
+
+    def find_holder_limit(self, checkout: LedgerCheckout) -> SharedLimit | None:
+        """Like `find_smallest_limit`, for a checkout whose client's address is unknown."""
+        if "limit" not in self.current.rule_types or self._has_limits_by_address:
+            return None
+        fields = decode_trusted_token(checkout.token)
+        return self.find_smallest_limit(fields.feature, fields.client_info, fields.product_name)
 
     def quota_demand(
         self, feature: str, client: ClientInfo | None, product: str = ""

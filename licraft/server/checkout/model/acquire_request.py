@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
@@ -15,6 +16,7 @@ from licraft.schema.fields import SLICE_S
 from licraft.schema.problems import Problem
 from licraft.server.checkout.model.grant_plan import DEFAULT_OPTIONS, AdmissionOptions, GrantKind
 from licraft.server.checkout.model.seat_request import SeatRequest
+from licraft.server.events.stream import FinishedWait
 from licraft.server.seats.feature_queue import SEARCH_TIMEOUT_S
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import SeatOffer
@@ -98,6 +100,8 @@ class Denied:
 
     request: SeatRequest
     problem: Problem
+    demand_s: float | None = math.inf
+    """For how long, at most, the request needed only seats; None if more seats would not help."""
 
     @property
     def is_for_capacity(self) -> bool:
@@ -308,7 +312,7 @@ class AcquireAttempt:
         elif product == self._capped_product:
             self._capped_until_s = min(self._capped_until_s, now)
 
-    def has_just_waited_at_cap(self, product: str, now: float) -> bool:
+    def _has_just_waited_at_cap(self, product: str, now: float) -> bool:
         """Return whether a product's cap was the last thing that the request had to wait for."""
         return (
             bool(product)
@@ -316,16 +320,33 @@ class AcquireAttempt:
             and (now < self._capped_until_s + _AFTER_CAP_S)
         )
 
+    def measure_demand_s(self, now: float) -> float | None:
+        """Return for how long the request has needed only seats, or None if it is no demand.
+
+        A client that reacquires its seats after an outage is counted by its old checkout.
+        """
+        request, waiter = self.acquire_request, self.waiter
+        if request.is_failover or request.options.former_checkout:
+            return None
+        if not (waiter.competes_for_seats or waiter.is_held_briefly(now)):
+            return None
+        return now - waiter.competing_since_s
+
     def grant(
-        self, request: SeatRequest, details: TokenDetails | None, waited_s: float, at_cap: bool
+        self, request: SeatRequest, details: TokenDetails | None, now: float
     ) -> LedgerCheckout:
         """Grant `request` the seats that `set_aside` has held for it."""
+        wait = None
+        if self.has_waited:
+            wait = FinishedWait(
+                now - self.waiter.began_s,
+                self.measure_demand_s(now) or 0.0,
+                self._has_just_waited_at_cap(request.product_name, now),
+            )
         self.held.hand_over_seats(request)
         queue, id, client = (
             self._grants.queue(request.feature),
             request.id,
             self.acquire_request.client,
         )
-        return self._grants.grant_set_aside_seats(
-            queue, id, request.count, client, details, waited_s, at_cap
-        )
+        return self._grants.grant_set_aside_seats(queue, id, request.count, client, details, wait)

@@ -12,6 +12,7 @@ from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import (
     NAMED_USERS,
     OVER_LICENSE,
+    OVER_LIMIT,
     PRODUCT_CAP,
     QUEUED,
     RESERVED,
@@ -33,6 +34,7 @@ _REMEDY_BY_CAUSE: dict[str | None, str] = {
     SERVER_DOWN: "starting the down server, or waiting until its allocation is reclaimed",
     QUEUED: "waiting in the queue",
     RESERVED: "a checkin, or a smaller reservation in the policy",
+    OVER_LIMIT: "a smaller request, or a higher limit in the policy",
     OVER_LICENSE: "more seats in service, or waiting until the excess is checked in",
     NAMED_USERS: "a place among the named users (`licraft named-users`)",
 }

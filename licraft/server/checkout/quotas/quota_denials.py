@@ -10,7 +10,7 @@ from licraft.core.seat_counts import SEAT
 from licraft.core.seats.quota import cached_counter
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.license_proofs import parse_vendor_fingerprints
-from licraft.schema.problems import RESERVED, Problem
+from licraft.schema.problems import OVER_LIMIT, RESERVED, Problem
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.denial_helpers import (
     build_feature_denial,
@@ -82,7 +82,10 @@ class QuotaDenials:
         detail = f"{has}, and is limited to {quota.limit} by {whose} policy {policy.number}"
         if shared := counts.get(cached_counter(quota.key)):
             detail += f"; {shared} of them may be unused on a server that is not responding"
-        return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
+        cause = OVER_LIMIT if request.count > quota.limit else None
+        return build_feature_denial(
+            403, DenialCode.LIMIT_REACHED, request.feature, detail, cause=cause
+        )
 
     def _explain_reservations(self, request: SeatRequest, demand: QuotaDemand) -> Problem:
         state = self._context.state
@@ -107,7 +110,8 @@ class QuotaDenials:
             f"{self._policy_evaluator.policy.number}"
         )
         if (down := counts.held_for_down - retained) > 0:
-            detail += f"; {format_count(down, 'more is', 'more are')} held for a down server"
+            more = format_count(down, "more is", "more are")
+            detail += f"; {more} held for a down or recovering server"
         return build_feature_denial(
             403, DenialCode.LIMIT_REACHED, request.feature, detail, cause=RESERVED
         )

@@ -18,7 +18,9 @@ from licraft.core.counting.lease_admission import (
 from licraft.core.counting.site_write_offs import is_report_believed
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.log.site_commands import RenewedSeats, RenewSite
+from licraft.core.prices import ProductUse
 from licraft.core.rules.site_identity import is_newer_request
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.site_records.sites import Site, renewal_interval_s, resolve_limits
 from licraft.core.site_records.uplink import FeatureLease
 from licraft.schema.problems import Problem
@@ -48,6 +50,7 @@ _GATHER_S = 3.0
 """How long an answer waits for more seats. Those that come later are in the next answer."""
 _RECOUNT_S = 2.0
 _COMMIT_S = 4.0
+_MAX_TERMS_CHARS = 128
 _COMMIT_ATTEMPTS = 3
 _MAX_GATHERED_FEATURES = 200
 
@@ -118,6 +121,7 @@ class SiteLeasing:
                 seats,
                 response.renew_s,
                 is_closed=request.is_closed,
+                products=_list_product_use(request, catalog) if state.version >= 6 else (),
             )
             command = add_promises(state, command, response.leases, catalog, request.state_version)
             outcome = await wait_for_outcome(self._context.proposer.submit(command), _COMMIT_S)
@@ -291,3 +295,18 @@ class SiteLeasing:
         state, own = self._context.state, self._proof_signer.key
         now_s = max(state.time_s, state.median_wall_clock_s)
         return sign_delegation(own, key, catalog.names, request.delegation, now_s, length_s)
+
+
+def _list_product_use(request: LeaseRequest, catalog: ParentCatalog) -> tuple[ProductUse, ...]:
+    """Return the use that a site reports, without names that the license does not have."""
+    return tuple(
+        ProductUse(
+            each.feature,
+            each.product,
+            each.terms[:_MAX_TERMS_CHARS],
+            min(each.seats, MAX_SEATS),
+            min(each.units, MAX_SEATS),
+        )
+        for each in request.products
+        if each.feature in catalog.names and each.product in catalog.names
+    )

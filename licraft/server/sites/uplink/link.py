@@ -21,6 +21,7 @@ from licraft.core.log.commands import Command
 from licraft.core.log.site_commands import AcceptLease, AdoptPolicy, BeginExchange, ShrinkLease
 from licraft.core.pool.ldap_groups import LdapGroup
 from licraft.core.pool.policy import PolicyFile
+from licraft.core.prices import ProductUse
 from licraft.core.rules.uplink import is_awaited, is_closed
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.site_records.sites import resolve_limits
@@ -34,12 +35,14 @@ from licraft.server.checkout.eligibility.policy_evaluator import EMPTY_POLICY, P
 from licraft.server.context import ServerContext
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.sites.messages import (
+    MAX_PRODUCTS,
     WATCH_S,
     CatalogCode,
     CatalogUpdate,
     FeatureReport,
     LeaseAnswer,
     LeaseRequest,
+    ProductReport,
     SharedCatalog,
     SiteCall,
     Trade,
@@ -84,6 +87,7 @@ class ParentLink:
         self._parent_client = parent_client
         self._planner = planner
         self.start_calls: Callable[[list[SiteCall]], None] = unset_hook
+        self.list_product_use: Callable[[], list[ProductUse]] = unset_hook
         self._reported_use: dict[str, int] = {}
         self._reported_closed = False
         self._reported_trades: list[Trade] = []
@@ -291,6 +295,7 @@ class ParentLink:
             replaces=state.site_membership.replaces,
             was_refused=state.site_membership.was_refused,
             is_closed=is_closed(state),
+            products=[ProductReport(*use) for use in self.list_product_use()[:MAX_PRODUCTS]],
             takes_calls=True,
         )
 

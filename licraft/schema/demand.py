@@ -1,0 +1,61 @@
+"""Which waits and denials are demand for seats: those that more seats would have prevented.
+
+Servers mark their events by this rule, and both usage reports and the advice in `licraft status`
+read them with it. `NON_COMPETING_REASONS` lists the waits that more seats would not shorten.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Protocol
+
+from msgspec import Meta, Struct
+
+MIN_WAIT_S = 1.0
+"""The shortest delay that counts as a wait. Borrowing seats from a peer takes less time."""
+
+_Count = Annotated[int, Meta(ge=0, le=2**31)]
+
+
+class SharedLimit(Struct, frozen=True, gc=False):
+    """The smallest policy limit that a request counts against.
+
+    All requests with the same `key` together are demand for at most `seats` seats.
+    """
+
+    key: str
+    """Identifies the user, host or group that is limited; a pseudonym in an anonymized log."""
+    seats: _Count
+    """The most seats that they may hold at once."""
+
+
+class DeniedRequester(Struct, frozen=True, omit_defaults=True, gc=False):
+    """One user on one host, among the denials that an event sums up."""
+
+    user: str = ""
+    """The user's name."""
+    host: str = ""
+    """The host's name."""
+    count: Annotated[int, Meta(ge=0, lt=2**20)] = 1
+    """The most seats or units that one of the requests needed."""
+    times: Annotated[int, Meta(ge=1, le=2**31)] = 1
+    """The number of denials."""
+    seconds: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
+    """The time from when the first request needed seats until the event."""
+    limit: SharedLimit | None = None
+    """The smallest policy limit that the first request counted against."""
+    asker: str = ""
+    """In an anonymized usage log, a pseudonym for the user and host."""
+
+
+class _Denial(Protocol):
+    @property
+    def reason(self) -> str: ...
+    @property
+    def at_cap(self) -> bool: ...
+    @property
+    def no_demand(self) -> bool: ...
+
+
+def is_seat_shortage(denial: _Denial) -> bool:
+    """Return whether more seats would have prevented the denial or refusal in an event."""
+    return denial.reason == "no_seats" and not (denial.at_cap or denial.no_demand)
