@@ -32,10 +32,20 @@ def remind_to_back_up(args: Sequence[str]) -> None:
     commands = _ALWAYS_REMIND + _REMIND_IF_INTERACTIVE if is_stderr_terminal() else _ALWAYS_REMIND
     is_exempt = any(word.partition("=")[0] in ("--dry-run", "--ttl") for word in args)
     if not is_exempt and any(" ".join(args[:words]) in commands for words in (1, 2)):
-        print_message(
-            f"back up the pool again with `{_find_backup_command()}`: the last backup does not "
-            "include this change"
-        )
+        _print_reminder()
+
+
+def remind_if_interactive() -> None:
+    """Remind the user after a change by a command that can also just show a setting."""
+    if is_stderr_terminal():
+        _print_reminder()
+
+
+def _print_reminder() -> None:
+    print_message(
+        f"back up the pool again with `{_find_backup_command()}`: the last backup does not "
+        "include this change"
+    )
 
 
 def _find_backup_command() -> str:

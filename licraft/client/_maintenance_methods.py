@@ -23,7 +23,7 @@ class AsyncMaintenanceMethods(AsyncAdminMethods):
     async def set_leader_priority(self, servers: Iterable[str]) -> PriorityAnswer:
         """Put `servers` first in the leader priority list, like `licraft server priority`.
 
-        The other servers keep their order. Idempotent. Raises InvalidRequest for an unknown or
+        The other servers keep their order. Idempotent. Raises a ClientError for an unknown or
         repeated name, for a witness, and if the pool has servers of earlier releases.
         """
         request = PriorityRequest([servers] if isinstance(servers, str) else list(servers))

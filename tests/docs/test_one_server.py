@@ -244,6 +244,7 @@ def test_root_takes_a_server_over_and_upgrades_it_on_a_fake_host(unpacked, vendo
         (f"{old} setup", "moved the pool ...\n..."),
         (f"{new} setup", f"...\nalpha: installed licraft {NEW_VERSION}; restarted\n..."),
         (f"{old} setup", "alpha: reloaded\n..."),
+        ("licraft status --json | grep backup_interval", "...86400..."),
         ("licraft status", f"...\nHealthy...1 of 1 seat in use...\n...\n...{NEW_VERSION}\n..."),
     ]
     (notes := tmp_path / "notes").mkdir()

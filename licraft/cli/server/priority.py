@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 from msgspec import UNSET
 
+from licraft.cli.backup_reminder import remind_if_interactive
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import sanitize_for_terminal
 from licraft.errors import InvalidRequest
@@ -50,3 +51,5 @@ def priority(pool_options: PoolOptions, names: tuple[str, ...]) -> None:
             answer = PriorityAnswer(seen.leader_priority, seen.applied_index)
     text = f"leader priority: {', '.join(answer.leader_priority) or 'none yet'}"
     pool_options.print_result(answer, sanitize_for_terminal(text))
+    if names:
+        remind_if_interactive()

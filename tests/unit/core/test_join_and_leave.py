@@ -29,6 +29,7 @@ from licraft.core.log.commands import (
     ServerUp,
 )
 from licraft.core.log.events import AllocationsChanged, MembersChanged
+from licraft.core.log.settings_commands import SetLeaderPriority
 from licraft.core.pool.server_priority_list import priority_list
 from licraft.core.pool.state import ServerStatus
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
@@ -282,3 +283,11 @@ def test_only_a_server_itself_can_change_its_address():
     # The address of another server would lead its clients and peers astray.
     for taken in (Member(BETA, moved.api, "b:1"), Member(BETA, "http://b:1", moved.peer)):
         assert pool.ask(BETA, MoveServer(taken)).outcomes == refused(DenialCode.INVALID_REQUEST)
+
+
+@pytest.mark.parametrize("names", [(), (DELTA,), (BETA, BETA)])
+def test_an_invalid_priority_list_is_refused(names):
+    pool = licensed(100)
+    pool.state.version = SetLeaderPriority.SINCE
+    assert pool.now(SetLeaderPriority(names)).outcomes[0].effect is CommandEffect.REFUSED
+    assert pool.state.leader_priority == [ALPHA, BETA, GAMMA]
