@@ -80,7 +80,7 @@ export function DemoControls() {
       ${
         servers.length > 1 &&
         servers.map(
-          ([name, running]) => html`<button key=${`rush ${name}`} class=${(!running || demo.rush) && "soft"} disabled=${!running || Boolean(demo.rush)} onClick=${() => act(name, "rush")}>Send a rush to ${name}</button>`,
+          ([name, running]) => html`<button key=${`rush ${name}`} disabled=${!running || Boolean(demo.rush)} onClick=${() => act(name, "rush")}>Send a rush to ${name}</button>`,
         )
       }
     </div>
