@@ -255,7 +255,8 @@ class _Sweep:
         """Return the level immediately after each request."""
         # What a limit cuts from several requests at one instant is subtracted before the first.
         requests = self._find_requests()
-        return np.maximum(self._levels[1:][requests], self._changes[requests])
+        levels: Integers = np.maximum(self._levels[1:][requests], self._changes[requests])
+        return levels
 
     def find_levels_at(self, times: Integers) -> Integers:
         """Return the level after all deltas up to and including each of `times`."""

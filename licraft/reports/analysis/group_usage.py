@@ -10,8 +10,9 @@ from msgspec import UNSET
 
 from licraft.reports.analysis.feature_timeline import HOUR_MS, sum_by_index
 from licraft.reports.analysis.instant_checkouts import GroupHolds, cancel_false_overlaps
-from licraft.reports.analysis.usage_tables import Checkouts, Requester, UsageTables
+from licraft.reports.analysis.usage_tables import Checkouts, UsageTables
 from licraft.reports.log.columns import Integers
+from licraft.reports.log.summarizer import Requester
 from licraft.reports.model.usage_model import UsageRow
 
 GroupingKey = Callable[[Requester], str]
