@@ -10,8 +10,8 @@ import { ShortList } from "./short-list.js";
 import { canGrant, pool, staleSince } from "./state.js";
 
 const POLL_MS = 30_000;
-const POLL_WHILE_MOVING_MS = 2000;
-/** How long a failover stays on the overview after the server has returned. */
+const POLL_UNTIL_FINAL_MS = 2000;
+/** How long a failover stays on the overview after the server has returned, unless it was an uneventful restart. */
 const RECENT_S = 86_400;
 const INITIAL_RECORDS = 3;
 const MAX_NAMED_HOLDERS = 4;
@@ -20,7 +20,7 @@ const EVENT_KINDS = ["server", "leader", "adopted", "reclaimed", "expired"];
 /** What can become of a checkout, with the words for it. */
 const OUTCOMES = { moved: "moved", kept: "resumed on the same server", ended: "checked in", pending: "not moved yet", expired: "expired" };
 
-const intervalMs = (result) => (result?.failovers.some(({ pending }) => pending > 0) ? POLL_WHILE_MOVING_MS : POLL_MS);
+const intervalMs = (result) => (result?.failovers.some(({ final }) => !final) ? POLL_UNTIL_FINAL_MS : POLL_MS);
 
 export const useFailovers = () => useResource("v1/failovers", ({ kind }) => EVENT_KINDS.includes(kind), { intervalMs, load: loadIfAvailable });
 
@@ -29,7 +29,8 @@ export function recentFailover({ result }) {
   const latest = result?.failovers[0];
   if (!latest || staleSince.value || !canGrant.value || !pool.value.leader) return null;
   const isAway = !latest.returned_at && pool.value.servers.some(({ name }) => name === latest.server);
-  return isAway || secondsSince(latest.returned_at || latest.failed_at) < RECENT_S ? latest : null;
+  const isNews = !latest.planned || latest.expired > 0;
+  return isAway || (isNews && secondsSince(latest.returned_at || latest.failed_at) < RECENT_S) ? latest : null;
 }
 
 const formatMoment = (time) => formatTime(time, { seconds: true });
@@ -49,20 +50,21 @@ function describeCheckouts(record) {
       const subject = at > 0 ? number : isKnown ? `${number} of ${formatCount(checkouts, "checkout")}` : formatCount(record[outcome], "checkout");
       return `${subject} ${words}${outcome === "expired" && names ? ` (${names})` : ""}`;
     });
-  const unknown = isKnown ? "" : "The total number of its checkouts is unknown.";
+  const unknown = isKnown ? "" : "It is unknown how many checkouts it had, and whether any expired.";
   return `${parts.length ? `${formatList(parts, Infinity)}. ` : ""}${unknown}`.trim();
 }
+
+const describeSaved = (number) => `${formatCount(number, "checkout")} kept ${number === 1 ? "its" : "their"} seats`;
 
 /** Say whether the users kept their seats, and claim no more than the record shows. */
 function describeOutcome({ checkouts, moved, kept, expired, pending }) {
   const saved = moved + kept;
   if (expired > 0) {
-    const lost = `${formatCount(expired, "checkout")} expired`;
-    return saved > 0 ? `${formatCount(saved, "checkout")} kept ${saved === 1 ? "its" : "their"} seats, and ${lost}.` : `${lost}.`;
+    return saved > 0 ? `${describeSaved(saved)}, and ${formatNumber(expired)} expired.` : `${formatCount(expired, "checkout")} expired.`;
   }
   if (pending > 0) return "Users are keeping their seats while their checkouts move.";
   if (Number.isInteger(checkouts)) return checkouts ? "All users kept their seats." : "No user was affected.";
-  return "No checkout is known to have expired.";
+  return moved > 0 ? `At least ${describeSaved(moved)}.` : "It is unknown whether any checkout expired.";
 }
 
 /** The good news about a recent failover: who leads now, and that the users kept their seats. */
@@ -72,7 +74,7 @@ export function FailoverNote({ record, cause = "", brief = false }) {
   const hasSeats = servers.some(({ name, allocated }) => name === server && allocated > 0);
   const seatReturn = hasSeats && describeSeatReturn([server]);
   const details = [
-    `Failover from ${server} at ${formatMoment(failedAt)}${cause && ` (${cause})`}.`,
+    `${record.planned ? "Handover" : "Failover"} from ${server} at ${formatMoment(failedAt)}${cause && ` (${cause})`}.`,
     describeCheckouts(record),
     returnedAt ? `${server} has been back since ${formatMoment(returnedAt)}.` : seatReturn && `Its remaining seats ${seatReturn}.`,
   ];
@@ -108,11 +110,11 @@ export function FailoverRecords({ resource }) {
 function FailoverRecord({ record }) {
   const { server, failed_at: failedAt, leader, leader_since: leaderSince, returned_at: returnedAt } = record;
   const outcomes = Object.keys(OUTCOMES).filter((outcome) => record[outcome] > 0);
-  const events = [leader && `${leader} became the leader at ${formatMoment(leaderSince)}.`, returnedAt && `${server} returned at ${formatMoment(returnedAt)}.`];
+  const events = [leader && `${leader} became the leader${leaderSince && ` at ${formatMoment(leaderSince)}`}.`, returnedAt && `${server} returned at ${formatMoment(returnedAt)}.`];
   return html`<div>
-    <p><b>${server} failed at ${formatMoment(failedAt)}.</b> ${events.filter(Boolean).join(" ")}</p>
+    <p><b>${server} ${record.planned ? "was stopped" : "failed"} at ${formatMoment(failedAt)}.</b> ${events.filter(Boolean).join(" ")}</p>
     ${
-      outcomes.length > 0 &&
+      record.checkouts > 0 &&
       html`<div class="outcomes" aria-hidden="true">
         ${outcomes.map((outcome) => html`<i key=${outcome} class=${outcome} title=${capitalize(OUTCOMES[outcome])} style=${{ flexGrow: record[outcome] }} />`)}
       </div>`

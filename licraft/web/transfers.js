@@ -7,7 +7,7 @@ import { ShortList } from "./short-list.js";
 import { unitOf } from "./state.js";
 
 const INITIAL_TRANSFERS = 5;
-const EVENT_KINDS = ["borrowed", "moved", "adopted", "reclaimed", "distribution"];
+const EVENT_KINDS = ["borrowed", "transferred", "moved", "adopted"];
 
 export function Transfers() {
   const resource = useResource("v1/transfers", ({ kind }) => EVENT_KINDS.includes(kind), { load: loadIfAvailable });

@@ -89,6 +89,11 @@ def feature_row(page: Page, feature: str) -> Any:
     )
 
 
+def allocation_row(page: Page, feature: str) -> Any:
+    """Locate a feature's row in the allocation table."""
+    return page.locator(".matrix tr").filter(has=page.get_by_role("link", name=feature, exact=True))
+
+
 def headline(page: Page) -> Any:
     """Locate the headline."""
     return page.get_by_role("heading", level=1)

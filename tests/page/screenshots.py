@@ -1,7 +1,8 @@
 """Regenerates the screenshots in `docs/administer/web-ui.rst`. Run it with `python -m tests.page`.
 
 The screenshots show a real pool of three servers. The users are fictional, and the usage history
-is faked because a new pool has none.
+is faked because a new pool has none. The failover is real: the leader is killed while clients hold
+its seats.
 """
 
 from __future__ import annotations
@@ -9,18 +10,20 @@ from __future__ import annotations
 import math
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from support.real.processes import ServerPool
 
+from licraft.client import Client
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 from page.browser import chromium
 
 if TYPE_CHECKING:
-    from playwright.sync_api import Browser, Route
+    from playwright.sync_api import Browser, Page, Route
 
 ROOT = Path(__file__).resolve().parents[2]
 OUTPUT_DIR = ROOT / "docs/_static"
@@ -36,6 +39,10 @@ SIZES: dict[str, dict[str, Any]] = {
 }
 COLLAPSED = {"page-dark"}
 """The screenshots in which no feature is expanded."""
+
+FAILOVER_VIEWPORT = {"width": 1180, "height": 1000}
+FAILOVER_HOLDERS = {"cad": 18, "solver": 15, "viewer": 9}
+FAILOVER_SEATS = {"cad": 60, "solver": 120, "viewer": 90}
 
 USERS = ("ann", "bob", "carla", "dmitri", "esra", "frank", "greta", "henk", "ivan", "jun", "kim")
 APPLICATIONS = {"cad": "cad 26.1", "solver": "batch", "mesh": "mesher", "viewer": "viewer"}
@@ -120,7 +127,7 @@ def fake_history(route: Route) -> None:
 
 
 def take_screenshot(browser: Browser, url: str, name: str) -> None:
-    """Take one screenshot and check its file size."""
+    """Take one screenshot of the overview."""
     context = browser.new_context(**SIZES[name])
     page = context.new_page()
     page.route("**/v1/history*", fake_history)
@@ -128,19 +135,47 @@ def take_screenshot(browser: Browser, url: str, name: str) -> None:
     page.goto(f"{url}/#/" if name in COLLAPSED else url)
     page.wait_for_selector(".plot canvas" if name == "page-desk" else ".notes", timeout=60_000)
     page.wait_for_timeout(SETTLED_MS)
+    save_screenshot(page, name)
+
+
+def save_screenshot(page: Page, name: str) -> None:
+    """Save a page as a picture, close the page, and check the file size."""
     picture = OUTPUT_DIR / f"{name}.png"
     page.screenshot(path=picture)
     page.unroute_all(behavior="ignoreErrors")
-    context.close()
+    page.context.close()
     size = picture.stat().st_size
     print(f"{picture.relative_to(ROOT)}: {size // 1000} kB")
     if size > MAX_BYTES:
         raise SystemExit(f"{name} is larger than {MAX_BYTES // 1000} kB: show less")
 
 
-def main() -> None:
-    """Start a pool, check out seats and take the screenshots."""
-    OUTPUT_DIR.mkdir(exist_ok=True)
+def take_failover_screenshot(browser: Browser) -> None:
+    """Kill a pool's leader, and show the Servers view once its checkouts have moved."""
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        pool = ServerPool(directory / "pool", ttl_s=60.0, lease_s=3.0, tokens=False)
+        stack.enter_context(closing(pool))
+        pool.start()
+        pool.wait_ready()
+        pool.install(FAILOVER_SEATS)
+        assert pool.licraft("pool", "save", "acme.tgz", "--dir", ".").returncode == 0
+        for feature, holders in FAILOVER_HOLDERS.items():
+            for number in range(holders):
+                holder = stack.enter_context(Client(list(pool.urls.values())))
+                stack.enter_context(holder.checkout(feature, wait=30))
+                pool.grant("gamma", feature, wait=30, client=client(number, feature))
+        page = browser.new_context(viewport=FAILOVER_VIEWPORT).new_page()
+        page.goto(f"{pool.urls['beta']}/#/servers")
+        page.wait_for_timeout(SETTLED_MS)
+        pool.kill("alpha")
+        page.get_by_text("All users kept their seats").wait_for(timeout=60_000)
+        page.wait_for_timeout(SETTLED_MS)
+        save_screenshot(page, "page-failover")
+
+
+def take_overview_screenshots(browser: Browser) -> None:
+    """Start a pool, check out seats and take the screenshots of the overview."""
     with tempfile.TemporaryDirectory() as directory, ThreadPoolExecutor() as waiting:
         pool = ServerPool(Path(directory) / "pool", ttl_s=600.0, lease_s=3.0, tokens=False)
         try:
@@ -156,8 +191,15 @@ def main() -> None:
                 waiting.submit(
                     pool.checkout, "gamma", "cad", wait=600, client=client(number, "cad")
                 )
-            with chromium() as browser:
-                for name in SIZES:
-                    take_screenshot(browser, pool.urls["alpha"], name)
+            for name in SIZES:
+                take_screenshot(browser, pool.urls["alpha"], name)
         finally:
             pool.close()
+
+
+def main() -> None:
+    """Take all screenshots."""
+    OUTPUT_DIR.mkdir(exist_ok=True)
+    with chromium() as browser:
+        take_overview_screenshots(browser)
+        take_failover_screenshot(browser)
