@@ -14,6 +14,7 @@ const SETTINGS = {
   public_names: "guest access to names",
   muted: "the notification topics",
   mail_to: "the email recipients",
+  backup_interval_s: "the backup interval",
 };
 
 const formatSeats = (number, feature) => `${formatCount(Math.abs(number), unitOf(feature))} of ${feature}`;
@@ -43,6 +44,8 @@ const ACTIONS = {
   signal_server: ({ server, signal }) =>
     ({ reload: `reloaded the files of ${server}`, restart: `restarted ${server}`, stop: `shut down ${server}` })[signal],
   prefer_leader: ({ server }) => server && `made ${server} the leader`,
+  set_leader_priority: ({ servers }) => servers && `set the leader priority to ${servers.replaceAll(",", ", ")}`,
+  record_backup: () => "backed up the pool",
   add_server: ({ server }) => server && `added the server ${server}`,
   remove_server: ({ server }) => server && `removed the server ${server}`,
   set_distribution: ({ feature, distribution }) =>

@@ -1,7 +1,7 @@
 // Failover records: what became of the leadership and the checkouts each time that a server failed.
 
 import { secondsSince } from "./clock.js";
-import { capitalize, formatCount, formatList, formatNumber, formatTime } from "./format.js";
+import { formatCount, formatList, formatNumber, formatTime } from "./format.js";
 import { html } from "./library.js";
 import { loadIfAvailable, LoadStatus, useResource } from "./polling.js";
 import { viewUrl } from "./router.js";
@@ -17,8 +17,17 @@ const INITIAL_RECORDS = 3;
 const MAX_NAMED_HOLDERS = 4;
 const EVENT_KINDS = ["server", "leader", "adopted", "reclaimed", "expired"];
 
-/** What can become of a checkout, with the words for it. */
-const OUTCOMES = { moved: "moved", kept: "resumed on the same server", ended: "checked in", pending: "not moved yet", expired: "expired" };
+/** What can become of a checkout, with the words for one and for several. */
+const OUTCOMES = {
+  moved: ["moved", "moved"],
+  kept: ["stayed", "stayed"],
+  ended: ["was checked in", "were checked in"],
+  pending: ["is still held", "are still held"],
+  expired: ["expired", "expired"],
+};
+
+const outcomesOf = (record) => Object.keys(OUTCOMES).filter((outcome) => record[outcome] > 0);
+const wordsFor = (record, outcome) => OUTCOMES[outcome][record[outcome] > 1 ? 1 : 0];
 
 const intervalMs = (result) => (result?.failovers.some(({ final }) => !final) ? POLL_UNTIL_FINAL_MS : POLL_MS);
 
@@ -43,13 +52,11 @@ function describeCheckouts(record) {
   if (checkouts === 0) return "It had no checkouts.";
   const isKnown = Number.isInteger(checkouts);
   const names = formatList([...new Set(holders.filter(({ user, host }) => user || host).map(formatHolder))], MAX_NAMED_HOLDERS);
-  const parts = Object.entries(OUTCOMES)
-    .filter(([outcome]) => record[outcome] > 0)
-    .map(([outcome, words], at) => {
-      const number = formatNumber(record[outcome]);
-      const subject = at > 0 ? number : isKnown ? `${number} of ${formatCount(checkouts, "checkout")}` : formatCount(record[outcome], "checkout");
-      return `${subject} ${words}${outcome === "expired" && names ? ` (${names})` : ""}`;
-    });
+  const parts = outcomesOf(record).map((outcome, at) => {
+    const number = formatNumber(record[outcome]);
+    const first = isKnown ? `${number} of ${formatCount(checkouts, "checkout")}` : formatCount(record[outcome], "checkout");
+    return `${at > 0 ? number : first} ${wordsFor(record, outcome)}${outcome === "expired" && names ? ` (${names})` : ""}`;
+  });
   const unknown = isKnown ? "" : "It is unknown how many checkouts it had, and whether any expired.";
   return `${parts.length ? `${formatList(parts, Infinity)}. ` : ""}${unknown}`.trim();
 }
@@ -109,14 +116,13 @@ export function FailoverRecords({ resource }) {
 
 function FailoverRecord({ record }) {
   const { server, failed_at: failedAt, leader, leader_since: leaderSince, returned_at: returnedAt } = record;
-  const outcomes = Object.keys(OUTCOMES).filter((outcome) => record[outcome] > 0);
   const events = [leader && `${leader} became the leader${leaderSince && ` at ${formatMoment(leaderSince)}`}.`, returnedAt && `${server} returned at ${formatMoment(returnedAt)}.`];
   return html`<div>
     <p><b>${server} ${record.planned ? "was stopped" : "failed"} at ${formatMoment(failedAt)}.</b> ${events.filter(Boolean).join(" ")}</p>
     ${
       record.checkouts > 0 &&
       html`<div class="outcomes" aria-hidden="true">
-        ${outcomes.map((outcome) => html`<i key=${outcome} class=${outcome} title=${capitalize(OUTCOMES[outcome])} style=${{ flexGrow: record[outcome] }} />`)}
+        ${outcomesOf(record).map((outcome) => html`<i key=${outcome} class=${outcome} title=${`${formatNumber(record[outcome])} ${wordsFor(record, outcome)}`} style=${{ flexGrow: record[outcome] }} />`)}
       </div>`
     }
     <p><bdi>${describeCheckouts(record)}</bdi></p>

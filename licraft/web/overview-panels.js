@@ -103,7 +103,7 @@ const isRevocation = (change) => change?.action === "remove_authorization" && ch
 const isForBooking = (checkout = "") => checkout.startsWith("booking/");
 
 const isWorthShowing = ({ kind, checkout = "", change }) =>
-  kind !== "refused" && !isLingering(checkout) && !isRevocation(change) && !(kind === "granted" && isForBooking(checkout));
+  !["refused", "undelivered"].includes(kind) && !isLingering(checkout) && !isRevocation(change) && !(kind === "granted" && isForBooking(checkout));
 
 function emptyActivityText() {
   if (streamLimitReached.value)

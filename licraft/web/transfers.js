@@ -6,7 +6,7 @@ import { loadIfAvailable, LoadStatus, useResource } from "./polling.js";
 import { ShortList } from "./short-list.js";
 import { unitOf } from "./state.js";
 
-const INITIAL_TRANSFERS = 5;
+const INITIAL_TRANSFERS = 8;
 const EVENT_KINDS = ["borrowed", "transferred", "moved", "adopted"];
 
 export function Transfers() {

@@ -40,8 +40,9 @@ SIZES: dict[str, dict[str, Any]] = {
 COLLAPSED = {"page-dark"}
 """The screenshots in which no feature is expanded."""
 
-FAILOVER_VIEWPORT = {"width": 1180, "height": 1000}
+FAILOVER_VIEWPORT = {"width": 1180, "height": 962}
 FAILOVER_HOLDERS = {"cad": 18, "solver": 15, "viewer": 9}
+FAILOVER_USE_AT_GAMMA = {"cad": 9, "solver": 27, "viewer": 20}
 FAILOVER_SEATS = {"cad": 60, "solver": 120, "viewer": 90}
 
 USERS = ("ann", "bob", "carla", "dmitri", "esra", "frank", "greta", "henk", "ivan", "jun", "kim")
@@ -161,10 +162,10 @@ def take_failover_screenshot(browser: Browser) -> None:
         pool.install(FAILOVER_SEATS)
         assert pool.licraft("pool", "save", "acme.tgz", "--dir", ".").returncode == 0
         for feature, holders in FAILOVER_HOLDERS.items():
-            for number in range(holders):
+            for _ in range(holders):
                 holder = stack.enter_context(Client(list(pool.urls.values())))
                 stack.enter_context(holder.checkout(feature, wait=30))
-                pool.grant("gamma", feature, wait=30, client=client(number, feature))
+            pool.grant("gamma", feature, FAILOVER_USE_AT_GAMMA[feature], wait=30)
         page = browser.new_context(viewport=FAILOVER_VIEWPORT).new_page()
         page.goto(f"{pool.urls['beta']}/#/servers")
         page.wait_for_timeout(SETTLED_MS)
