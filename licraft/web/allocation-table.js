@@ -4,7 +4,7 @@
 import { canChange } from "./api.js";
 import { openDistributionDialog } from "./distribution.js";
 import { breakable, FeatureFilters, noFeaturesText } from "./feature-list.js";
-import { interaction, matchingFeatures, sortedFeatures } from "./feature-order.js";
+import { byName, interaction, matchingFeatures, sortedFeatures } from "./feature-order.js";
 import { formatCount, formatNumber, formatPercent } from "./format.js";
 import { html, useEffect, useRef, useState } from "./library.js";
 import { updateView, view, viewUrl } from "./router.js";
@@ -15,6 +15,8 @@ import { feature, featuresLoaded, seatsShort } from "./state.js";
 const ROWS_PER_PAGE = 10;
 /** With more servers than this, the columns are narrow. */
 const MAX_WIDE_COLUMNS = 5;
+/** The share of the table's width that the servers' columns divide equally. */
+const SERVER_COLUMNS_PERCENT = 57;
 
 /** The labels of the `counts` that the pool holds instead of a server. */
 const POOL_HELD = { offline: "offline", booked: "booked", leveled: "leveled", at_sites: "at sites" };
@@ -25,11 +27,14 @@ export function AllocationTable() {
   useEffect(() => setPage(0), [name, show, sort]);
   if (!featuresLoaded.value) return html`<p class="nothing">Loading features…</p>`;
   const matching = matchingFeatures.value.filter((each) => each.toLowerCase().includes(name.trim().toLowerCase()));
+  const isLong = sortedFeatures.value.length > ROWS_PER_PAGE;
+  // A table that shows every feature needs no ranking, and is easier to watch if its rows stay in place.
+  if (!isLong && !sort) matching.sort(byName);
   const lastPage = Math.max(0, Math.ceil(matching.length / ROWS_PER_PAGE) - 1);
   const current = Math.min(page, lastPage);
   const first = current * ROWS_PER_PAGE;
   const names = matching.slice(first, first + ROWS_PER_PAGE);
-  const hasFilters = sortedFeatures.value.length > ROWS_PER_PAGE || Boolean(name || show || sort);
+  const hasFilters = isLong || Boolean(name || show || sort);
   return html`<section class="box allocations" aria-labelledby="allocations">
     <div class="title">
       <h2 id="allocations">Allocations</h2>
@@ -79,7 +84,7 @@ function Grid({ names }) {
     onPointerEnter=${() => (interaction.pointed = true)}
     onPointerLeave=${() => (interaction.pointed = false)}
   >
-    <table>
+    <table style=${{ "--column": `${SERVER_COLUMNS_PERCENT / servers.length}%` }}>
       <thead>
         <tr>
           <th scope="col" class="subject">Feature</th>
@@ -184,9 +189,10 @@ const Meter = ({ kind = "", seats, largest, children }) =>
   html`<i class=${`meter ${seats ? kind : "empty"}`} style=${{ width: `${(100 * seats) / largest}%` }}>${seats > 0 && children}</i>`;
 
 function PoolHeldCell({ seats }) {
+  const { offline, leveled, in_use_at_sites: inUseAtSites } = seats.counts;
   const parts = Object.entries(POOL_HELD).filter(([part]) => seats.counts[part] > 0);
   return html`<td class="unallocated" data-label="Pool-held">
-    <p><${Count} number=${seats.commuters} /></p>
+    <p>${seats.commuters ? html`<${InUse} used=${offline + leveled + inUseAtSites} of=${seats.commuters} />` : html`<${Count} number=${0} />`}</p>
     ${parts.map(([part, label]) => html`<small class="soft">${parts.length > 1 && `${formatNumber(seats.counts[part])} `}${label}</small>`)}
   </td>`;
 }

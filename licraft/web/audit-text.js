@@ -44,7 +44,7 @@ const ACTIONS = {
   signal_server: ({ server, signal }) =>
     ({ reload: `reloaded the files of ${server}`, restart: `restarted ${server}`, stop: `shut down ${server}` })[signal],
   prefer_leader: ({ server }) => server && `made ${server} the leader`,
-  set_leader_priority: ({ servers }) => servers && `set the leader priority to ${servers.replaceAll(",", ", ")}`,
+  set_leader_priority: ({ servers }) => servers && `set the leader priority to ${servers.replaceAll("+", ", ")}`,
   record_backup: () => "backed up the pool",
   add_server: ({ server }) => server && `added the server ${server}`,
   remove_server: ({ server }) => server && `removed the server ${server}`,

@@ -98,7 +98,8 @@ export function FailoverNote({ record, cause = "", brief = false }) {
 }
 
 export function FailoverRecords({ resource }) {
-  if (resource.result === null) return null;
+  const cannotFailOver = pool.value.servers.length === 1 && !resource.result?.failovers.length;
+  if (resource.result === null || cannotFailOver) return null;
   return html`<section class="box failovers" aria-labelledby="failovers">
     <h2 id="failovers">Failovers</h2>
     <${LoadStatus} resource=${resource} what="the failovers" />

@@ -52,7 +52,7 @@ export const ORDERS = new Map([
 ]);
 
 const lookUp = (all, name) => (all.get(name) ?? all.get(""))[1];
-const byName = new Intl.Collator("en", { numeric: true }).compare;
+export const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 /** All feature names in display order. The order is frozen while the user is interacting with the list. */
 export const sortedFeatures = signal([]);

@@ -11,6 +11,6 @@ export const canSeeLastBackup = () => canAudit() && "last_backup" in pool.value;
 
 export function LastBackup() {
   const { last_backup: time } = pool.value;
-  if (!time) return html`<span>No backup has been made. Run <code>licraft pool save</code>.</span>`;
+  if (!time) return html`<span>No backup is on record. Run <code>licraft pool save</code>.</span>`;
   return html`<span>Last backup: <time datetime=${time} title=${formatTime(time, { withYear: true })}>${formatDuration(secondsSince(time))} ago</time></span>`;
 }

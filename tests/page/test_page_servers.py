@@ -194,7 +194,7 @@ def test_an_administrator_reorders_the_leader_priority_and_sees_the_last_backup(
     expect(page.locator("header")).to_contain_text(f"licraft {version}")
     expect(server_card(page, "beta")).to_contain_text(pool.urls["beta"].removeprefix("http://"))
     expect(server_card(page, "beta")).to_contain_text(f"version {version}")
-    expect(page.locator("main")).to_contain_text("No backup has been made.")
+    expect(page.locator("main")).to_contain_text("No backup is on record.")
     saved = pool.licraft("pool", "save", "acme.tgz", "--dir", ".")
     assert saved.returncode == 0, saved.stderr
     expect(page.locator("main")).to_contain_text(re.compile(r"Last backup: \d+ (s|min) ago"))
@@ -206,6 +206,8 @@ def test_an_administrator_reorders_the_leader_priority_and_sees_the_last_backup(
     assert pool.get("gamma", "/v1/pool")["leader_priority"] == ["alpha", "gamma", "beta"]
     click_buttons(page, "Undo")
     expect(page.locator(".priority")).to_contain_text("alpha, beta, gamma")
+    page.get_by_role("link", name="Audit log").click()
+    expect(page.locator("main")).to_contain_text("Set the leader priority to alpha, gamma, beta")
 
 
 def test_guests_and_clients_see_the_table_but_no_controls(open_ui, pool):

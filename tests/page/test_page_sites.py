@@ -13,6 +13,7 @@ from page.helpers import (
     XSS_NAME,
     BrowserPages,
     accessibility_problems,
+    allocation_row,
     click_buttons,
     feature_row,
     headline,
@@ -59,6 +60,10 @@ def test_both_ends_show_the_site_and_the_parent_writes_it_off(open_ui, browser, 
         expect(feature_row(there, "cad").locator(".free")).to_have_text("7free of 7")
         expect(there.get_by_role("list", name="Parent pool")).to_contain_text("connected")
         expect(there.get_by_role("button", name="Install license")).to_have_count(0)
+        for page, text in [(here, "0 / 4at sites"), (there, "0 / 43 more at the parent")]:
+            page.get_by_role("link", name="Servers", exact=True).click()
+            expect(allocation_row(page, "cad")).to_contain_text(text)
+            page.get_by_role("link", name="Overview").click()
 
     expect(headline(there)).to_contain_text("No contact with the parent pool")
     there.get_by_role("link", name="Show the connection").click()
