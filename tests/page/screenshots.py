@@ -29,6 +29,8 @@ ROOT = Path(__file__).resolve().parents[2]
 OUTPUT_DIR = ROOT / "docs/_static"
 MAX_BYTES = 150_000
 SETTLED_MS = 4000
+POLLED_MS = 1500
+"""Long enough for the table to catch up, and too short for its change markers to fade."""
 HOURS = 8
 STEP_S = 600
 
@@ -171,7 +173,7 @@ def take_failover_screenshot(browser: Browser) -> None:
         page.wait_for_timeout(SETTLED_MS)
         pool.kill("alpha")
         page.get_by_text("All users kept their seats").wait_for(timeout=60_000)
-        page.wait_for_timeout(SETTLED_MS)
+        page.wait_for_timeout(POLLED_MS)
         save_screenshot(page, "page-failover")
 
 
