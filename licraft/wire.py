@@ -20,6 +20,7 @@ from licraft.schema.checkouts import (
     HeartbeatResult,
     WaitingFor,
 )
+from licraft.schema.demand import DeniedRequester, SharedLimit
 from licraft.schema.events import SeatTransfer
 from licraft.schema.failovers import ExpiredHolder, FailoverRecord, TransferView
 from licraft.schema.features import (
@@ -148,6 +149,7 @@ __all__ = [
     "Concern",
     "ConflictView",
     "ConnectionFile",
+    "DeniedRequester",
     "DistributionRequest",
     "Doubt",
     "ExpiredHolder",
@@ -201,6 +203,7 @@ __all__ = [
     "ServerRequest",
     "ServerView",
     "SetupStep",
+    "SharedLimit",
     "ShortText",
     "SignedStatement",
     "SiteChange",

@@ -34,7 +34,7 @@ MUTANTS = [
     ),
     Mutant(
         "denials are not logged",
-        {(DenialTracker, "_emit_denial"): lambda self, refusal: None},
+        {(DenialTracker, "_emit_denial"): lambda self, refusal, times=1, requesters=None: None},
         killed_by="denials is too low",
     ),
     Mutant(

@@ -118,6 +118,10 @@ CHANGES = {
 Lists used to show the id that a client had sent. That id is now secret, so lists show a name
 derived from it.
 """
+CORRECTED = {
+    f".why cad --user ann -n 5.{key}" for key in ("in_service", "in_use", "taken", "unused")
+}
+"""The counts that releases up to 0.5 wrongly gave as 0 for a request above a limit."""
 GOES_ON = {
     *("as_of", "begin", "clock", "end", "granted_at", "last_heartbeat", "since", "until"),
     "last_active",
@@ -322,7 +326,7 @@ def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
     elif isinstance(before, list) and isinstance(now, list) and len(before) == len(now):
         for number, (old, new) in enumerate(zip(before, now, strict=True)):
             yield from lost(old, new, f"{where}.{number}")
-    elif before != now:
+    elif before != now and not (before == 0 and where in CORRECTED):
         yield f"{where}: was {before!r}, is {now!r}"
 
 
