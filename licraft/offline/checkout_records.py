@@ -19,7 +19,7 @@ import time
 from contextlib import suppress
 
 from licraft.offline.storage_directory import state_directory
-from licraft.util.boottime import boottime, read_boot_id
+from licraft.util.portable.uptime import boottime, read_boot_id
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:

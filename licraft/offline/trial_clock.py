@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from licraft.offline.license_files import read_regular_file
 from licraft.offline.storage_directory import state_directory
-from licraft.util.boottime import boottime, read_boot_id
+from licraft.util.portable.uptime import boottime, read_boot_id
 
 DAY_S = 86_400
 UNKNOWN_BOOT = "-"

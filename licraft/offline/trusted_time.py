@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from licraft.util.boottime import read_boot_id
 from licraft.util.clock import Clock
+from licraft.util.portable.uptime import read_boot_id
 
 _TOLERANCE_S = 600.0
 """How far the wall clock may be behind after a reboot, before a time server corrects it."""

@@ -13,8 +13,8 @@ from datetime import datetime, timezone
 from functools import partial
 from typing import Protocol
 
-from licraft.util.boottime import CLOCK_ID
-from licraft.util.boottime import boottime as boottime
+from licraft.util.portable.uptime import CLOCK_ID
+from licraft.util.portable.uptime import boottime as boottime
 
 _FIRST_S, _LAST_S = -30_610_224_000, 253_402_300_799
 
@@ -36,7 +36,7 @@ class SystemClock:
 
     # Every request reads the clock, and this is `boottime` without the cost of a Python call.
     now: Callable[[], float] = staticmethod(
-        time.monotonic if CLOCK_ID is None else partial(time.clock_gettime, CLOCK_ID)
+        boottime if CLOCK_ID is None else partial(time.clock_gettime, CLOCK_ID)
     )
     wall = staticmethod(time.time)
 

@@ -25,8 +25,8 @@ from licraft.offline.checkout_records import (
     find_abandoned_records,
 )
 from licraft.offline.storage_directory import has_offline_seats
-from licraft.util.boottime import boottime
 from licraft.util.job_environment import find_booking_name
+from licraft.util.portable.uptime import boottime
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:

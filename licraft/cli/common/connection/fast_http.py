@@ -16,7 +16,7 @@ import threading
 from contextlib import suppress
 
 from licraft import __version__
-from licraft.util.boottime import boottime
+from licraft.util.portable.uptime import boottime
 from licraft.util.process_identity import detect_identity
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.

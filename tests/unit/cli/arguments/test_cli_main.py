@@ -67,13 +67,13 @@ def test_exec_loads_no_server():
     }
     utilities = {name.split(".")[2] for name in loaded if name.startswith("licraft.util.")}
     assert utilities == {
-        "boottime",
         "clock",
         "exit_statuses",
         "job_environment",
         "outgoing_tls",
         "pasted_codes",
         "plurals",
+        "portable",
         "process_identity",
         "saved_email",
         "text_input",
