@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from hashlib import blake2b
 
 from msgspec.structs import replace
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.schema.checkouts import ClientInfo
+from licraft.util.blake2 import blake2b
 from licraft.util.text_input import sanitize_name
 
 GENERATED_ID_PREFIX = "\n"

@@ -10,7 +10,8 @@ import re
 import unicodedata
 from collections.abc import Sequence
 from datetime import date, datetime
-from hashlib import blake2b
+
+from licraft.util.blake2 import blake2b
 
 _DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")

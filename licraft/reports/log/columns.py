@@ -5,13 +5,13 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
-from hashlib import blake2b
 from itertools import accumulate, chain, pairwise
 
 import numpy as np
 from numpy.typing import NDArray
 
 from licraft.reports.log.log_summary import Column, Table
+from licraft.util.blake2 import blake2b
 
 Integers = NDArray[np.int64]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import date
 
@@ -36,6 +35,7 @@ from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.usage.usage_log import UsageLog
+from licraft.util.blake2 import blake2b
 from licraft.util.clock import format_timestamp
 from licraft.util.value_parsing import format_duration
 
@@ -341,7 +341,7 @@ class HealthChecks:
         The digest is keyed with the pool secret, so outsiders cannot use it to test guessed tokens.
         """
         secret = bytes.fromhex(self._context.state.secret)
-        digest = hashlib.blake2b(key=secret, digest_size=16)
+        digest = blake2b(key=secret, digest_size=16)
         digest.update("\n".join(self._tokens).encode())
         return digest.hexdigest() if self._tokens else ""
 

@@ -8,13 +8,13 @@ the final say.
 
 from __future__ import annotations
 
-import hashlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from licraft.core.log.commands import OfferSeats
 from licraft.server.consensus.replicated_state import ReplicatedState
+from licraft.util.blake2 import blake2s_digest
 
 UNADVERTISED = -1
 """The `SeatOffer.log_index` of a seat that a request knows of without an announcement."""
@@ -38,7 +38,7 @@ def make_group_name(*parts: object) -> str:
 
     The parts may include a client's secret, which the name must not reveal.
     """
-    return hashlib.blake2s(repr(parts).encode(), digest_size=8).hexdigest()
+    return blake2s_digest(repr(parts).encode(), 8).hex()
 
 
 class OfferDirectory:

@@ -5,7 +5,6 @@ Any server in the pool can verify a token that another server issued, and nobody
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 from base64 import urlsafe_b64decode
 from binascii import a2b_base64, b2a_base64
@@ -17,6 +16,7 @@ from msgspec.structs import astuple
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.server.seats.token_fields import TokenDetails, TokenFields
+from licraft.util.blake2 import blake2b
 
 _MAC_BYTES: Final = 16
 _VERSION: Final = 1
@@ -52,7 +52,7 @@ class TokenIssuer:
     def __init__(self, secret: bytes) -> None:
         """`secret` is the pool's shared secret."""
         # Keyed BLAKE2 is a MAC in its own right (RFC 7693), and five times as fast as an HMAC.
-        self._keyed = hashlib.blake2b(key=secret, digest_size=_MAC_BYTES)
+        self._keyed = blake2b(key=secret, digest_size=_MAC_BYTES)
         self._encode = msgspec.msgpack.Encoder().encode
 
     def issue(

@@ -9,13 +9,13 @@ limit gets such a pseudonym too, once a request under it has lacked seats.
 from __future__ import annotations
 
 import os
-from hashlib import blake2b
 
 from msgspec.structs import replace
 
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.demand import MIN_WAIT_S, DeniedRequester, SharedLimit
 from licraft.schema.events import EventKind, PoolEvent
+from licraft.util.blake2 import blake2b
 from licraft.util.user_host_matching import user_host_key
 
 KINDS_WITH_SAFE_TEXT = {
