@@ -75,6 +75,7 @@ httpRoute:
   # The gateways, such as [{name: public, namespace: gateways}].
   parentRefs: []
   # 0s turns off the gateway's time limit, which would end waiting checkouts and event streams.
+  # GKE rejects the field: set it to null there.
   timeouts: {request: 0s}
 
 # Requires the Prometheus Operator.

@@ -104,7 +104,9 @@ def test_systemd_unit_has_a_low_exposure_level():
     judged = run("systemd-analyze", "security", "--offline=true", "config/licraft.service")
     level = re.search(r"exposure level for licraft.service: ([\d.]+)", judged)
     assert level, judged
-    assert float(level[1]) <= 1.2
+    # PrivateUsers would lower it to 1.2, but a host without user namespaces cannot start that.
+    assert float(level[1]) <= 1.4
+    assert re.search(r"^\S+ PrivateUsers= +Service has access to other users", judged, re.MULTILINE)
 
 
 # --- The packages install and run ---
