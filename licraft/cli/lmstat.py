@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import platform
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import chain
 from typing import TYPE_CHECKING, Any
@@ -51,6 +51,28 @@ class LmstatSelection:
         asked = self.feature is not None or self.vendor is not None
         return self.everything or self.only_in_use or asked
 
+    @property
+    def includes_status(self) -> bool:
+        """Whether the report has anything but the license table, which -i alone selects."""
+        wants_servers = self.server is not None or self.vendors_only
+        return self.licenses is None or self.includes_features or wants_servers
+
+    @property
+    def includes_servers(self) -> bool:
+        """Whether the status includes the servers, which -vd alone omits."""
+        return not self.vendors_only or self.server is not None or self.includes_features
+
+    @property
+    def includes_vendors(self) -> bool:
+        """Whether the status includes the vendors, which -s alone omits."""
+        return self.server is None or self.vendors_only or self.includes_features
+
+    def limit_to(self, feature: str) -> LmstatSelection:
+        """Return this selection for only one feature."""
+        if self.licenses is None:
+            return replace(self, feature=feature)
+        return replace(self, licenses=feature, feature=feature if self.includes_features else None)
+
 
 def _optional_value_option(name: str, field: str, metavar: str, help: str) -> Callable[..., Any]:
     """Return a click option whose value may be omitted."""
@@ -60,14 +82,13 @@ def _optional_value_option(name: str, field: str, metavar: str, help: str) -> Ca
 
 
 @click.command()
+@click.argument("only_feature", metavar="[FEATURE]", required=False)
 @click.option("-a", "everything", is_flag=True, help="Show everything.")
 @click.option("-A", "only_in_use", is_flag=True, help="Show everything, but only features in use.")
 @_optional_value_option("-f", "feature", "FEATURE", "Show only this feature.")
 @_optional_value_option("-S", "vendor", "VENDOR", "Show the features of a vendor.")
-@_optional_value_option("-s", "server", "SERVER", "Show only the servers.")
-@_optional_value_option(
-    "-i", "licenses", "FEATURE", "Show only the licenses, with their expiry dates."
-)
+@_optional_value_option("-s", "server", "SERVER", "Show the servers.")
+@_optional_value_option("-i", "licenses", "FEATURE", "Show the licenses, with their expiry dates.")
 @license_path_option
 @click.option(
     "-t",
@@ -78,7 +99,7 @@ def _optional_value_option(name: str, field: str, metavar: str, help: str) -> Ca
     help="How long to wait for a server's response.",
 )
 @click.option("-v", "tell_version", is_flag=True, help="Show the version of this tool.")
-@click.option("-vd", "vendors_only", is_flag=True, help="Show only the vendors.")
+@click.option("-vd", "vendors_only", is_flag=True, help="Show the vendors.")
 @click.option("-asec", is_flag=True, expose_value=False, hidden=True)
 @click.option("-lm", is_flag=True, expose_value=False, hidden=True)
 @click.option("-old", is_flag=True, expose_value=False, hidden=True)
@@ -91,9 +112,13 @@ def lmstat(
     places: tuple[str, ...],
     timeout_s: float,
     tell_version: bool,
+    only_feature: str | None,
     **wanted: Any,
 ) -> int:
     """Show the pool in FlexNet's lmstat format, for legacy tools.
+
+    Options add up: `-a -i` prints the usage and then the licenses. FEATURE limits both to one
+    feature.
 
     The FlexNet options -asec, -lm, -old, -proj and --no-user-info are accepted and ignored.
     licraft's `lmutil` command supports lmstat, lmcksum, lmdiag, lmremove, lmver and lmhostid.
@@ -112,7 +137,10 @@ def lmstat(
                 f"lmstat v{formatting.format_version(__version__)} build 1 {arch}",
             ]
         )
-    now, what = datetime.now(), LmstatSelection(**wanted)
+    now = datetime.now()
+    what = LmstatSelection(**wanted)
+    if only_feature:
+        what = what.limit_to(only_feature)
     try:
         sections = _build_pool_reports(list_flexnet_pools(pool_options, places), timeout_s, what)
     except LicraftError as error:
@@ -120,9 +148,9 @@ def lmstat(
         write_lines([*report.format_report_header(now), line])
         return status
     head = (
-        [report.format_banner(), formatting.format_report_time(now), ""]
-        if what.vendors_only
-        else report.format_report_header(now)
+        report.format_report_header(now)
+        if what.includes_servers
+        else [report.format_banner(), formatting.format_report_time(now), ""]
     )
     return write_lines(chain(head, report.join_pool_sections(sections)))
 
@@ -148,18 +176,22 @@ def _build_pool_reports(
 
 def _build_pool_report(client: Client, view: PoolView, selection: LmstatSelection) -> Iterable[str]:
     """Fetch the selected sections from one pool, and return their lines without a header."""
-    if selection.licenses is not None:
-        codes = build_license_lines(client.license())
-        return report.format_license_table(
-            c for c in codes if selection.licenses in ("", c.feature)
-        )
+    status = _build_status(client, view, selection) if selection.includes_status else ()
+    if selection.licenses is None:
+        return status
+    codes = build_license_lines(client.license())
+    table = report.format_license_table(c for c in codes if selection.licenses in ("", c.feature))
+    return chain(status, [""] if selection.includes_status else [], table)
+
+
+def _build_status(client: Client, view: PoolView, selection: LmstatSelection) -> Iterable[str]:
+    """Return the selected lines about one pool's servers, vendors and features."""
     if not selection.includes_features:
         system = build_server_system(view, client.license())
-        if selection.vendors_only:
-            return system.format_vendor_lines()
-        if selection.server is not None:
-            return system.format_server_lines()
-        return chain(system.format_server_lines(), system.format_vendor_lines())
+        return chain(
+            system.format_server_lines() if selection.includes_servers else (),
+            system.format_vendor_lines() if selection.includes_vendors else (),
+        )
     snapshot = LmstatSnapshot.fetch(client, view, selection.feature or None)
     if any(each.in_use_at_sites for each in snapshot.features):
         print_message(

@@ -140,6 +140,17 @@ def test_other_lmstat_options(calm):
     assert "Users of cad:" not in lmstat(calm, "-S", "others", "-f", "cad")
 
 
+def test_lmstat_options_add_up(calm):
+    def body(*options):
+        return lmstat(calm, *options).splitlines()[3:]
+
+    assert body("-a", "-i") == [*body("-a"), "", *body("-i")]
+    assert body("-i", "-s") == [*body("-s"), "", *body("-i")]
+    assert body("-s", "-vd") == body()
+    assert lmstat(calm, "-a", "-vd").splitlines()[1].startswith("Flexible License Manager status")
+    assert body("sim", "-a", "-i") == [*body("-f", "sim"), "", *body("-i", "sim")]
+
+
 def test_an_unknown_feature(calm):
     shown = lmstat(calm, "-a", "-f", "nosuch")
     assert "Users of nosuch: Cannot get users of nosuch: No such feature exists. (-5,222)" in shown
