@@ -80,8 +80,8 @@ class TransferView(Struct, frozen=True):
     target: str
     """The server that got the seats; empty for the free pool."""
     reason: str
-    """One of request, threshold, failover, adoption, handover, distribution or out_of_service;
-    later releases may add reasons.
+    """One of request, threshold, failover, adoption, handover, distribution, excess or
+    out_of_service; later releases may add reasons.
     """
     why: str
     """The reason as a phrase, such as `requests at beta needed more seats`."""

@@ -199,8 +199,7 @@ class ChangeEventEmitter:
         seats = self._context.state.table.features.get(event.feature)
         if seats is None or seats.has_unlimited_seats:
             return
-        reason = "out_of_service" if event.is_leaving else "distribution"
-        transfer = SeatTransfer(event.source, event.target, reason)
+        transfer = SeatTransfer(event.source, event.target, event.reason)
         self._events.emit(
             EventKind.TRANSFERRED,
             describe_transfer(transfer, event.feature, event.count, self._unit_of(event.feature)),

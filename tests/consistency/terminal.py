@@ -28,7 +28,8 @@ class Connection:
     urls, as_json = ("memory://pool",), False
 
     def __init__(self, peers=None, **requests):
-        self.client, self._peers = SimpleNamespace(**requests), peers
+        self.client = SimpleNamespace(**{"failovers": list} | requests)
+        self._peers = peers
 
     def create_client(self):
         return nullcontext(self.client)

@@ -96,8 +96,8 @@ class SeatsRedistributed:
     source: str
     target: str
     count: int
-    is_leaving: bool = False
-    """Whether `source` gave them up because it is stopping, draining or leaving the pool."""
+    reason: str = "distribution"
+    """One of the reasons in `licraft.server.events.transfers`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -90,13 +90,16 @@ def release_seats(state: PoolState, command: Release, events: list[Event]) -> Co
         return _release_seats_to_borrower(state, seats, command, count, events)
     if command.due:
         count = min(count, seats.max_seats_to_release(command.server))
+        is_excess = seats.excess_seats or seats.retiring.get(command.server)
+        reason = "excess" if is_excess else "distribution"
     else:  # The server is stopping, draining or leaving.
+        reason = "out_of_service"
         server_absence.begin_absence(state, seats)
     seats.move(command.server, "", count)
     seats.retire_excess_seats(state.reclaimable_servers())
     events.append(AllocationsChanged(seats.feature))
     if count:
-        events.append(SeatsRedistributed(seats.feature, command.server, "", count, not command.due))
+        events.append(SeatsRedistributed(seats.feature, command.server, "", count, reason))
     distribute_available_seats(state, seats, events)
     return CommandOutcome(CommandEffect.DONE, count)
 

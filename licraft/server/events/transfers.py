@@ -26,6 +26,7 @@ _REASONS = {
     "adoption": "{source} was down, and its clients failed over",
     "handover": "clients switched from {source} to {target}",
     "distribution": "to follow the distribution of seats",
+    "excess": "they were being retired, or were no longer licensed or leased",
     "out_of_service": "{source} was stopping, draining or leaving the pool",
 }
 _UNNAMED_LENDERS: dict[str, str] = {

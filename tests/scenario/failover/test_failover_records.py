@@ -275,6 +275,8 @@ async def test_transfers_name_their_source_target_and_reason():
         pool.start("alpha")
         await pool.advance(20)
         await list_new()
+        await pool.install({"cad": 20})
+        assert "excess" in {each.reason for each in await list_new()}
         await pool.server("beta").admin.change_handlers.drain("gamma", on=True)
         assert ("gamma", "", "out_of_service") in [
             (t.source, t.target, t.reason) for t in await list_new()
