@@ -29,13 +29,13 @@ from licraft.cli.common.views.site_listings import (
 )
 from licraft.cli.slurm.job_booking import slurm_job
 from licraft.errors import NoSeatsAvailable
+from licraft.schema.fields import JOB_NAME_PATTERN, MAX_JOB_NAME
 from licraft.util.value_parsing import format_duration
 
 if TYPE_CHECKING:
     from licraft.schema.bookings import BookingView
 
 _SHORT_BOOKING_S = 60.0
-_JOB_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 
 
 class _LocalTimeParam(click.DateTime):
@@ -76,9 +76,9 @@ class _LocalTimeParam(click.DateTime):
 
 def _validate_job_name(context: click.Context, parameter: click.Parameter, name: str) -> str:
     """Validate a job name, which applications pass in LICRAFT_BOOKING."""
-    if not _JOB_NAME.fullmatch(name):
+    if len(name) > MAX_JOB_NAME or not re.match(JOB_NAME_PATTERN, name):
         raise click.BadParameter(
-            f"{name!r}: expected a name of at most 64 letters, digits and . _ : -"
+            f"{name!r}: expected a name of at most {MAX_JOB_NAME} letters, digits and . _ : + [ ] -"
         )
     return name
 

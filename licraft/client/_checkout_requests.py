@@ -18,7 +18,7 @@ from licraft.schema.checkouts import (
     CheckoutsRequest,
     ClientInfo,
 )
-from licraft.schema.fields import MAX_ALTERNATIVES, MAX_WAIT_S
+from licraft.schema.fields import MAX_ALTERNATIVES, MAX_WAIT_S, describe_invalid_field
 from licraft.util.job_environment import find_booking_name
 
 Wish = Union[CheckoutRequest, CheckoutsRequest]
@@ -107,7 +107,9 @@ def _build_checkout_request(
     try:
         request = msgspec.convert(body, kind)
     except msgspec.ValidationError as error:
-        raise InvalidRequest(f"checkout: {error}", "invalid_request") from None
+        raise InvalidRequest(
+            f"checkout: {describe_invalid_field(error)}", "invalid_request"
+        ) from None
     request.wait = float(wait)
     return request
 

@@ -14,6 +14,7 @@ from licraft.client.checkout import TEMPORARY_DENIALS
 from licraft.errors import InvalidRequest, PoolUnavailable
 from licraft.schema.bookings import BookingChange, BookingRequest, BookingView
 from licraft.schema.checkouts import ClientInfo
+from licraft.schema.fields import describe_invalid_field
 from licraft.util.clock import format_timestamp
 
 _SLICE_S = 5.0
@@ -94,7 +95,9 @@ def _build_booking_request(
     try:
         request = msgspec.convert(fields, kind)
     except msgspec.ValidationError as error:
-        raise InvalidRequest(f"booking: {error}", "invalid_request") from None
+        raise InvalidRequest(
+            f"booking: {describe_invalid_field(error)}", "invalid_request"
+        ) from None
     request.client = client
     return request
 

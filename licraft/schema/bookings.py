@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from licraft.schema.checkouts import ClientInfo, FeatureCount
-from licraft.schema.fields import MAX_COUNT, MAX_FEATURES, MAX_WAIT_S, Name, RequestId, Waited
+from licraft.schema.fields import MAX_COUNT, MAX_FEATURES, MAX_WAIT_S, JobName, Name, Waited
 
 USUAL_S = 86_400.0
 MAX_TIME_S = 366 * 86_400.0
@@ -24,7 +24,7 @@ class BookingRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     job by the pool clock, and defaults to now. The request is idempotent.
     """
 
-    id: RequestId
+    id: JobName
     """The name of the job."""
     features: Annotated[
         dict[Name, Annotated[int, Meta(ge=1, le=MAX_COUNT)]],

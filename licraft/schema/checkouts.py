@@ -12,6 +12,7 @@ from licraft.schema.fields import (
     MAX_FEATURES,
     MAX_TOKENS,
     MAX_WAIT_S,
+    JobName,
     Name,
     RequestId,
     RequiredOptions,
@@ -116,7 +117,7 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     """
     instead_of: Token | UnsetType = UNSET
     """The token of a checkout that ends when this one is granted."""
-    booking: RequestId | UnsetType = UNSET
+    booking: JobName | UnsetType = UNSET
     """The job whose booked seats should be used."""
     # Servers before state version 4 reject these fields.
     options: RequiredOptions | UnsetType = UNSET
@@ -148,7 +149,7 @@ class CheckoutsRequest(Struct, forbid_unknown_fields=True, gc=False):
     waited: Waited | UnsetType = UNSET
     """The seconds already waited on any server; they count in the queue if the pool saw the wait.
     """
-    booking: RequestId | UnsetType = UNSET
+    booking: JobName | UnsetType = UNSET
     """The job whose booked seats should be used."""
     options: RequiredOptions | UnsetType = UNSET
     """The options that the license code must have, each as NAME=VALUE."""

@@ -5,6 +5,7 @@ Everything is taken from the license server's own description at `/v1/openapi.js
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -178,6 +179,10 @@ def _format_schema(kinds: list[Schema]) -> str:
     return " or ".join(kind.get("type", "anything") for kind in kinds)
 
 
+_CHARACTER_CLASS = re.compile(r"\^\[(?:\\[\[\]]|[!-Z_-~])+\]\+\$")
+"""A pattern that only lists the allowed ASCII characters."""
+
+
 def _keeps(key: str, own: Any, bound: Any) -> bool:
     """Whether values with the bound `own` are all within `bound`."""
     if key.startswith(("min", "exclusiveMin")):
@@ -189,4 +194,6 @@ def _keeps(key: str, own: Any, bound: Any) -> bool:
         own, bound = (
             str(text).replace("(?!\n)", "").replace(r"(?!\n)", "") for text in (own, bound)
         )
+        if _CHARACTER_CLASS.fullmatch(own) and _CHARACTER_CLASS.fullmatch(bound):
+            return all(re.match(bound, c) for c in map(chr, range(128)) if re.match(own, c))
     return key not in ("pattern", "enum") or own == bound

@@ -15,7 +15,7 @@ import msgspec
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import TextError
-from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_WAIT_S
+from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_WAIT_S, describe_invalid_field
 from licraft.util import text_input
 from licraft.util.value_parsing import parse_duration, parse_server_url
 
@@ -179,7 +179,7 @@ def to_request_error(error: Exception) -> InvalidRequestError:
                 "the body is empty or ends too early: a JSON object is expected"
             )
         return InvalidRequestError(f"the body is not JSON in UTF-8: {error}")
-    match = _ERROR_LOCATION.match(str(error))
+    match = _ERROR_LOCATION.match(describe_invalid_field(error))
     what, where = (match["what"], match["where"] or "") if match else (str(error), "")
     place = where.removeprefix("key in ").removeprefix("$").removeprefix(".")
     named = _FIELD_ERROR.match(what)

@@ -16,10 +16,10 @@ from licraft.schema.bookings import (
     BookingRequest,
     BookingView,
 )
-from licraft.schema.fields import RequestId
+from licraft.schema.fields import JobName
 from licraft.server.license_server import LicenseServer
 
-_ID = Parameter("id", "path", RequestId, "The job's id", "4711")
+_ID = Parameter("id", "path", JobName, "The job's id", "4711")
 
 
 async def _list_bookings(server: LicenseServer, *_: object) -> BookingList:

@@ -33,6 +33,17 @@ def idle_booked_seats(pool, feature="cam"):
     return pool.feature(pool.leader(), feature)["commuters"]
 
 
+@pytest.mark.parametrize("job", ["4711[3].pbs01", "4711+0"])
+def test_a_schedulers_job_id_names_a_booking(pool, job):
+    made = pool.licraft("booking", "make", job, "cam=1", "--for", "1h")
+    assert made.returncode == 0, made.stderr
+    step = pool.licraft("exec", "cam", "--", sys.executable, "-c", SHOW_ID, LICRAFT_BOOKING=job)
+    assert step.stdout.startswith(f"{job}@"), step.stderr
+    assert pool.licraft("booking", "end", job).returncode == 0
+    refused = pool.licraft("exec", "cam", "--", "true", LICRAFT_BOOKING=f"{job}@server")
+    assert "only the characters A-Z a-z 0-9 . _ : + [ ] -" in refused.stderr
+
+
 def test_a_job_books_seats_and_its_commands_use_them(pool):
     first, second, third = pool.names
     words = "booking", "make", "4711", "cam=6", "sim", "--for", "2h"
