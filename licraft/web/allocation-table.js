@@ -94,7 +94,7 @@ function Grid({ names }) {
               ${role === "down" && html`<${SeatReturn} names=${[name]} subject="seats" />`}
             </th>`,
           )}
-          <th scope="col" class="unallocated">Free pool</th>
+          <th scope="col" class="unallocated" title="Seats that are allocated to no server">Free pool</th>
           ${hasPoolHeld && html`<th scope="col" class="unallocated">Pool-held</th>`}
           <th scope="col" class="total">Total</th>
           ${canChange() && html`<th scope="col" class="edit"><span class="unseen">Actions</span></th>`}
