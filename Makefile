@@ -142,11 +142,15 @@ archive rpm: .venv/run.stamp .venv/bin/uv
 	@$(BIN)/python packaging/archive --arch $(ARCH) $(addprefix --vendor-key ,$(VENDOR_KEYS)) \
 	  $(if $(filter rpm,$@),--rpm) $(ARGS)
 
-# The C client for five systems, in a package for each language: docs/sell/languages.rst.
-.PHONY: packages conformance
+# The C client for all systems, in a package for each language: docs/sell/languages.rst.
+.PHONY: packages upload-files conformance
 
 packages: .venv/packages.stamp
 	@$(BIN)/python packaging/languages $(ARGS)
+
+# The files for PyPI and the other registries, in build/upload: CONTRIBUTING.rst. It uploads nothing.
+upload-files: .venv/packages.stamp .venv/bin/uv
+	@$(BIN)/python packaging/languages --for-upload $(ARGS)
 
 # Each package in a new project, and programs in all languages that this machine has against one pool.
 # `.ci/install soak` installs the tools of all languages.

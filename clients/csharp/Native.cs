@@ -32,26 +32,45 @@ static class Native
 
     internal const int FeatureSize = 513, MachineIdSize = 88;
 
+    static Native() => WindowsLoader.Preload();
+
     const string Library = "licraft";
-    [DllImport(Library)] internal static extern IntPtr licraft_new();
-    [DllImport(Library)] internal static extern int licraft_set(IntPtr client, byte[]? name, byte[]? value);
-    [DllImport(Library)] internal static extern IntPtr licraft_request_any(
+    // The default on 32-bit Windows is stdcall.
+    const CallingConvention Cdecl = CallingConvention.Cdecl;
+
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern IntPtr licraft_new();
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_set(IntPtr client, byte[]? name, byte[]? value);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern IntPtr licraft_request_any(
         IntPtr client, byte[]? features, byte[]? alternatives, int count, byte[]? version, byte[]? options,
         long waitMs, long tag);
-    [DllImport(Library)] internal static extern int licraft_held(IntPtr seat, long waitMs, [In, Out] Report report);
-    [DllImport(Library)] internal static extern Event licraft_next(IntPtr client, long waitMs, [In, Out] Report report);
-    [DllImport(Library)] internal static extern void licraft_wake(IntPtr client);
-    [DllImport(Library)] internal static extern int licraft_text(
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_held(IntPtr seat, long waitMs, [In, Out] Report report);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern Event licraft_next(IntPtr client, long waitMs, [In, Out] Report report);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern void licraft_wake(IntPtr client);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_text(
         IntPtr seat, byte[]? feature, byte[]? name, [Out] byte[] into, int size);
-    [DllImport(Library)] internal static extern int licraft_paid(
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_paid(
         IntPtr seat, byte[]? feature, [Out] byte[] into, int size);
-    [DllImport(Library)] internal static extern int licraft_machine_id([Out] byte[] into, int size);
-    [DllImport(Library)] internal static extern long licraft_idle(IntPtr seat, int idle);
-    [DllImport(Library)] internal static extern int licraft_offline_take(
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_machine_id([Out] byte[] into, int size);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern long licraft_idle(IntPtr seat, int idle);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_offline_take(
         IntPtr client, byte[]? feature, int count, byte[]? version, byte[]? options, long seconds,
         [In, Out] Report report);
-    [DllImport(Library)] internal static extern int licraft_offline_return(
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_offline_return(
         IntPtr client, byte[]? feature, [In, Out] Report report);
-    [DllImport(Library)] internal static extern void licraft_release(IntPtr seat);
-    [DllImport(Library)] internal static extern void licraft_close(IntPtr client);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern void licraft_release(IntPtr seat);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern void licraft_close(IntPtr client);
 }

@@ -13,11 +13,12 @@ const koffi = require('koffi');
 function libraryPath() {
   const [system, name] = { win32: ['win', 'licraft.dll'], darwin: ['osx', 'liblicraft.dylib'] }[process.platform]
     ?? [process.platform, 'liblicraft.so'];
-  const file = join(__dirname, 'lib', `${system}-${process.arch}`, name);
+  const platform = `${system}-${process.arch.replace('ia32', 'x86')}`;
+  const file = join(__dirname, 'lib', platform, name);
   // The system's loader cannot read Electron's archives.
   const unpacked = file.replace(/\.asar(?=[\\/])/, '.asar.unpacked');
   if (existsSync(unpacked)) return unpacked;
-  if (!existsSync(file)) throw new Error(`licraft: this package has no library for ${system}-${process.arch}`);
+  if (!existsSync(file)) throw new Error(`licraft: this package has no library for ${platform}`);
   throw new Error(`licraft: cannot load ${file} from an archive: add node_modules/licraft/lib to asarUnpack`);
 }
 

@@ -16,6 +16,10 @@ ROOT = HERE.parents[1]
 HEADER = ROOT / "clients/c/licraft.h"
 OBJECT_CACHE = ROOT / "build/objects"
 
+_RELEASE = re.findall(r'__version__ = "(.*)"', (ROOT / "licraft/__init__.py").read_text())[0]
+VERSION = re.sub(r"(?<=\d)\.?(?=[a-z])", "-", _RELEASE, count=1)
+"""The licraft version in the form that these package managers expect, such as 0.5.0-dev0."""
+
 
 @dataclass(frozen=True)
 class System:
@@ -30,6 +34,8 @@ SYSTEMS = {
     "linux-x64": System("x86_64-linux-gnu.2.17", "linux-x86-64", "liblicraft.so"),
     "linux-arm64": System("aarch64-linux-gnu.2.17", "linux-aarch64", "liblicraft.so"),
     "win-x64": System("x86_64-windows-gnu", "win32-x86-64", "licraft.dll"),
+    "win-x86": System("x86-windows-gnu", "win32-x86", "licraft.dll"),
+    "win-arm64": System("aarch64-windows-gnu", "win32-aarch64", "licraft.dll"),
     "osx-x64": System("x86_64-macos.11.0", "darwin-x86-64", "liblicraft.dylib"),
     "osx-arm64": System("aarch64-macos.11.0", "darwin-aarch64", "liblicraft.dylib"),
 }
@@ -64,11 +70,13 @@ def progress(step: str) -> None:
     print(step, file=sys.stderr, flush=True)
 
 
-def run(*command: str | Path, at: Path) -> None:
-    """Run a command in the directory `at`. Its output is shown only if it fails."""
-    done = subprocess.run(command, cwd=at, capture_output=True, text=True, check=False)
+def run(*command: str | Path, at: Path, **variables: str) -> str:
+    """Run a command in the directory `at`, and return its output, which a failure shows."""
+    environ = os.environ | variables
+    done = subprocess.run(command, cwd=at, env=environ, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Failed(f"{' '.join(map(str, command))}\n{done.stdout}{done.stderr}")
+    return done.stdout
 
 
 def fetch_sodium(kept: Path, work: Path) -> Path:
@@ -106,7 +114,8 @@ def build(name: str, sodium: Path, work: Path) -> Path:
     compile_ = [*cc, "-c", "-fPIC", "-fvisibility=hidden", "-ffunction-sections", "-fdata-sections"]
     compile_ += ["-fstack-protector-strong", "-fno-strict-aliasing", "-DSODIUM_STATIC"]
     compile_ += ["-I.", f"-I{source}/include/sodium"]
-    configured = "-DCONFIGURED=1", "-DHAVE_TI_MODE", "-include", "sodium.h"
+    int128 = [] if name.endswith("-x86") else ["-DHAVE_TI_MODE"]
+    configured = "-DCONFIGURED=1", *int128, "-include", "sodium.h"
     parts = [_compile([*compile_, *configured], file, objects) for file in foreign]
     windows = name.startswith("win")
     http = "-DLICRAFT_WINHTTP" if windows else "-DLICRAFT_LOAD_CURL"
@@ -114,6 +123,8 @@ def build(name: str, sodium: Path, work: Path) -> Path:
     client = ROOT / "clients/c/licraft.c"
 
     parts.append(_compile([*compile_, "-DLICRAFT_SHARED"], client, objects))
+    if windows:
+        parts.append(_write_version_resource(objects))
     progress(f"  linking {system.shared}")
     run(*cc, "-shared", "-s", *parts, *LINKED[system.shared], "-o", system.shared, at=objects)
     if not windows:
@@ -124,6 +135,17 @@ def build(name: str, sodium: Path, work: Path) -> Path:
     for made in (system.shared, "licraft.lib" if windows else "liblicraft.a"):
         shutil.copy(objects / made, folder)
     return folder
+
+
+def _write_version_resource(objects: Path) -> str:
+    """Write the DLL's resource script into `objects`, and return its name.
+
+    Windows Installer compares file versions to decide whether an upgrade replaces the DLL.
+    """
+    script = (HERE / "licraft.rc").read_text()
+    numbers = VERSION.partition("-")[0].replace(".", ",")
+    (objects / "licraft.rc").write_text(script.replace("0,0,0", numbers).replace("0.0.0", VERSION))
+    return "licraft.rc"
 
 
 def _compile(command: list[str], source: Path, objects: Path) -> str:

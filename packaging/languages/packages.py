@@ -1,5 +1,6 @@
 """Build each language's package from its directory in clients/ and the compiled C libraries."""
 
+import hashlib
 import re
 import shutil
 import subprocess
@@ -9,11 +10,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from zipfile import ZIP_DEFLATED, ZipFile
 
-from libraries import HEADER, ROOT, SYSTEMS, Failed, foreign_licenses, run
-
-_RELEASE = re.findall(r'__version__ = "(.*)"', (ROOT / "licraft/__init__.py").read_text())[0]
-VERSION = re.sub(r"(?<=\d)\.?(?=[a-z])", "-", _RELEASE, count=1)
-"""The licraft version in the form that these package managers expect, such as 0.5.0-dev0."""
+from libraries import HEADER, ROOT, SYSTEMS, VERSION, Failed, run
+from publisher import DESCRIBERS, Publisher
 
 PKG_CONFIG = """libdir=${{pcfiledir}}/..
 includedir=${{libdir}}/../../include
@@ -31,11 +29,14 @@ PART_TYPES = """<?xml version="1.0" encoding="utf-8"?>
 
 @dataclass(frozen=True)
 class Parts:
-    """The inputs of one package: its staging directory, the library directories and the JNA jar."""
+    """The inputs of one package. `folder` is its staging directory."""
 
     folder: Path
     libraries: list[Path]
+    foreign_licenses: str
     jna: Path
+    publisher: Publisher | None = None
+    """If set, the package has the names and the form that its registry requires."""
     attachments: list[Path] = field(default_factory=list)
     """Files to publish next to the package, such as its documentation."""
 
@@ -115,17 +116,21 @@ def _csharp(parts: Parts) -> Path:
     _compile_csharp(parts.folder)
     for file in map(_shared, parts.libraries):
         parts.put(file, f"runtimes/{file.parent.name}/native/{file.name}")
+    (targets,) = parts.folder.glob("*.targets")
+    # packages.config reads only `build`. `buildTransitive` also reaches indirect dependents.
+    parts.put(targets, f"buildTransitive/net461/{targets.name}")
+    parts.move(targets.name, "build/net461")
     ends = sorted({file.suffix[1:] for file in parts.folder.rglob("*.*")})
     types = (f'<Default Extension="{end}" ContentType="application/octet"/>' for end in ends)
     (parts.folder / "[Content_Types].xml").write_text(PART_TYPES.format("".join(types)))
-    return parts.zip(f"Licraft.{VERSION}.nupkg")
+    return parts.zip(f"{targets.stem}.{VERSION}.nupkg")
 
 
 def _node(parts: Parts) -> Path:
     for file in map(_shared, parts.libraries):
         parts.put(file, f"lib/{file.parent.name}/{file.name}")
     run("npm", "pack", "--offline", at=parts.folder)
-    return parts.folder / f"licraft-{VERSION}.tgz"
+    return next(parts.folder.glob("*.tgz"))
 
 
 def _java(parts: Parts) -> Path:
@@ -139,27 +144,46 @@ def _java(parts: Parts) -> Path:
     (parts.folder / source).unlink()
     parts.attachments.append(sources.zip(f"licraft-{VERSION}-sources.jar"))
     parts.attachments.append(docs.zip(f"licraft-{VERSION}-javadoc.jar"))
+    group = parts.publisher.maven_group if parts.publisher else "licraft"
+    pom = shutil.copy(parts.folder / "pom.xml", parts.folder.with_name(f"licraft-{VERSION}.pom"))
     for text in [file.name for file in parts.folder.iterdir() if file.is_file()]:
-        parts.move(text, "META-INF/maven/licraft/licraft" if text == "pom.xml" else "META-INF")
+        parts.move(text, f"META-INF/maven/{group}/licraft" if text == "pom.xml" else "META-INF")
     (parts.folder / "META-INF/MANIFEST.MF").write_text(
         "Manifest-Version: 1.0\nAutomatic-Module-Name: licraft\n"
     )
     for file in map(_shared, parts.libraries):
         parts.put(file, f"{SYSTEMS[file.parent.name].jna}/{file.name}")
-    return parts.zip(f"licraft-{VERSION}.jar")
+    jar = parts.zip(f"licraft-{VERSION}.jar")
+    if not parts.publisher:
+        return jar
+    repository = parts.folder.with_name("maven")
+    directory = repository.joinpath(*group.split("."), "licraft", VERSION)
+    _write_maven_files(directory, [jar, Path(pom), *parts.attachments])
+    parts.attachments.clear()
+    return repository
+
+
+def _write_maven_files(directory: Path, files: list[Path]) -> None:
+    """Copy files into a Maven repository, with the checksums that Maven Central requires."""
+    directory.mkdir(parents=True)
+    for file in files:
+        shutil.copy(file, directory)
+        for algorithm in "md5", "sha1":
+            digest = hashlib.new(algorithm, file.read_bytes(), usedforsecurity=False)
+            (directory / f"{file.name}.{algorithm}").write_text(digest.hexdigest())
 
 
 def _go(parts: Parts) -> Path:
     """Build the Go module as one flat directory: `go mod vendor` skips directories without Go
-    files.
+    files. It can therefore hold only one licraft.dll.
     """
     parts.put(HEADER, "licraft.h")
     for library in parts.libraries:
-        if library.name.startswith("win"):
+        if library.name == "win-x64":
             parts.put(_shared(library), "licraft.dll")
-        else:
+        elif not library.name.startswith("win"):
             parts.put(library / "liblicraft.a", f"{library.name}.a")
-    return parts.tar("licraft-go")
+    return parts.folder if parts.publisher else parts.tar("licraft-go")
 
 
 def _rust(parts: Parts) -> Path:
@@ -167,7 +191,9 @@ def _rust(parts: Parts) -> Path:
         unused = shutil.ignore_patterns("*.so", "*.dylib")
         shutil.copytree(library, parts.folder / "lib" / library.name, ignore=unused)
     run("cargo", "package", "--offline", "--no-verify", "--target-dir=../target", at=parts.folder)
-    return parts.folder.parent / f"target/package/licraft-{VERSION}.crate"
+    # `cargo publish` takes a directory, and packs it itself.
+    crate = parts.folder.parent / f"target/package/licraft-{VERSION}.crate"
+    return parts.folder if parts.publisher else crate
 
 
 PACKAGES: dict[str, tuple[Callable[[Parts], Path], str]] = {
@@ -189,14 +215,15 @@ def lacking(language: str, jna: Path) -> str:
     return f"{jna} (--jna)" if language == "java" and not jna.exists() else ""
 
 
-def build(language: str, libraries: list[Path], sodium: Path, jna: Path, work: Path) -> list[Path]:
-    """Build one language's package in `work`. Return its path and those of its attachments."""
-    parts = Parts(work / language, libraries, jna)
+def build(language: str, parts: Parts) -> list[Path]:
+    """Build one language's package. Return its file or directory, and its attachments."""
     shutil.copytree(ROOT / "clients" / language, parts.folder)
     for name in ("Licraft.nuspec", "package.json", "pom.xml", "Cargo.toml"):
         if (described := parts.folder / name).exists():
             described.write_text(described.read_text().replace("0.0.0", VERSION, 1))
     parts.put(ROOT / "LICENSE", "LICENSE.txt")
-    (parts.folder / "LICENSE-others.txt").write_text(foreign_licenses(sodium), "utf-8")
+    (parts.folder / "LICENSE-others.txt").write_text(parts.foreign_licenses, "utf-8")
+    if parts.publisher and language in DESCRIBERS:
+        DESCRIBERS[language](parts.folder, parts.publisher)
     make, _ = PACKAGES[language]
     return [make(parts), *parts.attachments]

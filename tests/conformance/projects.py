@@ -62,7 +62,8 @@ LANGUAGES = {
     "csharp-windows": Language(
         "csharp",
         f"dotnet {_WINE} {WINDOWS}/dotnet/dotnet.exe",
-        f"{_DOTNET} -o built",
+        # Without this file, the package must find its DLL itself, as in .NET Framework or a plugin.
+        f"{_DOTNET} -o built && rm built/Draw.deps.json",
         f"wine {WINDOWS}/dotnet/dotnet.exe built/Draw.dll",
     ),
     "go-windows": Language(
