@@ -1,7 +1,11 @@
 # Everything sets itself up in .venv: Python 3.11 or newer, its venv module and
 # make are all that the machine needs. The stamps make the second time quick.
 
-PYTHON ?= $(shell command -v python3.11 || command -v python3)
+# The first one that is new enough and has venv. The gate tests 3.11; on RHEL and macOS, python3 is older.
+PYTHONS := python3.11 python3 python3.12 python3.13 python3.14 python3.15
+PYTHON ?= $(shell for name in $(PYTHONS); do \
+  $$name -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && \
+  command -v $$name && exit; done; echo python3)
 BIN := .venv/bin
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Tests and checks use pinned versions, so that a new release of a library cannot change them.

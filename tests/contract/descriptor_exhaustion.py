@@ -13,8 +13,7 @@ from exposed import guarded_exposed, intruder, stock_exposed
 def run_out_of_descriptors(case: str, directory: str):
     """Make one accept fail, and print whether the next one succeeds. Runs in a subprocess."""
     guarded = case != "bare"
-    if case == "uvloop":
-        asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
+    run = uvloop.run if case == "uvloop" else asyncio.run
 
     def served() -> bool:
         try:
@@ -24,7 +23,7 @@ def run_out_of_descriptors(case: str, directory: str):
         except ConnectionRefusedError:
             return False
 
-    with guarded_exposed(Path(directory)) if guarded else stock_exposed() as exposed:
+    with guarded_exposed(Path(directory), run=run) if guarded else stock_exposed() as exposed:
         port = exposed.port
         assert served()
         caller = socket.socket()

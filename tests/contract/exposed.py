@@ -135,7 +135,7 @@ def stock_frame_of(pickled: bytes) -> bytes:
 class GuardedExposed:
     """A licraft engine on an event loop in its own thread. Its peers are not running."""
 
-    def __init__(self, directory: Path, tls: PeerCredentials | None, first: int | None):
+    def __init__(self, directory: Path, tls: PeerCredentials | None, first: int | None, run):
         ports = free_ports(3)
         self.port = ports[1]
         members = dict(zip(NAMES, ports, strict=True))
@@ -150,7 +150,7 @@ class GuardedExposed:
         )
         self.engine: PySyncObjEngine | None = None
         self._stopping: Callable[[], object] = lambda: None
-        self.thread = threading.Thread(target=asyncio.run, args=(self._run(),), daemon=True)
+        self.thread = threading.Thread(target=run, args=(self._run(),), daemon=True)
 
     async def _run(self):
         loop, stopped = asyncio.get_running_loop(), asyncio.Event()
@@ -186,10 +186,10 @@ async def _reject_rpc(server: str, body: bytes) -> bytes:
 
 @contextmanager
 def guarded_exposed(
-    directory: Path, tls: PeerCredentials | None = None, first: int | None = None
+    directory: Path, tls: PeerCredentials | None = None, first: int | None = None, run=asyncio.run
 ) -> Iterator[GuardedExposed]:
-    """`first` is the port of alpha, which this server dials."""
-    exposed = GuardedExposed(directory, tls, first)
+    """`first` is the port of alpha, which this server dials. `run` runs its event loop."""
+    exposed = GuardedExposed(directory, tls, first, run)
     exposed.thread.start()
     try:
         wait_for(lambda: exposed.engine)

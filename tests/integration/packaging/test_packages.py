@@ -47,7 +47,8 @@ def test_dependency_versions_with_known_bugs_are_excluded(faulty):
     config = ConfigParser()
     config.read(ROOT / "setup.cfg")
     lines = config["options"]["install_requires"].splitlines()
-    wanted = {need.name: need for need in map(Requirement, filter(None, lines))}
+    needs = map(Requirement, filter(None, lines))
+    wanted = {need.name: need for need in needs if need.marker is None}
     name, _, version = faulty.partition("==")
     assert not wanted[name].specifier.contains(version)
 
