@@ -1,7 +1,7 @@
 """PEP 517 build backend that wraps setuptools and compiles the hot-path modules with mypyc.
 
-Without a C compiler, or with LICRAFT_COMPILE=0, the wheel contains the same modules as plain
-Python. Editable installs are never compiled, so that edits take effect.
+Without a C compiler, on other systems than Linux, or with LICRAFT_COMPILE=0, the wheel contains the
+same modules as plain Python. Editable installs are never compiled, so that edits take effect.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ def build_wheel(
 
 def wanted() -> bool:
     """Return whether to compile: LICRAFT_COMPILE allows it, and a C compiler finds `Python.h`."""
-    if not ALLOWED:
+    # Only Linux runs production servers. On Windows, `cc` may be MinGW, which setuptools won't use.
+    if not ALLOWED or sys.platform != "linux":
         return False
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
     command = [*compiler, f"-I{sysconfig.get_path('include')}", "-fsyntax-only", "-x", "c", "-"]

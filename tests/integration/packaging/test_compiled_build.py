@@ -75,3 +75,12 @@ def test_pip_is_asked_for_mypy_only_if_needed_and_before_it_is_used(tmp_path, se
     environ = os.environ | {"PYTHONPATH": str(ROOT / "packaging")} | settings
     output = subprocess.check_output([sys.executable, "-c", hook], cwd=tmp_path, env=environ)
     assert (b"mypy" in output.splitlines()[-1]) == compiles
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("system", ["linux", "darwin", "win32"])
+def test_only_linux_compiles_although_a_compiler_is_there(system):
+    hook = f"import build_backend, sys; sys.platform = {system!r}; print(build_backend.wanted())"
+    environ = os.environ | {"PYTHONPATH": str(ROOT / "packaging"), "LICRAFT_COMPILE": "1"}
+    output = subprocess.check_output([sys.executable, "-c", hook], env=environ, text=True)
+    assert output == f"{system == 'linux'}\n"
