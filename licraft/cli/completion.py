@@ -9,7 +9,7 @@ import contextlib
 import importlib
 import os
 import re
-import signal
+import threading
 
 import click
 from click.shell_completion import CompletionItem
@@ -60,8 +60,9 @@ class CompletableNameParam(click.types.StringParamType):
         """Return the names that start with the typed text, or none if the pool is slow."""
         importlib.import_module("licraft.client")  # Import time must not count toward the timeout.
         # A DNS lookup cannot be interrupted, so exit the whole process on timeout.
-        signal.signal(signal.SIGALRM, lambda *_: os._exit(0))
-        signal.setitimer(signal.ITIMER_REAL, LOOKUP_TIMEOUT_S)
+        timeout = threading.Timer(LOOKUP_TIMEOUT_S, os._exit, [0])
+        timeout.daemon = True
+        timeout.start()
         names: list[str] = []
         with contextlib.suppress(Exception):
             options = ("token", "token_file", "ca", "connection", "pool_directory")
@@ -74,7 +75,7 @@ class CompletableNameParam(click.types.StringParamType):
                     names = [server.name for server in client.pool().servers]
                 else:
                     names = [view.feature for view in client.features()]
-        signal.setitimer(signal.ITIMER_REAL, 0)
+        timeout.cancel()
         return [
             CompletionItem(name)
             for name in names

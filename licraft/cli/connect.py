@@ -20,6 +20,7 @@ from licraft.cli.common.terminal.output import print_message, sanitize_for_termi
 from licraft.errors import LicraftError, NotAuthorized
 from licraft.offline.connection_file import VARIABLE, parse_connection
 from licraft.offline.license_files import MAX_FILE_BYTES
+from licraft.util.portable.files import is_root
 
 _MAX_LISTED_FEATURES = 8
 
@@ -70,7 +71,7 @@ def connect(source: Path | None, all_users: bool | None, no_test: bool) -> int:
         path = remember_pool_directory(source)
     else:
         if all_users is None:
-            all_users = not connection.admin and sys.platform != "win32" and os.geteuid() == 0
+            all_users = not connection.admin and is_root()
         path = install_connection(connection, all_users=all_users)
     whom = "your commands" if connection.admin else "all users" if all_users else "this user"
     click.echo(f"installed for {whom} as {path}")

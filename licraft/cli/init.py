@@ -19,6 +19,7 @@ from licraft.cli.common.terminal.next_steps import (
     steps_to_start_servers,
 )
 from licraft.cli.common.terminal.output import print_message
+from licraft.cli.platforms import explain_unavailable
 from licraft.config.addresses import is_loopback
 from licraft.config.settings import MAX_SERVERS, validate_public_url
 from licraft.licensing.keys import load_trusted_keys
@@ -33,6 +34,7 @@ from licraft.provisioning.pool_files import (
     plan_local_servers,
     write_new_pool_files,
 )
+from licraft.util.portable.shells import COPY_COMMAND, join_command
 from licraft.util.value_parsing import NAME_PATTERN
 
 LAST_PORT = 65535 - PEER_PORT_OFFSET - MAX_SERVERS + 1
@@ -201,7 +203,7 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
             "one:",
             [
                 f"{licraft} vendor keygen vendor",
-                f"cp vendor/vendor.pub {quote_path(directory, '')}",
+                join_command([COPY_COMMAND, str(Path("vendor/vendor.pub")), str(directory)]),
             ],
         )
     yield from steps_to_start_servers(directory, plan.servers)
@@ -239,8 +241,12 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
             ],
         )
         yield (
-            "Check the pool's status, and run a command with a seat:",
-            [f"{licraft} status {pool}", f"{licraft} exec cad {pool} -- echo it works"],
+            ("Check the pool's status:", [f"{licraft} status {pool}"])
+            if explain_unavailable("exec")
+            else (
+                "Check the pool's status, and run a command with a seat:",
+                [f"{licraft} status {pool}", f"{licraft} exec cad {pool} -- echo it works"],
+            )
         )
     yield (
         "Create the connection file, and install it on each desktop with `licraft connect`:",

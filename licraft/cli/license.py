@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-import shlex
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
@@ -45,6 +44,8 @@ from licraft.errors import ClientError, Denied, InvalidRequest, LicenseError, Po
 from licraft.schema.licenses import CodeView, Installed, LicensePreview
 from licraft.schema.pool import PoolView
 from licraft.util.plurals import format_count
+from licraft.util.portable.files import is_root
+from licraft.util.portable.shells import quote_argument
 from licraft.util.value_parsing import format_duration
 
 if TYPE_CHECKING:
@@ -430,7 +431,7 @@ def _renumber_or_raise(file: str, text: str, error: LicenseError, renumber: bool
     if error.code != "stale_sequence" or found is None:
         raise error
     if not renumber:
-        remedy = f"licraft license install {shlex.quote(file)} --renumber"
+        remedy = f"licraft license install {quote_argument(file)} --renumber"
         raise LicenseError(f"{error}, or run `{remedy}`", error.code, error.cause) from None
     read = parse_license_file(text, ())
     return write_license_file(read.pool, int(found[1]) + 1, read.codes)
@@ -458,7 +459,7 @@ def _save_node_locked_license(pool_options: PoolOptions, texts: Sequence[str]) -
         )
     content = f"{format_local_license(codes)}\n".encode()
     # Under sudo, the user's directory would be root's, which no application of the user reads.
-    for_all_users = bool(os.environ.get("SUDO_USER") and not os.geteuid())
+    for_all_users = bool(os.environ.get("SUDO_USER") and is_root())
     directory = license_directories()[for_all_users]
     # Named by its content, the file never overwrites another license.
     path = Path(directory, f"{hashlib.sha256(content).hexdigest()[:12]}.lic")

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Sequence
 from difflib import get_close_matches
 from importlib.util import find_spec
+from itertools import takewhile
 from typing import Any, NoReturn
 
 import click
@@ -19,9 +20,11 @@ import click
 from licraft import __version__
 from licraft.cli.backup_reminder import remind_to_back_up
 from licraft.cli.common.parameters.repeated_options import check_command_line
-from licraft.cli.common.terminal.errors import OK, exit_with_error
+from licraft.cli.common.terminal.errors import OK, CommandError, exit_with_error
 from licraft.cli.common.terminal.messages import tolerate_unencodable_output
 from licraft.cli.legacy_names import OLD_COMMANDS, OLD_GROUPS, translate_legacy_names
+from licraft.cli.platforms import explain_unavailable
+from licraft.util.portable.shells import expand_file_arguments, use_utf8_for_redirected_output
 
 HELP_SECTIONS = {
     "Monitor the pool": {
@@ -108,6 +111,23 @@ _SUBCOMMAND_SUGGESTIONS = {
 """The same for words that users try after the name of a command group."""
 
 
+class _UnavailableCommand(click.Command):
+    """A command that cannot run on this system. It says so, whatever its arguments are."""
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(name, help=f"{COMMANDS[name]}\n\n{reason}.")
+        self._reason = reason
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Ignore everything except a request for help."""
+        own = takewhile(lambda word: word != "--", args)
+        return super().parse_args(ctx, [word for word in own if word in ctx.help_option_names])
+
+    def invoke(self, ctx: click.Context) -> NoReturn:
+        """Raise the explanation."""
+        raise CommandError(self._reason)
+
+
 class LazyCommandGroup(click.Group):
     """The top-level click group, which imports each command in `COMMANDS` on first use."""
 
@@ -119,6 +139,8 @@ class LazyCommandGroup(click.Group):
         """Import and return a command, or return None if the name is unknown."""
         if cmd_name not in COMMANDS:
             return None
+        if reason := explain_unavailable(cmd_name):
+            return _UnavailableCommand(cmd_name, reason)
         name = cmd_name.replace("-", "_")
         module = importlib.import_module(f"licraft.cli.{name}")
         if hasattr(module, "__path__"):  # A command with several modules is a package.
@@ -159,7 +181,7 @@ class LazyCommandGroup(click.Group):
         if guess in _SUBCOMMAND_SUGGESTIONS and not ctx.resilient_parsing:
             ctx.fail(f"No such command '{guess}'. Did you mean '{_SUBCOMMAND_SUGGESTIONS[guess]}'?")
         name, command, rest = super().resolve_command(ctx, args)
-        if command is not None and not ctx.resilient_parsing:
+        if command is not None and not (ctx.resilient_parsing or explain_unavailable(args[0])):
             check_command_line(command, rest, ctx)
         return name, command, rest
 
@@ -235,6 +257,10 @@ def cli() -> None:
 
 def main(args: Sequence[str] | None = None) -> NoReturn:
     """Run `licraft` with `args`, which default to the process's command-line arguments."""
+    use_utf8_for_redirected_output()
     tolerate_unencodable_output()
+    if sys.platform == "win32" and args is None:
+        # click would also expand a plain `*`, and variables in any text.
+        args = list(expand_file_arguments(sys.argv[1:]))
     cli.main(args, prog_name="licraft")
     sys.exit(OK)

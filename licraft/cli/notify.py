@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
+import sys
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -128,6 +129,11 @@ def _send_test_via_configured_server(config: Path, pool_options: PoolOptions) ->
         if [(c.kind, c.to) for c in running.channels] == [(c.kind, c.to) for c in views]:
             return server.send_test()
         reason = f"does not use the channels in {config} until it is restarted"
+    if sys.platform == "win32" and settings.notify.command:
+        raise CommandError(
+            f"server {settings.server} {reason}, and its `notify.command` cannot run on Windows: "
+            "run this command on the server's machine"
+        )
     channels = build_usable_channels(settings.notify)
     print_message(
         f"server {settings.server} {reason}. This command sends the test instead. That does not "

@@ -5,7 +5,6 @@ The explanation lists the current holders and suggests what the user can do.
 
 from __future__ import annotations
 
-import shlex
 import socket
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -44,6 +43,7 @@ from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
 from licraft.schema.problems import NAMED_USERS, OVER_LIMIT, SEATS_MOVING
 from licraft.schema.queue import QueuedView, QueueList, QueuePosition
+from licraft.util.portable.shells import quote_argument
 from licraft.util.user_host_matching import is_same_host, is_same_user
 
 if TYPE_CHECKING:
@@ -143,7 +143,7 @@ def why(
             columns = {"SITE": lambda checkout: checkout.site or None, **columns}
         print_table(columns, holders)
         if len(check.holders) > _MAX_HOLDERS_SHOWN:
-            click.echo(f"and more: `licraft holders --feature {shlex.quote(needed.feature)}`")
+            click.echo(f"and more: `licraft holders --feature {quote_argument(needed.feature)}`")
     queued = [each for each in queue.waiting if is_same_user(each.client.user, requester.user)]
     steps = [
         *(("Deadlock", text) for text in queue.deadlocks or ()),
@@ -261,7 +261,7 @@ def suggest_actions(
     check: Check, requester: ClientInfo, releasable: Sequence[OwnSeat] = ()
 ) -> Iterator[tuple[str, str]]:
     """Yield (label, instruction) pairs that suggest what the user or an administrator can do."""
-    feature, needed = shlex.quote(check.feature), _needed_seats(check)
+    feature, needed = quote_argument(check.feature), _needed_seats(check)
     yield from _describe_named_users(check, requester.user)
     match check.reason:
         case "no_seats" if check.cause == SEATS_MOVING:
@@ -312,7 +312,7 @@ def _describe_named_users(check: Check, user: str) -> Iterator[tuple[str, str]]:
         places += f"; a checkout would assign {user}"
     yield "Named users", places
     if check.cause == NAMED_USERS:
-        feature = shlex.quote(_needed_seats(check).feature)
+        feature = quote_argument(_needed_seats(check).feature)
         yield "Who has a place", f"licraft named-users list {feature}"
 
 
@@ -334,8 +334,8 @@ def _format_held(check: Check, count: int) -> str:
 def _suggest_releasing_own_seats(releasable: Sequence[OwnSeat]) -> Iterator[tuple[str, str]]:
     if releasable:
         host, product = releasable[0].client.host, releasable[0].product
-        name = shlex.quote(product.feature if product else releasable[0].feature)
-        which = f"--host {shlex.quote(host)}" if host else f"--id {releasable[0].checkout}"
+        name = quote_argument(product.feature if product else releasable[0].feature)
+        which = f"--host {quote_argument(host)}" if host else f"--id {releasable[0].checkout}"
         yield "Release yours", f"licraft release {name} {which}"
 
 
@@ -344,7 +344,7 @@ def _suggest_while_all_in_use(
 ) -> Iterator[tuple[str, str]]:
     """Yield suggestions for a request that is denied because other checkouts hold the seats."""
     needed = _needed_seats(check)
-    counted = shlex.quote(needed.feature)
+    counted = quote_argument(needed.feature)
     many = f" -n {check.count}" if check.count > 1 else ""
     yield "Wait for it", f"licraft exec {feature}{many} --wait 1h -- COMMAND"
     if check.place:

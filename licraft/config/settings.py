@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationInfo, model_validator
 
 from licraft.config.addresses import HostPort, is_loopback, is_wildcard, parse_address
+from licraft.util.portable.files import is_valid_name
 from licraft.util.value_parsing import (
     NAME_DESCRIPTION,
     NAME_PATTERN,
@@ -58,8 +59,9 @@ def _validate_path(value: object, info: ValidationInfo) -> Path:
     """
     if not isinstance(value, str) or not value or "\0" in value:
         raise ValueError("a path (relative to this file)")
-    path = Path((info.context or {})["folder"], value)
-    if os.path.exists(path):  # Also False if the parent directory is inaccessible.
+    # On Windows, a server's absolute path must not get the drive of the pool directory.
+    path = Path(value) if value.startswith("/") else Path((info.context or {})["folder"], value)
+    if is_valid_name(value) and os.path.exists(path):  # False if a directory is inaccessible.
         return path
     if value == "~" or value.startswith("~/"):
         return Path(value).expanduser()

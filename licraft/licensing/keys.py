@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from licraft.errors import LicenseError, TextError
+from licraft.util.portable.files import create_descriptor
 from licraft.util.text_input import read_pem
 
 PRIVATE_NAME = "vendor.key"
@@ -263,9 +264,9 @@ def _read_key_file(path: Path) -> str:
 
 def _create_key_file(path: Path, text: str, mode: int) -> None:
     """Create and fsync a file that has `mode` from the start. Delete it again if writing fails."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+    descriptor = create_descriptor(path, mode)
     try:
-        with os.fdopen(descriptor, "w", encoding="ascii") as file:
+        with os.fdopen(descriptor, "w", encoding="ascii", newline="\n") as file:
             file.write(text)
             file.flush()
             os.fsync(file.fileno())

@@ -58,7 +58,7 @@ from licraft.offline.ticket import Ticket, parse_ticket, read_period
 from licraft.offline.trusted_time import TrustedTime
 from licraft.schema.checkouts import FeatureCount
 from licraft.schema.offline import MAX_SEATS
-from licraft.util.atomic_files import atomic_write, fsync_directory
+from licraft.util.atomic_files import PRIVATE, atomic_write, fsync_directory
 from licraft.util.clock import Clock, SystemClock, format_timestamp
 
 RETURNED = ".returned"
@@ -68,6 +68,8 @@ _EXPIRED_RETENTION_S = 7 * 86_400.0
 _MAX_LOCK_SLOTS = 2 * MAX_SEATS
 _LOCK_TIMEOUT_S = 5.0
 _LOCK_POLL_S = 0.002
+_SEAT_MODE = 0o666 if sys.platform == "win32" else PRIVATE
+"""On Windows, a seat's file has the permissions of its directory, as in the C client."""
 _CANNOT_SAVE_MESSAGE = "cannot save offline seats"
 _LOCK_BUSY_ERRNOS = (errno.EWOULDBLOCK, errno.EACCES, errno.EDEADLK)
 """The `errno` values which mean that another process holds a lock."""
@@ -282,7 +284,7 @@ class OfflineSeatStore:
         content = msgspec.json.encode(saved)
         path = self.folder / f"{saved.ticket.id}{state}"
         try:
-            with atomic_write(path, suffix=f".{os.getpid()}.{get_ident()}.new") as file:
+            with atomic_write(path, _SEAT_MODE, suffix=f".{os.getpid()}.{get_ident()}.new") as file:
                 file.write(content + b"\n" + sha256(content).hexdigest().encode() + b"\n")
         except OSError as error:
             raise self._make_directory_error(_CANNOT_SAVE_MESSAGE, error) from None

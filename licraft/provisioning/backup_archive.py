@@ -23,6 +23,7 @@ from typing import IO
 
 from licraft.errors import SettingsError
 from licraft.util.atomic_files import atomic_write
+from licraft.util.portable.files import drop_cached_pages
 
 FOLDER, STATE, USAGE = "pool/", "saved/", "saved/usage/"
 PREVIOUS_SUFFIX = ".previous"
@@ -73,8 +74,7 @@ def write_archive(path: Path, archive: BackupArchive, usage: Iterable[tuple[str,
                 written.update(data)
         file.flush()
         os.fsync(file.fileno())
-        # Drop the page cache, so that the verification reads from the disk.
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_cached_pages(file.fileno())
         if _read_with_usage_digest(Path(file.name)) != (archive, written.digest()):
             raise SettingsError(
                 str(path),

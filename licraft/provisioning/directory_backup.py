@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -19,6 +20,7 @@ from licraft.provisioning.pool_files import (
     require_empty_directory,
     rewrite_config_for_new_pool,
 )
+from licraft.util.portable.files import create_descriptor, is_valid_name, read_permissions
 from licraft.util.text_input import decode_text
 
 POOL_SECRET_FILE = "pool.secret"
@@ -92,11 +94,7 @@ def back_up_directory(
             place = server.locate_in_pool_directory(path) or server.locate_in_pool_directory(
                 Path(os.path.abspath(path))
             )
-            name = (
-                str(place.relative_to(directory))
-                if place
-                else EXTERNAL_DIR + os.path.realpath(path)
-            )
+            name = place.relative_to(directory).as_posix() if place else _name_external_file(path)
             try:
                 backup.files[name], named[key] = _read_regular_file(server.locate_file(path)), name
             except OSError as error:
@@ -107,6 +105,9 @@ def back_up_directory(
                         f"{path} (`{key}` in {server.config.name}) is not in the backup:"
                         f" {error.strerror}"
                     )
+        # Windows has no executable bit.
+        if (command := named.get("notify.command")) and sys.platform == "win32":
+            backup.files[command] = replace(backup.files[command], mode=0o700)
     return backup, list(warnings.values())
 
 
@@ -132,7 +133,7 @@ def restore_directory(
             saved = replace(saved, data=text.encode())
         files[name] = saved
         if server and (place := server.locate_in_pool_directory(server.settings.license_file)):
-            offered.add(str(place.relative_to(directory)))
+            offered.add(place.relative_to(directory).as_posix())
     # Without this, `licraft deploy` would start the servers that were removed.
     for removed in known.keys() - {server.name for server in servers}:
         name = known[removed].config.name
@@ -143,6 +144,9 @@ def restore_directory(
 
 def unpack_files(files: Mapping[str, ArchivedFile], directory: Path) -> None:
     """Write files into an empty directory. Raises SettingsError if it is not empty."""
+    if invalid := [name for name in files if not is_valid_name(name)]:
+        problem = f"this system cannot have a file named {min(invalid)!r}: restore on Linux"
+        raise SettingsError(str(directory), [problem])
     with require_empty_directory(directory):
         for name, file in files.items():
             _restore_file(directory, name, file)
@@ -157,7 +161,7 @@ def find_misplaced_files(backup: DirectoryBackup, directory: Path) -> Iterator[t
         for key, path in list_configured_files(server.settings).items():
             name = backup.named.get(server.name, {}).get(key)
             if key != _LICENSE_FILE_KEY and name in backup.files:
-                expected = server.locate_in_pool_directory(path) or Path(os.path.abspath(path))
+                expected = server.locate_in_pool_directory(path) or Path(os.path.normpath(path))
                 if not os.path.exists(expected):
                     yield directory / name, expected
 
@@ -186,10 +190,15 @@ def _is_backup(path: Path) -> bool:
 
 
 def _read_regular_file(path: Path) -> ArchivedFile:
-    mode = path.stat().st_mode
-    if not stat.S_ISREG(mode):
+    status = path.stat()
+    if not stat.S_ISREG(status.st_mode):
         raise OSError(0, "it is not a regular file", str(path))
-    return ArchivedFile(path.read_bytes(), stat.S_IMODE(mode))
+    return ArchivedFile(path.read_bytes(), read_permissions(status))
+
+
+def _name_external_file(path: Path) -> str:
+    """Return the name in a backup for a file from outside the pool directory, without its drive."""
+    return "/".join([EXTERNAL_DIR, *Path(os.path.realpath(path)).parts[1:]])
 
 
 def _restore_file(directory: Path, name: str, saved: ArchivedFile) -> None:
@@ -198,6 +207,5 @@ def _restore_file(directory: Path, name: str, saved: ArchivedFile) -> None:
         (directory / parent).mkdir(0o700, exist_ok=True)
     mode = 0o755 if saved.mode & stat.S_IXUSR else 0o644
     mode &= 0o777 if saved.mode & stat.S_IROTH else 0o700
-    descriptor = os.open(directory / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with os.fdopen(descriptor, "wb") as file:
+    with os.fdopen(create_descriptor(directory / name, mode), "wb") as file:
         file.write(saved.data)

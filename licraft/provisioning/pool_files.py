@@ -11,7 +11,6 @@ import json
 import os
 import re
 import secrets
-import stat
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -32,6 +31,7 @@ from licraft.provisioning.certificate_authority import (
 )
 from licraft.provisioning.systemd_unit import render_unit
 from licraft.util.atomic_files import atomic_write
+from licraft.util.portable.files import copy_permissions, create_descriptor, rename_over
 from licraft.util.strict_yaml import read_yaml
 from licraft.util.text_input import read_pem, read_text
 from licraft.util.value_parsing import NAME_PATTERN, parse_server_url
@@ -367,15 +367,14 @@ def write_https_certificate(directory: Path, server: str, now: datetime) -> list
             aside = directory / f"{file.name}.new"
             aside.unlink(missing_ok=True)
             create_file(aside, file.text, file.mode)
-            aside.replace(directory / file.name)
+            rename_over(aside, directory / file.name)
     return [directory / file.name for file in files]
 
 
 def create_file(path: Path, text: str, mode: int = 0o644) -> None:
     """Create a file that has `mode` from the start. Raise OSError if the file already exists."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-        file.write(text)
+    with os.fdopen(create_descriptor(path, mode), "wb") as file:
+        file.write(text.encode())
 
 
 def replace_file(path: Path, text: str, mode: int = 0o644) -> None:
@@ -385,10 +384,8 @@ def replace_file(path: Path, text: str, mode: int = 0o644) -> None:
         with atomic_write(path, mode) as file:
             file.write(text.encode())
             with suppress(FileNotFoundError, PermissionError):
-                before = path.stat()
-                os.fchown(file.fileno(), before.st_uid, before.st_gid)
                 allowed = 0o770 if mode == PRIVATE_MODE else 0o777
-                os.fchmod(file.fileno(), stat.S_IMODE(before.st_mode) & allowed)
+                copy_permissions(path.stat(), file.fileno(), allowed)
     except OSError as error:
         raise SettingsError(str(path), [f"cannot be written: {error.strerror}"]) from error
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import logging
 import os
 from pathlib import Path
@@ -191,6 +190,8 @@ class DirectoryLock:
 
     def __init__(self, directory: Path) -> None:
         """Lock `directory`, creating it if necessary. Raise DataError if it is in use."""
+        import fcntl  # Windows does not have it, and commands that run there import this module.
+
         path = directory / LOCK_NAME
         try:
             make_directory_durably(directory)

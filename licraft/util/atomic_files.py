@@ -14,6 +14,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from licraft.util.portable.files import create_descriptor, rename_over
+
 PRIVATE = 0o600
 """The mode of a file that only its owner may read."""
 _NOT_SUPPORTED = (errno.EACCES, errno.EINVAL, errno.ENOTSUP)
@@ -29,11 +31,11 @@ def atomic_write(path: Path, mode: int = PRIVATE, *, suffix: str = ".new") -> It
     temporary = path.with_name(path.name + suffix)
     temporary.unlink(missing_ok=True)
     try:
-        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        with open(temporary, "xb", opener=lambda name, _: create_descriptor(name, mode)) as file:
             yield file
             file.flush()
             os.fsync(file.fileno())
-        os.replace(temporary, path)
+        rename_over(temporary, path)
     except BaseException:
         with suppress(OSError):
             temporary.unlink()

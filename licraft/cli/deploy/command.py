@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from shlex import quote
 
 import click
 
@@ -14,9 +13,11 @@ from licraft.cli.deploy.release import unpack_archive
 from licraft.cli.deploy.targets import DeployError
 from licraft.provisioning.pool_directory import SSH_LOGIN_FILE
 from licraft.provisioning.pool_files import replace_file
+from licraft.util.portable.shells import quote_argument
 
 
 def _validate_ssh_login(context: click.Context, parameter: click.Parameter, login: str) -> str:
+    login = login.strip("'")  # cmd.exe passes single quotes on.
     if login.startswith("-") or " " in login or not login.isprintable():
         raise click.BadParameter("expected a login such as admin@{host}; options go in ssh_config")
     return login
@@ -92,7 +93,7 @@ def deploy(
     root = click.get_current_context().with_resource(unpack_archive(archive)) if archive else None
     deployment = Deployment(ManagedPool(directory, ca), names, login, root, upgrade or bool(root))
     if archive:
-        deployment.retry_options = ["--archive", quote(str(archive))]
+        deployment.retry_options = ["--archive", quote_argument(str(archive))]
     if login and not dry_run:
         deployment.inspect_machines()  # Do not save a login that reaches no machine.
         replace_file(directory / SSH_LOGIN_FILE, f"{login}\n")

@@ -6,6 +6,7 @@ Every machine is inspected before any machine is changed. The entry point is `De
 from __future__ import annotations
 
 import ssl
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -122,10 +123,7 @@ class Deployment:
                 self._skipped[server.name] = error.message
                 continue
             if target.state is ProcessState.STOPPED and server.name in self._pool.states:
-                self._skipped[server.name] = (
-                    "the server is running, but neither as a service nor locally from the pool "
-                    "directory: stop it, or copy its files manually"
-                )
+                self._skipped[server.name] = _explain_unmanaged_server(target)
             else:
                 found.append(target)
         if not found:
@@ -409,12 +407,24 @@ class Deployment:
         return "" if state in _SERVING_STATES else f"its state is {state}", []
 
 
+def _explain_unmanaged_server(target: DeployTarget) -> str:
+    if sys.platform != "linux" and isinstance(target, LocalTarget):
+        return (
+            "only on Linux can this command reload a local server: stop the server and repeat "
+            "the command, or name its machine with `licraft deploy --ssh LOGIN`"
+        )
+    return (
+        "the server is running, but neither as a service nor locally from the pool directory: "
+        "stop it, or copy its files manually"
+    )
+
+
 def _open_root_shell(host: str, login: str) -> RootShell:
     """Return a shell on a server's machine, without ssh if that is this machine.
 
     A loopback address says nothing about the machine: with a login, it is that of the login.
     """
-    if is_loopback(host) or not is_own_host(host):
+    if sys.platform != "linux" or is_loopback(host) or not is_own_host(host):
         return RootShell(login)
     errors = []
     for shell in (RootShell(""), RootShell(login)):  # A user without sudo may have root's ssh key.

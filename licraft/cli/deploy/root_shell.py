@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import io
 import os
-import select
 import subprocess
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from shlex import quote
 from typing import IO, NamedTuple, cast
 
@@ -23,6 +21,7 @@ import click
 
 from licraft.cli.common.terminal.errors import UNAVAILABLE
 from licraft.cli.common.terminal.messages import is_stderr_terminal
+from licraft.util.portable.files import ignore_broken_pipe, wait_for_pipe
 
 _SSH = ("ssh", "-T", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15")
 _SSH_FAILED = 255
@@ -69,6 +68,11 @@ class RootShell:
 
         `write_input` writes the script's standard input, which may be large.
         """
+        if not self.login and sys.platform != "linux":
+            raise DeployError(
+                "a server cannot be installed on this machine, which is not Linux: name the "
+                "server's machine with `licraft deploy --ssh LOGIN`"
+            )
         result = self._run_script_once(script, write_input)
         refused = not result.started and result.status == 1 and "sudo" in result.errors
         if refused and not self._password and sys.stdin.isatty() and is_stderr_terminal():
@@ -109,6 +113,8 @@ class RootShell:
                     process.kill()
         except (OSError, subprocess.TimeoutExpired) as error:
             reason = error.strerror if isinstance(error, OSError) else "timed out"
+            if isinstance(error, FileNotFoundError) and sys.platform == "win32":
+                reason = "not found: install Windows' optional feature OpenSSH Client"
             subject = getattr(error, "filename", None) or command[0]
             raise DeployError(f"{self._name}: {subject}: {reason}") from None
         errors = early + errors
@@ -129,10 +135,10 @@ def _run_with_input(
     stdin = cast("io.FileIO", process.stdin)
 
     def send_input() -> None:
-        with suppress(BrokenPipeError), io.BufferedWriter(stdin) as buffered:
+        with ignore_broken_pipe(), io.BufferedWriter(stdin) as buffered:
             write_input(buffered)
 
-    with suppress(BrokenPipeError):
+    with ignore_broken_pipe():
         stdin.write(script)
     # A shell reads ahead, so it would swallow input that arrived before the script had started.
     early = _wait_until_ready(process)
@@ -163,10 +169,10 @@ def _wait_until_ready(process: subprocess.Popen[bytes], password: str = "") -> b
     while _READY not in errors and errors.count(_PROMPT) < 2:
         if password and _PROMPT in errors and not answered:
             answered = True
-            with suppress(BrokenPipeError):
+            with ignore_broken_pipe():
                 process.stdin.write(os.fsencode(password) + b"\n")
         left_s = deadline_s - time.monotonic()
-        if left_s <= 0 or not select.select([process.stderr], [], [], left_s)[0]:
+        if left_s <= 0 or not wait_for_pipe(process.stderr.fileno(), left_s):
             raise subprocess.TimeoutExpired(process.args, _LOGIN_TIMEOUT_S)
         if not (part := process.stderr.read(65536)):
             break

@@ -12,14 +12,16 @@ import hashlib
 import os
 import re
 import signal
+import sys
 import time
 from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
+from codecs import BOM_UTF8
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from enum import Enum
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from shlex import quote
 
 from licraft.cli.deploy import installation
@@ -45,7 +47,8 @@ from licraft.util.text_input import read_bytes, read_text
 _RESTART_TIMEOUT_S = 60.0
 _POLL_S = 0.05
 _MAX_BYTES = 16 * 1024 * 1024
-_SYSTEMD_UNIT_DIR = Path("/etc/systemd/system")
+_REMOTE_DIR = PurePosixPath(INSTALL_DIR.as_posix())
+_SYSTEMD_UNIT_DIR = PurePosixPath("/etc/systemd/system")
 _COMPOSE_DIR = installation.PREFIX
 _CONTAINER_GROUP = "7700"
 _LOG_TAIL_LINES = 8
@@ -130,6 +133,9 @@ class LocalTarget(DeployTarget):
 
     def apply_action(self, action: DeployAction) -> None:
         """Signal the server to reload or restart. A local server needs no files copied."""
+        if action is DeployAction.COPY:
+            return
+        assert sys.platform != "win32"  # Only Linux finds a running local server.
         if action is DeployAction.RESTART and not _has_signal_handler(self._pid, signal.SIGUSR2):
             raise DeployError(f"{self.server.name} cannot restart itself: restart it manually")
         try:
@@ -143,6 +149,7 @@ class LocalTarget(DeployTarget):
 
     def _restart_in_place(self) -> None:
         """Send SIGUSR2 and wait until the restarted server has rewritten its lock file."""
+        assert sys.platform != "win32"
         before_ns, deadline_s = self._start_time_ns(), time.monotonic() + _RESTART_TIMEOUT_S
         os.kill(self._pid, signal.SIGUSR2)
         while self._start_time_ns() == before_ns and self.poll_state() is ProcessState.RUNNING:
@@ -166,6 +173,8 @@ class LocalTarget(DeployTarget):
 
 def _find_lock_holder(lock: Path) -> int:
     """Return the PID of the local process that holds a server's lock file, or 0 if none."""
+    if sys.platform != "linux":
+        return 0
     with suppress(OSError, ValueError):
         pid = int(lock.read_text("ascii"))
         for file in Path(f"/proc/{pid}/fd").iterdir():
@@ -241,26 +250,29 @@ class InstalledTarget(DeployTarget):
         self._shell = shell
         directory = server.config.parent
         named = {
-            INSTALL_DIR / p.relative_to(directory): p for p in server.referenced_files().values()
+            _REMOTE_DIR / p.relative_to(directory).as_posix(): p
+            for p in server.referenced_files().values()
         }
         self._files = {at: read_bytes(p, _MAX_BYTES) for at, p in named.items() if p.exists()}
         secret = server.referenced_files().get("pool_secret")
         self._marker = build_marker(server.settings, directory, secret)
         if is_permit_valid(self._marker.permit, datetime.now(UTC)):
-            self._files[INSTALL_DIR / PERMIT_NAME] = f"{self._marker.permit}\n".encode()
-        self._marker_path = INSTALL_DIR / format_marker_name(server.settings)
-        inspected = [*named, INSTALL_DIR / PERMIT_NAME, self._marker_path]
+            self._files[_REMOTE_DIR / PERMIT_NAME] = f"{self._marker.permit}\n".encode()
+        self._marker_path = _REMOTE_DIR / format_marker_name(server.settings)
+        inspected = [*named, _REMOTE_DIR / PERMIT_NAME, self._marker_path]
         command = server.referenced_files().get("notify.command")
         self._executables = {at for at, path in named.items() if path == command}
+        for at in self._executables & self._files.keys():
+            self._files[at] = _convert_script_to_unix(self._files[at])
         unit = read_text(server.unit_path) if server.unit_path.exists() else ""
         own_unit = f"licraft-{server.name}"
         program = _find_unit_setting(unit or render_unit("server"), _PROGRAM_PATTERN)
-        configs = [INSTALL_DIR / "server.yaml", INSTALL_DIR / f"{server.name}.yaml"]
+        configs = [_REMOTE_DIR / "server.yaml", _REMOTE_DIR / f"{server.name}.yaml"]
         units = [_SYSTEMD_UNIT_DIR / "licraft.service", _SYSTEMD_UNIT_DIR / f"{own_unit}.service"]
         self._inspection = self._run_inspection(
             _INSPECT_SCRIPT.format(
                 own_unit=own_unit,
-                installed=INSTALL_DIR,
+                installed=_REMOTE_DIR,
                 files=" ".join(quote(str(path)) for path in (*inspected, *configs, *units)),
                 program=quote(program),
                 source=_COMPOSE_DIR,
@@ -317,7 +329,7 @@ class InstalledTarget(DeployTarget):
             at.parent == _SYSTEMD_UNIT_DIR for at in self._differing
         )
 
-    def _choose_systemd_unit(self, text: str, own_unit: str, *, shared: bool) -> Path:
+    def _choose_systemd_unit(self, text: str, own_unit: str, *, shared: bool) -> PurePosixPath:
         """Choose the server's systemd unit, and return the server's configuration file path.
 
         A server that is already installed keeps its unit name, because a different name would give
@@ -342,7 +354,7 @@ class InstalledTarget(DeployTarget):
         self.is_upgradable = _find_unit_setting(text or present, _PROGRAM_PATTERN) == PROGRAM
         return _config_path_of_unit(text or present)
 
-    def _check_no_other_server(self, config: Path, state: ProcessState, name: str) -> None:
+    def _check_no_other_server(self, config: PurePosixPath, state: ProcessState, name: str) -> None:
         """Raise DeployError if the machine runs a server of another pool or with another name."""
         there = self._get_installed_settings(config)
         if there is None or state not in (ProcessState.RUNNING, ProcessState.STARTING):
@@ -353,7 +365,7 @@ class InstalledTarget(DeployTarget):
                 f"{there.pool}: correct the address, or stop that server permanently"
             )
 
-    def _get_installed_settings(self, config: Path) -> Settings | None:
+    def _get_installed_settings(self, config: PurePosixPath) -> Settings | None:
         return _parse_installed_settings(self._inspection.get(f"text:{config}", ""))
 
     def _run_inspection(self, script: str) -> dict[str, str]:
@@ -374,9 +386,9 @@ class InstalledTarget(DeployTarget):
         group = _CONTAINER_GROUP if self._engine else "licraft"
         lines = [] if self._engine else [_CREATE_USER_COMMAND]
         lines.append("umask 077")
-        lines += [f"directory={INSTALL_DIR}", f"group={group}", _CREATE_DIRECTORY_SCRIPT]
+        lines += [f"directory={_REMOTE_DIR}", f"group={group}", _CREATE_DIRECTORY_SCRIPT]
         lines.append(OPEN_DIRECTORY_SCRIPT)
-        directories = {at.parent for at in self._files} - {_SYSTEMD_UNIT_DIR, INSTALL_DIR}
+        directories = {at.parent for at in self._files} - {_SYSTEMD_UNIT_DIR, _REMOTE_DIR}
         lines += [f"install -d -g {group} -m 2750 {quote(str(at))}" for at in sorted(directories)]
         moves = []
         for at, data in self._files.items():
@@ -445,6 +457,14 @@ class InstalledTarget(DeployTarget):
         return self._shell.run(f"{of_container if self._engine else of_unit} 2>&1 || :")
 
 
+def _convert_script_to_unix(program: bytes) -> bytes:
+    """Undo what a Windows editor does to a script, since Linux would not find its interpreter."""
+    script = program.removeprefix(BOM_UTF8)
+    if re.match(rb"#![^\n]*\r\n", script):
+        return script.replace(b"\r\n", b"\n")
+    return script if script.startswith(b"#!") else program
+
+
 def _find_unit_setting(text: str, pattern: str) -> str:
     """Return the last match of `pattern` in a systemd unit, or "" if there is none.
 
@@ -453,10 +473,10 @@ def _find_unit_setting(text: str, pattern: str) -> str:
     return "".join(re.findall(pattern, text, re.M)[-1:])
 
 
-def _config_path_of_unit(unit: str) -> Path:
+def _config_path_of_unit(unit: str) -> PurePosixPath:
     """Return the path of the configuration file that a systemd unit passes to its server."""
-    return Path(
-        _find_unit_setting(unit, r"^ExecStart=.*--config[ =](\S+)") or INSTALL_DIR / "server.yaml"
+    return PurePosixPath(
+        _find_unit_setting(unit, r"^ExecStart=.*--config[ =](\S+)") or _REMOTE_DIR / "server.yaml"
     )
 
 

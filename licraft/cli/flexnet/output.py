@@ -12,6 +12,7 @@ from licraft.cli.common.unattended_connections import describe_error
 from licraft.cli.flexnet.report import NO_DATA, REFUSED
 from licraft.cli.flexnet.server_option import LicensePathError
 from licraft.errors import LicraftError, PoolUnavailable
+from licraft.util.portable.files import is_broken_pipe
 
 
 def write_lines(lines: Iterable[str]) -> int:
@@ -22,7 +23,9 @@ def write_lines(lines: Iterable[str]) -> int:
     try:
         sys.stdout.writelines(f"{line}\n" for line in lines)
         sys.stdout.flush()
-    except BrokenPipeError:
+    except OSError as error:
+        if not is_broken_pipe(error):
+            raise
         # Otherwise Python reports an error when it flushes standard output at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return OK

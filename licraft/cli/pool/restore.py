@@ -5,7 +5,7 @@ from __future__ import annotations
 import glob
 import math
 import os
-import shlex
+import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -61,6 +61,7 @@ from licraft.provisioning.pool_files import ListedServer, PlannedServer
 from licraft.schema.pool import MAX_TTL_S, PoolView
 from licraft.schema.problems import DATA_MISSING
 from licraft.util.plurals import format_count
+from licraft.util.portable.shells import MOVE_COMMAND, join_command, quote_argument
 from licraft.util.text_input import decode_text, parse_access_tokens
 from licraft.util.value_parsing import format_duration, parse_server_url
 
@@ -122,7 +123,7 @@ def restore_directory(
     ]
     configured = directory_backup.load_servers(directory).values()
     url = next(filter(None, (each.settings.public_url for each in configured)), servers[0].api)
-    command = f"{licraft_shell_command()} pool restore {shlex.quote(str(file))} --server {url}"
+    command = f"{licraft_shell_command()} pool restore {quote_argument(str(file))} --server {url}"
     if surviving is not None:
         command += f" --dir {quote_path(directory, '')}"
     if ttl_s is not None:
@@ -159,10 +160,10 @@ def _unpack_pod_backup(backup: Backup, directory_backup: DirectoryBackup, direct
     create += (f"--from-file={name}={path}" for name, path in paths.items())
     print_next_steps(
         [
-            ("Create a Secret with the pool's tokens and key:", [shlex.join(create)]),
+            ("Create a Secret with the pool's tokens and key:", [join_command(create)]),
             (
                 "Install the chart without a license. The backup does not have your values.yaml:",
-                [shlex.join(install)],
+                [join_command(install)],
             ),
             (
                 'Restore the state in a pod: see "Back up and restore" in '
@@ -232,7 +233,7 @@ def _manual_restore_steps(backup: DirectoryBackup, directory: Path) -> Iterator[
     These steps affect files outside the restored pool directory, `directory`.
     """
     copies = [
-        shlex.join(["install", "-D", "-m", f"{copy.stat().st_mode & 0o777:o}", str(copy), str(to)])
+        _format_copy_step(copy, to)
         for copy, to in dict.fromkeys(find_misplaced_files(backup, directory))
     ]
     if copies:
@@ -244,9 +245,17 @@ def _manual_restore_steps(backup: DirectoryBackup, directory: Path) -> Iterator[
         if found is not None and os.path.exists(found)
     }
     if stale:
-        old = sorted(name.removesuffix("/journal") for name in stale)
-        moves = [shlex.join(["mv", name, f"{name}.lost"]) for name in old]
+        old = sorted(name.removesuffix(f"{os.sep}journal") for name in stale)
+        moves = [join_command([MOVE_COMMAND, name, f"{name}.lost"]) for name in old]
         yield "The servers must start without data and without a license. Move these away:", moves
+
+
+def _format_copy_step(copy: Path, to: Path) -> str:
+    """Return the command that puts a file in place. That of GNU exists only on Linux."""
+    if sys.platform == "linux":
+        mode = f"{copy.stat().st_mode & 0o777:o}"
+        return join_command(["install", "-D", "-m", mode, str(copy), str(to)])
+    return f"copy {copy} to {to if to.drive else to.as_posix()}"
 
 
 if TYPE_CHECKING:

@@ -37,8 +37,8 @@ from licraft.licensing.keys import load_public_keys
 from licraft.licensing.license_file import read_license_file
 from licraft.provisioning.backup_archive import BackupArchive, write_archive
 from licraft.provisioning.directory_backup import POOL_SECRET_FILE, back_up_directory
+from licraft.replication.snapshot import MAX_SNAPSHOT_BYTES
 from licraft.schema.pool import PoolView
-from licraft.server.admin.changes.backups import MAX_BACKUP_BYTES
 from licraft.system.server_process_names import parse_machine_name
 
 
@@ -145,7 +145,7 @@ def _record_backup(pool_options: PoolOptions, seen: PoolView) -> None:
 
 def _verify_backup(archive: BackupArchive, directory: Path) -> Backup:
     """Check that a new backup can be restored, by decoding it; raise CommandError if not."""
-    if len(archive.state["state.json"]) > MAX_BACKUP_BYTES:
+    if len(archive.state["state.json"]) > MAX_SNAPSHOT_BYTES:
         raise CommandError("nothing was saved: the pool's state is too large to be restored")
     try:
         backup = decode_backup(archive)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import stat
 import struct
 import time
 from collections.abc import Iterator
@@ -37,6 +36,7 @@ from licraft.server.usage.log_files import (
     summary_path,
 )
 from licraft.util.atomic_files import atomic_write
+from licraft.util.portable.files import copy_permissions
 
 _MAGIC = b"licraft summary\n"
 _HEADER = struct.Struct("<16sIQIQI")
@@ -126,10 +126,7 @@ def write_summary(log: Path, content: bytes) -> None:
         return
     path, model = summary_path(log), log.stat()
     with atomic_write(path, suffix=f".{os.getpid()}.new") as file:
-        own = os.fstat(file.fileno())
-        if (own.st_uid, own.st_gid) != (model.st_uid, model.st_gid):
-            os.fchown(file.fileno(), model.st_uid, model.st_gid)
-        os.fchmod(file.fileno(), stat.S_IMODE(model.st_mode))
+        copy_permissions(model, file.fileno())
         file.write(content)
     if not log.exists():  # It was deleted meanwhile, and its names must not outlive it.
         path.unlink(missing_ok=True)

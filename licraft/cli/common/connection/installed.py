@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
-from licraft.errors import InvalidRequest, LicraftError
+from licraft.errors import InvalidRequest, LicraftError, TextError
 from licraft.offline.connection_file import (
     SUFFIX,
     PoolConnection,
@@ -18,6 +19,10 @@ from licraft.offline.connection_file import (
 )
 from licraft.offline.license_files import license_directories
 from licraft.util.atomic_files import write_atomically
+from licraft.util.text_input import read_text
+
+_LINK_FILE_SUFFIX = ".pool-directory"
+"""Marks a file with a directory's path. On Windows, a symbolic link would need a privilege."""
 
 
 def admin_directory() -> Path:
@@ -42,7 +47,7 @@ def read_source(path: Path) -> PoolConnection:
 def list_admin_sources() -> list[Path]:
     """Return the pool directories that this user has remembered, and then the private files."""
     files = map(Path, list_connection_files(str(admin_directory())))
-    return [*(link.readlink() for link in _list_links()), *files]
+    return [*map(_read_link, _list_links()), *files]
 
 
 def _list_links() -> list[Path]:
@@ -50,7 +55,17 @@ def _list_links() -> list[Path]:
         entries = sorted(admin_directory().iterdir())
     except OSError:
         return []
-    return [each for each in entries if each.is_symlink() and each.suffix != SUFFIX]
+    return [
+        each
+        for each in entries
+        if (each.is_symlink() and each.suffix != SUFFIX) or each.suffix == _LINK_FILE_SUFFIX
+    ]
+
+
+def _read_link(link: Path) -> Path:
+    with suppress(OSError, TextError):
+        return link.readlink() if link.is_symlink() else Path(read_text(link).strip())
+    return link
 
 
 def install_connection(connection: PoolConnection, *, all_users: bool = False) -> Path:
@@ -81,15 +96,20 @@ def remember_pool_directory(directory: Path) -> Path:
         for link in _list_links():
             if _is_replaced_by(link, connection):
                 link.unlink()
-        link = _choose_path(admin_directory(), connection.pool, "", [])
-        link.symlink_to(directory.resolve(), target_is_directory=True)
+        if sys.platform == "win32":
+            link = _choose_path(admin_directory(), connection.pool, _LINK_FILE_SUFFIX, [])
+            write_atomically(link, f"{directory.resolve()}\n".encode())
+        else:
+            link = _choose_path(admin_directory(), connection.pool, "", [])
+            link.symlink_to(directory.resolve(), target_is_directory=True)
     return link
 
 
 def _is_replaced_by(path: Path, connection: PoolConnection) -> bool:
     with suppress(LicraftError):
-        return is_same_pool(read_source(path), connection)
-    return path.name.removesuffix(SUFFIX) == connection.pool
+        source = _read_link(path) if path.suffix == _LINK_FILE_SUFFIX else path
+        return is_same_pool(read_source(source), connection)
+    return path.name.removesuffix(SUFFIX).removesuffix(_LINK_FILE_SUFFIX) == connection.pool
 
 
 def _choose_path(directory: Path, pool: str, suffix: str, reusable: list[Path]) -> Path:

@@ -16,6 +16,7 @@ import click
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.errors import OK, print_error
 from licraft.errors import PoolUnavailable
+from licraft.util.portable.shells import enable_escape_sequences
 from licraft.util.value_parsing import format_duration
 
 _DEFAULT_INTERVAL = "2s"
@@ -60,6 +61,7 @@ def _repeat_until_interrupted(run_once: Callable[[], Any], interval_s: float) ->
     On a terminal each run redraws the screen. Otherwise its output is appended.
     """
     seen = False
+    enable_escape_sequences()
     try:
         while True:
             if sys.stdout.isatty():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import sys
 from typing import Any, NoReturn
@@ -32,6 +33,7 @@ from licraft.util.exit_statuses import OK as OK
 from licraft.util.exit_statuses import STOPPED as STOPPED
 from licraft.util.exit_statuses import UNAVAILABLE as UNAVAILABLE
 from licraft.util.exit_statuses import USAGE as USAGE
+from licraft.util.portable.files import is_broken_pipe
 
 
 class CommandError(click.ClickException):
@@ -118,6 +120,9 @@ def exit_with_error(error: BaseException) -> NoReturn:
         # Python passes on the undecodable bytes of arguments and variables as lone surrogates.
         error = CommandError("an argument is not valid UTF-8: check your terminal's encoding")
     status = exit_status_for(error)
+    if status is None and is_broken_pipe(error):  # click handles this, except on Windows.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        sys.exit(DENIED)
     if status is None:
         raise error
     print_error(error)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import shutil
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -14,6 +13,7 @@ from licraft.config.addresses import is_loopback
 from licraft.provisioning.archive import find_own_archive
 from licraft.provisioning.pool_directory import SSH_LOGIN_FILE
 from licraft.provisioning.pool_files import PlannedServer
+from licraft.util.portable.shells import quote_argument
 
 NextStep = tuple[str, Sequence[str]]
 """An instruction in one sentence, and the commands that carry it out."""
@@ -35,15 +35,17 @@ def licraft_shell_command() -> str:
     """
     archive = find_own_archive()
     script = (archive / "bin" if archive else Path(sys.executable).parent) / "licraft"
+    if sys.platform == "win32":
+        script = script.with_suffix(".exe")
     on_path = shutil.which("licraft")
     # During an upgrade, the command on PATH is another release.
     if on_path and (not archive or script.samefile(on_path)):
         return "licraft"
     if not script.exists():
-        return f"{shlex.quote(sys.executable)} -m licraft"
+        return f"{quote_argument(sys.executable)} -m licraft"
     here = Path.cwd()
     shown = script.relative_to(here) if here in script.parent.parents else script
-    return shlex.quote(str(shown))
+    return quote_argument(str(shown))
 
 
 def steps_to_start_servers(
@@ -61,7 +63,12 @@ def steps_to_start_servers(
         if is_loopback(server.host)
         and not (by_ssh or (directory / f"{server.name}.service").exists())
     ]
-    if local:
+    if local and sys.platform == "win32":
+        yield (
+            "Servers do not run on Windows. Copy the directory to Linux or WSL, and run there:",
+            [f"licraft run --config {server.name}.yaml" for server in local],
+        )
+    elif local:
         yield (
             "Start the servers, each in its own terminal:"
             if len(local) > 1
@@ -85,4 +92,4 @@ def steps_to_start_servers(
 
 def quote_path(directory: Path, name: str) -> str:
     """Return the path of the file `name` in `directory`, quoted for a shell."""
-    return shlex.quote(str(directory / name))
+    return quote_argument(str(directory / name))

@@ -233,6 +233,6 @@ def _print_table_on_terminal(columns: Sequence[TableColumn], optional: Sequence[
 
 def make_output_private() -> None:
     """Let only the owner read a file to which the shell has redirected standard output."""
-    with suppress(OSError, ValueError, AttributeError):  # No descriptor, not ours, or Windows
-        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+    with suppress(OSError, ValueError, AttributeError):  # No descriptor, or not ours
+        if sys.platform != "win32" and stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
             os.fchmod(sys.stdout.fileno(), 0o600)

@@ -1,0 +1,67 @@
+"""What the user's shell does with arguments and output: sh, or cmd and PowerShell on Windows."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from collections.abc import Iterable, Iterator
+from glob import glob
+from io import TextIOWrapper
+
+COPY_COMMAND = "copy" if sys.platform == "win32" else "cp"
+MOVE_COMMAND = "move" if sys.platform == "win32" else "mv"
+
+
+def quote_argument(word: str) -> str:
+    """Quote a word of a command that is printed for the user to paste."""
+    if sys.platform != "win32":
+        return shlex.quote(word)
+    # cmd knows only double quotes, and a backslash before one would escape it.
+    if re.fullmatch(r"[\w.:\\/+=~-]+", word):
+        return word
+    return '"' + re.sub(r'(\\*)("|\Z)', r"\1\1\2\2", word) + '"'
+
+
+def join_command(words: Iterable[str]) -> str:
+    """Return a command for the user to paste."""
+    return " ".join(map(quote_argument, words))
+
+
+def expand_file_arguments(words: Iterable[str]) -> Iterator[str]:
+    """Expand `~` and wildcards in file names, which the shells of Windows leave to the program.
+
+    Quotes are gone by now, so a word must look like a path: `*` and `ws-*` are patterns for names.
+    """
+    for word in words:
+        path = os.path.expanduser(word) if re.match(r"~[\\/]", word) else word
+        is_pattern = re.search(r"[*?]", path) and re.search(r"[\\/]|\.\w+\Z", path)
+        yield from (sorted(glob(path)) if is_pattern else []) or [path]
+
+
+def enable_escape_sequences() -> None:
+    """Make Windows' classic console interpret the escape sequences on standard output."""
+    if sys.platform == "win32":
+        import ctypes
+        import msvcrt
+
+        console = ctypes.c_void_p(msvcrt.get_osfhandle(sys.stdout.fileno()))
+        mode = ctypes.c_ulong()
+        virtual_terminal_processing = 4
+        kernel = ctypes.WinDLL("kernel32")
+        if kernel.GetConsoleMode(console, ctypes.byref(mode)):
+            kernel.SetConsoleMode(console, mode.value | virtual_terminal_processing)
+
+
+def use_utf8_for_redirected_output() -> None:
+    """On Windows, write the same bytes to files and pipes as on other systems.
+
+    Python would use the ANSI code page, which is not valid in JSON or in licraft's own files, and
+    would add a second carriage return to each row of a CSV file.
+    """
+    if sys.platform == "win32":
+        encoding = None if os.environ.get("PYTHONIOENCODING") else "utf-8"
+        for stream in (sys.stdout, sys.stderr):
+            if isinstance(stream, TextIOWrapper) and not stream.isatty():
+                stream.reconfigure(encoding=encoding, errors=stream.errors, newline="\n")
