@@ -14,8 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
-import socket
-import struct
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -35,6 +33,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.pool import SavedPool
 from licraft.schema.problems import Problem
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
+from licraft.util.portable.sockets import set_reset_on_close
 
 log = logging.getLogger(__name__)
 
@@ -683,7 +682,7 @@ class HttpServerConnection:
         """
         wire = self.transport.get_extra_info("socket")
         if wire is not None and not self.transport.is_closing():
-            wire.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", enabled, 0))
+            set_reset_on_close(wire, enabled)
 
     def _on_response_task_done(self, task: asyncio.Task[None]) -> None:
         self._shared.tasks.discard(task)

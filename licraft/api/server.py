@@ -45,6 +45,7 @@ from licraft.system.file_limit import FILE_LIMIT_HINT, fit_connections_to_file_l
 from licraft.system.listeners import open_listening_sockets
 from licraft.system.task_error_logging import log_task_failure
 from licraft.system.timer_coalescing import seconds_until_next_period
+from licraft.util.portable.sockets import limit_unsent_bytes
 from licraft.util.value_parsing import parse_pool_url
 
 log = logging.getLogger(__name__)
@@ -53,8 +54,6 @@ _LISTENERS_PER_SOCKET = 4
 """uvloop accepts one connection per listener in each event-loop iteration, and iterations are long
 when many connections are busy. Several listeners per socket speed up accepting.
 """
-_TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
-"""A Python that was built with old Linux headers, such as conda's, does not have the constant."""
 _KERNEL_UNSENT_BYTES = 64 * 1024
 """What the kernel accepts for a client that does not read. It would otherwise take megabytes, which
 count toward a container's memory. Data in flight is not limited, so distant clients are no slower.
@@ -214,7 +213,7 @@ class ApiServer:
             server.close()
         loop = asyncio.get_running_loop()
         for listening in _LISTENERS_PER_SOCKET * [*self._listening, *self._shared_port]:
-            listening.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, _KERNEL_UNSENT_BYTES)
+            limit_unsent_bytes(listening, _KERNEL_UNSENT_BYTES)
             self._servers.append(
                 await loop.create_server(
                     self._create_protocol, sock=listening.dup(), backlog=self._accept_queues.backlog

@@ -22,7 +22,7 @@ import uvloop
 
 from licraft.api.server import ApiServer
 from licraft.cli.common.parameters.param_types import CountParam
-from licraft.cli.common.terminal.errors import QUORUM_HINT
+from licraft.cli.common.terminal.errors import QUORUM_HINT, CommandError
 from licraft.cli.common.terminal.output import (
     is_stderr_terminal,
     print_message,
@@ -49,6 +49,7 @@ from licraft.server.sites.uplink.parent_client import ParentTransport
 from licraft.system.file_limit import raise_file_limit
 from licraft.system.startup_retry import retry_until_available
 from licraft.system.task_error_logging import log_loop_exception, log_task_failure
+from licraft.util.portable.processes import IS_MACOS, exit_with_parent
 
 log = logging.getLogger("licraft")
 
@@ -94,7 +95,7 @@ def run(config: Path, processes: int, check: bool) -> None:
     SIGUSR2 restarts the server in the same process, unless a problem in its files would prevent it
     from starting.
 
-    With several --processes, SIGUSR2 is ignored.
+    Several --processes require Linux. With them, SIGUSR2 is ignored.
 
     \b
     licraft run --config pool/alpha.yaml
@@ -102,6 +103,10 @@ def run(config: Path, processes: int, check: bool) -> None:
     LICRAFT_LOG_LEVEL=debug licraft run --config pool/alpha.yaml
     """
     settings = load_settings(config, os.environ)
+    if IS_MACOS and (processes > 1 or list_extra_servers(settings)):
+        raise CommandError(
+            "several server processes need Linux: on macOS, run a new server without --processes"
+        )
     if check:
         for warning in check_startup_files(settings):
             print_message(warning)
@@ -110,6 +115,9 @@ def run(config: Path, processes: int, check: bool) -> None:
     start_logging(settings)
     if variables := list_env_overrides(os.environ):
         log.info("environment variables that override %s: %s", config, ", ".join(variables))
+    if IS_MACOS:
+        log.warning("on macOS, the server is for evaluation only: use Linux in production")
+    exit_with_parent()
     raise_file_limit()
     # The disk writer thread needs the GIL only briefly, and must not wait for Python's default
     # switch interval of 5 ms each time.
@@ -336,7 +344,7 @@ def notify_systemd(state: str) -> None:
         return
     if address.startswith("@"):
         address = "\0" + address[1:]
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sock:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         try:
             sock.sendto(state.encode(), address)
         except OSError as error:

@@ -1,24 +1,22 @@
 """Starting and stopping license servers as child processes, and reading their logs.
 
 Each server runs in its own session, so Ctrl-C reaches only the parent, which then shuts the servers
-down cleanly. On Linux the kernel kills the servers if the parent is killed.
+down cleanly. If the parent is killed, the servers exit too.
 """
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
 import subprocess
-import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from licraft.util.portable.processes import tie_child_to_this_process
 from licraft.util.python_process import python_command
 
-_PR_SET_PDEATHSIG = 1  # linux/prctl.h
 _MAX_TAIL_BYTES = 16 * 1024
 
 
@@ -46,15 +44,17 @@ def start_child_server(
     name: str, command: Sequence[str], log: Path, environ: Mapping[str, str]
 ) -> ChildServer:
     """Start `command` as a child process, appending its output to `log`."""
+    variables = dict(environ)
+    die_with_parent = tie_child_to_this_process(variables)
     with log.open("ab") as output:
         process = subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=subprocess.STDOUT,
-            env=dict(environ),
+            env=variables,
             start_new_session=True,
-            preexec_fn=_make_parent_death_hook(),
+            preexec_fn=die_with_parent,
         )
     return ChildServer(name, process, log)
 
@@ -87,18 +87,3 @@ def describe_exit(returncode: int) -> str:
         return f"killed by {signal.Signals(-returncode).name}"
     except ValueError:
         return f"killed by signal {-returncode}"
-
-
-def _make_parent_death_hook() -> Callable[[], None] | None:
-    """Return a `preexec_fn` that makes Linux kill the child when its parent exits."""
-    if sys.platform != "linux":
-        return None
-    # Load libc in the parent: a child should do as little as possible between fork and exec.
-    libc, parent = ctypes.CDLL(None), os.getpid()
-
-    def set_parent_death_signal() -> None:
-        libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-        if os.getppid() != parent:
-            os._exit(1)  # The parent exited before prctl() took effect.
-
-    return set_parent_death_signal

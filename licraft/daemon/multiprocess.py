@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import itertools
 import logging
 import os
@@ -43,12 +42,12 @@ from licraft.system.startup_retry import retry_until_available
 from licraft.system.timer_coalescing import seconds_until_next_period
 from licraft.util.exit_statuses import USAGE
 from licraft.util.plurals import format_count
+from licraft.util.portable.processes import set_parent_death_signal
 from licraft.util.value_parsing import ServerUrl, parse_server_url
 
 log = logging.getLogger("licraft")
 
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
-_PR_SET_PDEATHSIG = 1  # linux/prctl.h
 _MAX_PORT = 65535
 _POLL_INTERVAL_S = 0.1
 _MAX_PORT_CLOSED_S = 5.0
@@ -396,7 +395,7 @@ class _ServerSupervisor:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         # Exit with the supervisor, since nothing else would restart this server or forward signals
         # to it.
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
+        set_parent_death_signal(signal.SIGTERM)
         if os.getppid() != parent:
             sys.exit(1)
         for pipe in (read_fd, *self._running):

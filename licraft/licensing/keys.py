@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from licraft.errors import LicenseError, TextError
+from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import create_descriptor
 from licraft.util.text_input import read_pem
 
@@ -269,7 +270,7 @@ def _create_key_file(path: Path, text: str, mode: int) -> None:
         with os.fdopen(descriptor, "w", encoding="ascii", newline="\n") as file:
             file.write(text)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
     except OSError:
         path.unlink(missing_ok=True)
         raise

@@ -23,6 +23,7 @@ from typing import IO
 
 from licraft.errors import SettingsError
 from licraft.util.atomic_files import atomic_write
+from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import drop_cached_pages
 
 FOLDER, STATE, USAGE = "pool/", "saved/", "saved/usage/"
@@ -73,7 +74,7 @@ def write_archive(path: Path, archive: BackupArchive, usage: Iterable[tuple[str,
                 _add_to_tar(tar, USAGE + name, ArchivedFile(data))
                 written.update(data)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
         drop_cached_pages(file.fileno())
         if _read_with_usage_digest(Path(file.name)) != (archive, written.digest()):
             raise SettingsError(

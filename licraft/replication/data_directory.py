@@ -15,6 +15,7 @@ from typing import Protocol
 
 from licraft.errors import DataError, DiskError
 from licraft.replication.network_filesystem import is_being_written, network_filesystem_type
+from licraft.util.portable.durability import sync_file, sync_file_data
 
 log = logging.getLogger(__name__)
 
@@ -87,10 +88,10 @@ class SystemDisk:
         return os.write(file, content)
 
     def sync(self, file: int) -> None:
-        os.fsync(file)
+        sync_file(file)
 
     def sync_data(self, file: int) -> None:
-        os.fdatasync(file)
+        sync_file_data(file)
 
     def close(self, file: int) -> None:
         os.close(file)
@@ -104,7 +105,7 @@ class SystemDisk:
     def sync_directory(self, directory: Path) -> None:
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(descriptor)
+            sync_file(descriptor)
         finally:
             os.close(descriptor)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -26,8 +27,9 @@ def detect_copied_directory(directory: Path) -> bool:
     file = os.open(directory / INODE_MARKER_NAME, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         version = bytearray(8)
-        with suppress(OSError):  # Not all file systems support this.
-            fcntl.ioctl(file, _FS_IOC_GETVERSION, version)
+        if sys.platform == "linux":  # Elsewhere, the number may mean another request.
+            with suppress(OSError):  # Not all file systems support this.
+                fcntl.ioctl(file, _FS_IOC_GETVERSION, version)
         here = f"{os.fstat(file).st_ino} {version.hex()}\n".encode()
         before = os.pread(file, 100, 0)
         if before != here:

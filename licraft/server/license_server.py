@@ -64,7 +64,6 @@ from licraft.server.leader import LeaderDuties
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.public_url import PublicUrlPublisher
-from licraft.server.seats.ledger_file import boot_id
 from licraft.server.seats.queue_statistics import wait_counts_by_feature
 from licraft.server.seats.waiters import Waiter
 from licraft.server.state_change_events import ChangeEventEmitter
@@ -74,6 +73,7 @@ from licraft.server.wait_for_policy_load import defer_until_policy_loaded
 from licraft.server.witness import WitnessPublisher
 from licraft.util.clock import Clock, SystemClock
 from licraft.util.hooks import require_hooks
+from licraft.util.portable.uptime import boot_id
 
 _CheckoutHandler = Callable[[CheckoutRequest], CheckoutResult | Awaitable[CheckoutResult]]
 _MultiCheckoutHandler = Callable[[CheckoutsRequest], CheckoutsResult | Awaitable[CheckoutsResult]]

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import ssl
+import sys
 import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
@@ -72,9 +73,9 @@ def load_certificate_and_key(context: ssl.SSLContext, source: str, cert: Path, k
 def _open_anonymous_file() -> int:
     """Open an in-memory file, or a temporary file if `os.memfd_create` is missing.
 
-    The Python builds of conda-forge lack that function.
+    macOS and the Python builds of conda-forge lack that function.
     """
-    if hasattr(os, "memfd_create"):
+    if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.memfd_create("pem")
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())

@@ -6,6 +6,8 @@ import contextlib
 import logging
 import resource
 
+from licraft.util.portable.processes import choose_soft_file_limit
+
 log = logging.getLogger(__name__)
 
 FILE_LIMIT_HINT = "raise its hard limit (systemd: LimitNOFILE=65536)"
@@ -15,15 +17,15 @@ _LOW_FILE_LIMIT = 4096
 
 
 def raise_file_limit() -> None:
-    """Raise the soft limit on open files to the hard limit.
+    """Raise the soft limit on open files as far as possible.
 
-    Every client connection uses a file descriptor, and the usual soft limit is 1,024
-    (getrlimit(2)).
+    Every client connection uses a file descriptor, and the usual soft limit is 1,024 on Linux
+    and 256 on macOS.
     """
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     # This fails if the kernel's own limit is below the hard limit. Keep the soft limit then.
     with contextlib.suppress(OSError, ValueError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (choose_soft_file_limit(soft, hard), hard))
 
 
 def fit_connections_to_file_limit(wanted: int) -> int:

@@ -11,11 +11,10 @@ from typing import Any
 
 from licraft.errors import SettingsError
 from licraft.system.startup_retry import INTERACTIVE_TIMEOUT_S, NotYetAvailableError
+from licraft.util.portable.sockets import enable_keepalive
 
 log = logging.getLogger(__name__)
 
-_KEEPALIVE = {socket.TCP_KEEPIDLE: 30, socket.TCP_KEEPINTVL: 10, socket.TCP_KEEPCNT: 3}
-"""TCP keepalive: probe after 30 s idle, then every 10 s; close after three unanswered probes."""
 _ADDRESS_UNAVAILABLE = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """The errors for an address, or an address family, that this machine does not have."""
 
@@ -99,9 +98,7 @@ def _bind_and_listen(
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, shared)
         # Accepted connections inherit keepalive. It detects a waiting client that has disappeared,
         # and stops firewalls from dropping the idle connection of one that has not.
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in _KEEPALIVE.items():
-            listener.setsockopt(socket.IPPROTO_TCP, option, value)
+        enable_keepalive(listener, idle_s=30, interval_s=10, probes=3)
         if only_ipv6 is not None:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, only_ipv6)
         listener.bind(address)

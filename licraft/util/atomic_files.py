@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import create_descriptor, rename_over
 
 PRIVATE = 0o600
@@ -34,7 +35,7 @@ def atomic_write(path: Path, mode: int = PRIVATE, *, suffix: str = ".new") -> It
         with open(temporary, "xb", opener=lambda name, _: create_descriptor(name, mode)) as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         rename_over(temporary, path)
     except BaseException:
         with suppress(OSError):
@@ -59,7 +60,7 @@ def fsync_directory(directory: Path) -> None:
     try:
         descriptor = os.open(directory, os.O_RDONLY)
         try:
-            os.fsync(descriptor)
+            sync_file(descriptor)
         finally:
             os.close(descriptor)
     except OSError as error:

@@ -9,17 +9,15 @@ attempts at no cost to the server, and those clients try again later.
 from __future__ import annotations
 
 import socket
-import struct
-import sys
 from collections.abc import Sequence
+
+from licraft.util.portable.sockets import measure_accept_queue
 
 BACKLOG = 2048
 """The usual length. A server can complete about this many handshakes while clients wait for one."""
 OVERLOAD_BACKLOG = 128
 _OVERLOADED_AFTER_CHECKS = 2
 _RECOVERED_AFTER_CHECKS = 5
-_QUEUED_AND_MAXIMUM = struct.Struct("24xII")
-"""In the `tcp_info` of a listening socket, `tcpi_unacked` and `tcpi_sacked` have this meaning."""
 
 
 class AcceptQueues:
@@ -33,8 +31,6 @@ class AcceptQueues:
 
     def check(self, sockets: Sequence[socket.socket]) -> None:
         """Look at the queues, and change the backlog if necessary. Call this once a second."""
-        if sys.platform != "linux":
-            return
         is_long = self.backlog == self._usual_backlog
         is_crowded = any(map(_is_crowded, sockets))
         self._streak = self._streak + 1 if is_crowded == is_long else 0
@@ -46,8 +42,5 @@ class AcceptQueues:
 
 
 def _is_crowded(listening: socket.socket) -> bool:
-    info = listening.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _QUEUED_AND_MAXIMUM.size)
-    if len(info) < _QUEUED_AND_MAXIMUM.size:  # qemu-user shortens it.
-        return False
-    queued, maximum = _QUEUED_AND_MAXIMUM.unpack(info)
-    return bool(4 * queued > maximum)
+    queued, maximum = measure_accept_queue(listening)
+    return 4 * queued > maximum

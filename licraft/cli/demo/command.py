@@ -15,7 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -64,8 +64,8 @@ from licraft.provisioning.pool_files import (
     write_new_pool_files,
 )
 from licraft.server.usage.simulated_usage import simulated_usage_path
-from licraft.util.demo_ports import mark_demo_port
 from licraft.util.plurals import format_count
+from licraft.util.portable.demo_ports import mark_demo_port
 
 LICENSE_NAME = "demo.lic"
 READY_WITHIN_S = 60.0
@@ -221,7 +221,7 @@ def demo(
         started = datetime.now(UTC)
         processes.start_all()
         for member in members:
-            stack.enter_context(closing(mark_demo_port(member.settings.api.listen.port)))
+            stack.enter_context(mark_demo_port(member.settings.api.listen.port))
         servers = list(processes.children.values())
         _wait_until_ready(everyone, servers, stopped)
         if installed := _install_license(pool_dir, members, licensed, prices):

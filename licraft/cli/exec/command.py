@@ -1,4 +1,4 @@
-"""`licraft exec`: run a command while holding seats. Not available on Windows or macOS."""
+"""`licraft exec`: run a command while holding seats. Not available on Windows."""
 
 from __future__ import annotations
 
@@ -134,9 +134,9 @@ def exec(
     while CMD is running, CMD and all processes that it started are terminated, and the exit status
     is 1. The status is 127 if CMD is not found, and 126 if it cannot be run.
 
-    This command requires Linux. Options end at the first word of CMD. --json prints the granted
-    seats, a denial or a loss to standard error. Most signals are forwarded to CMD. LICRAFT_SEAT_ID,
-    LICRAFT_FEATURE and LICRAFT_SERVER are set in CMD's environment.
+    This command requires Linux or macOS. Options end at the first word of CMD. --json prints the
+    granted seats, a denial or a loss to standard error. Most signals are forwarded to CMD.
+    LICRAFT_SEAT_ID, LICRAFT_FEATURE and LICRAFT_SERVER are set in CMD's environment.
 
     \b
     licraft exec cad -- simulate model.inp

@@ -22,7 +22,7 @@ from licraft.cli.common.views.held_seat_messages import (
     report_lost_seat,
 )
 from licraft.cli.exec import supervisor
-from licraft.cli.exec.process_tree import ProcessTree
+from licraft.cli.exec.process_tree import SEAT_ID_VARIABLE, ProcessTree
 from licraft.cli.exec.seats import ExecSeats
 from licraft.cli.exec.supervisor import (
     FORWARDED_SIGNALS,
@@ -32,6 +32,7 @@ from licraft.cli.exec.supervisor import (
     TerminationPolicy,
 )
 from licraft.util.exit_statuses import DENIED
+from licraft.util.portable.processes import prepare_to_wait_for_signals, wait_for_signal
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
@@ -92,16 +93,16 @@ def run_with_seats(
 
 @contextmanager
 def _block_watched_signals() -> Iterator[set[int]]:
-    """Block `WATCHED_SIGNALS` so that `sigtimedwait` can receive them.
+    """Block `WATCHED_SIGNALS` so that `wait_for_signal` can receive them.
 
     Yield the previous signal mask.
     """
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, exit statuses are lost.
+    prepare_to_wait_for_signals()
     before = signal.pthread_sigmask(signal.SIG_BLOCK, WATCHED_SIGNALS)
     try:
         yield {int(number) for number in before}
     finally:
-        while signal.sigtimedwait(WATCHED_SIGNALS, 0):
+        while wait_for_signal(WATCHED_SIGNALS, 0):
             # Discard signals that arrived as the command exited: they must not kill this process.
             pass
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
@@ -148,11 +149,11 @@ class _SupervisedCommand:
         The command is suspended, resumed or terminated as its seats expire or are replaced.
         """
         self._grace_s, self._started = policy.grace_s, True
+        environment = _seat_environment(seats)
+        self._process_tree.expect_command(environment[SEAT_ID_VARIABLE])
         with suppress(BrokenPipeError):  # `_poll_exit_status` reports a killed supervisor.
             self._control_pipe.write(
-                supervisor.encode_start_message(
-                    policy, _seat_environment(seats), seats.start_record()
-                )
+                supervisor.encode_start_message(policy, environment, seats.start_record())
             )
         stopped_for: Seat | None = None
         report_at = math.inf
@@ -181,18 +182,18 @@ class _SupervisedCommand:
                 )
                 self._process_tree.resume()
             stopped_for = invalid
-            info = signal.sigtimedwait(
+            received = wait_for_signal(
                 WATCHED_SIGNALS,
                 min(seats.remaining_s or REACQUIRE_POLL_INTERVAL_S, SEAT_POLL_INTERVAL_S),
             )
-            if info is None or info.si_signo not in FORWARDED_SIGNALS:
+            if received is None or received.number not in FORWARDED_SIGNALS:
                 continue
-            if stopped_for and info.si_signo in TERMINATION_SIGNALS:
-                name = signal.Signals(info.si_signo).name
+            if stopped_for and received.number in TERMINATION_SIGNALS:
+                name = signal.Signals(received.number).name
                 print_message(f"received {name}; terminating the suspended command")
                 self._terminate()
-                return 128 + info.si_signo
-            self._send_to_supervisor(bytes([info.si_signo]), signal.SIGCHLD)
+                return 128 + received.number
+            self._send_to_supervisor(bytes([received.number]), signal.SIGCHLD)
         return status
 
     def _poll_exit_status(self) -> int | None:
@@ -201,7 +202,7 @@ class _SupervisedCommand:
         if found is None:
             return None
         status = os.waitstatus_to_exitcode(found)
-        if status < 0:  # The supervisor was killed, and the command with it.
+        if status < 0:  # The supervisor was killed, and on Linux the command with it.
             self._process_tree.terminate(self._grace_s)
         return status if status >= 0 else 128 - status
 
@@ -209,7 +210,7 @@ class _SupervisedCommand:
         """Have the supervisor terminate the command and its descendants, and wait for them."""
         self._send_to_supervisor(TERMINATE, signal.SIGCONT)
         while self._poll_exit_status() is None:
-            signal.sigtimedwait([signal.SIGCHLD], SEAT_POLL_INTERVAL_S)
+            wait_for_signal([signal.SIGCHLD], SEAT_POLL_INTERVAL_S)
 
     def _send_to_supervisor(self, message: bytes, wake_signal: int) -> None:
         with suppress(BrokenPipeError):  # The supervisor is already exiting.
@@ -223,7 +224,7 @@ def _seat_environment(seats: ExecSeats) -> dict[str, str]:
     With several features, each is a comma-separated list.
     """
     return {
-        "LICRAFT_SEAT_ID": ",".join(seat.id for seat in seats.checkouts),
+        SEAT_ID_VARIABLE: ",".join(seat.id for seat in seats.checkouts),
         "LICRAFT_FEATURE": ",".join(seat.feature for seat in seats.checkouts),
         "LICRAFT_SERVER": ",".join(seat.server for seat in seats.checkouts),
     }

@@ -8,15 +8,14 @@ command:
 A pipe from `licraft exec` to the supervisor carries the start message once seats are granted, the
 signals that `licraft exec` receives, and the request to terminate the command. If `licraft exec` is
 killed, the pipe closes and the supervisor terminates all of its descendants. If the supervisor is
-killed, the kernel kills the command and `licraft exec` terminates the remaining processes.
+killed, Linux kills the command, and `licraft exec` terminates the remaining processes.
 
-A single thread handles all signals with `sigtimedwait` and also reaps the command, so a signal can
-never reach an unrelated process that has reused the command's PID.
+A single thread handles all signals with `wait_for_signal` and also reaps the command, so a signal
+can never reach an unrelated process that has reused the command's PID.
 """
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import json
 import math
@@ -30,11 +29,12 @@ from licraft.cli.common.terminal.messages import print_message
 from licraft.cli.exec.caller_state import read_caller_environment, restore_caller_signals
 from licraft.cli.exec.process_tree import (
     PROCESS_POLL_INTERVAL_S,
+    SEAT_ID_VARIABLE,
     ProcessTree,
-    is_stopped,
-    set_process_title,
 )
 from licraft.offline.checkout_records import share_record_lock
+from licraft.util.portable.descendants import set_process_title
+from licraft.util.portable.processes import ReceivedSignal, set_parent_death_signal, wait_for_signal
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
@@ -72,9 +72,7 @@ FORWARDED_SIGNALS = frozenset(map(int, signal.valid_signals())) - _UNFORWARDED_S
 TERMINATION_SIGNALS = frozenset({signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGHUP})
 """The signals that ask the command to exit."""
 WATCHED_SIGNALS = FORWARDED_SIGNALS | {int(signal.SIGCHLD)}
-"""The signals that `licraft exec` and the supervisor block and receive with `sigtimedwait`."""
-
-_PR_SET_PDEATHSIG = 1  # linux/prctl.h
+"""The signals that `licraft exec` and the supervisor block and then wait for."""
 
 
 class TerminationPolicy:
@@ -176,7 +174,7 @@ def _await_start_and_supervise(command: Sequence[str], control_fd: int, mask: It
         if not (byte := os.read(control_fd, 1)):
             return 0  # No seats were granted.
         message += byte
-    while signal.sigtimedwait(WATCHED_SIGNALS, 0):
+    while wait_for_signal(WATCHED_SIGNALS, 0):
         pass  # `licraft exec` has already handled these signals, or will report them.
     task, environment, record, holder_pid = json.loads(message)
     if record:
@@ -206,8 +204,9 @@ def supervise_command(
     """
     os.set_inheritable(control_fd, False)
     os.set_blocking(control_fd, False)
-    _set_parent_death_signal(signal.SIGCONT)
+    set_parent_death_signal(signal.SIGCONT)
     process_tree, signals = ProcessTree(), _SignalClassifier()
+    process_tree.expect_command(os.fsdecode(variables.get(SEAT_ID_VARIABLE.encode(), b"")))
     process_tree.root = os.fork() or _exec_in_child(command, mask, variables)
     for number in signal.sigpending() & FORWARDED_SIGNALS:
         # The process group was signaled before the command existed.
@@ -229,7 +228,7 @@ def supervise_command(
         if _handle_control_input(process_tree, policy, control_fd, signals):
             return 1
         # While `licraft exec` is suspended it cannot renew the seats, so suspend the command too.
-        if is_stopped(os.getppid()) is not paused:
+        if process_tree.is_stopped(os.getppid()) is not paused:
             paused = not paused
             process_tree.suspend() if paused else process_tree.resume()
         if time.monotonic() > name_at:
@@ -242,12 +241,19 @@ def supervise_command(
             _forward_signal(number, to_group, process_tree)
             if number in TERMINATION_SIGNALS:
                 asked = number, to_group
-        info = signal.sigtimedwait(
+        received = wait_for_signal(
             WATCHED_SIGNALS,
             min(PROCESS_POLL_INTERVAL_S, signals.seconds_until_next_classification()),
         )
-        if info is not None and info.si_signo in FORWARDED_SIGNALS and info.si_pid != os.getppid():
-            signals.record_signal(info.si_signo, by_supervisor=True)
+        if received and received.number in FORWARDED_SIGNALS and not _is_from_parent(received):
+            signals.record_signal(received.number, by_supervisor=True)
+
+
+def _is_from_parent(received: ReceivedSignal) -> bool:
+    """Return whether `licraft exec` sent a signal. If the sender is unknown, SIGCONT is its own."""
+    if received.sender_pid is None:
+        return received.number == signal.SIGCONT
+    return received.sender_pid == os.getppid()
 
 
 def _handle_control_input(
@@ -295,7 +301,7 @@ def _exec_in_child(
     """Replace the forked child with `command`; exit with status 126 or 127 if that fails."""
     name, status = command[0], NOT_EXECUTABLE
     try:
-        _set_parent_death_signal(signal.SIGKILL)
+        set_parent_death_signal(signal.SIGKILL)
         restore_caller_signals(mask)
         _execvp_with_sh_fallback(command, variables)
     except FileNotFoundError:
@@ -324,9 +330,3 @@ def _execvp_with_sh_fallback(command: Sequence[str], variables: Mapping[bytes, b
         os.execve(
             "/bin/sh", ["sh", shutil.which(command[0]) or command[0], *command[1:]], variables
         )
-
-
-def _set_parent_death_signal(number: int) -> None:
-    """Ask the kernel to send this process signal `number` when its parent exits."""
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, number, 0, 0, 0)

@@ -17,6 +17,7 @@ from licraft.cli.common.terminal.output import print_message
 from licraft.provisioning.pool_directory import ConfiguredServer, read_servers
 from licraft.provisioning.pool_files import DEFAULT_SERVER_NAMES
 from licraft.util.atomic_files import fsync_directory, write_atomically
+from licraft.util.portable.durability import sync_file
 
 DEFAULT_KEEP_DAYS = 30
 _RECORD_NAME = "setup.json"
@@ -124,4 +125,4 @@ def sync_tree(directory: Path) -> None:
             fsync_directory(path)
         elif path.is_file():
             with path.open("rb") as file:
-                os.fsync(file.fileno())
+                sync_file(file.fileno())

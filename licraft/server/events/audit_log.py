@@ -27,6 +27,7 @@ from licraft.core.pool.audit import (
 from licraft.schema.pool import Concern
 from licraft.system.task_error_logging import log_task_failure
 from licraft.util.atomic_files import fsync_directory
+from licraft.util.portable.durability import sync_file
 
 log = logging.getLogger(__name__)
 
@@ -137,7 +138,7 @@ class AuditLog:
             os.lseek(file, whole, os.SEEK_SET)
             while data:
                 data = data[os.write(file, data) :]
-            os.fsync(file)
+            sync_file(file)
         finally:
             os.close(file)
         if new:

@@ -38,22 +38,14 @@ from licraft.server.seats.ledger_entries import (
 )
 from licraft.server.usage.log_files import split_into_whole_line_chunks
 from licraft.util.atomic_files import fsync_directory
+from licraft.util.portable.durability import sync_file
 
 log = logging.getLogger(__name__)
 
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _SLACK_LINES = 20_000
 _REWRITE_BATCH_SIZE = 1_000
 _BLOCKING_RENAME_MAX_LINES = 10_000
 _BLOCK_BYTES = 1024 * 1024
-
-
-def boot_id() -> str:
-    """Return the kernel's boot id, which changes at every reboot, or "" if it is unavailable."""
-    try:
-        return _BOOT_ID.read_text(encoding="ascii").strip()
-    except OSError:
-        return ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -357,7 +349,7 @@ class LedgerFile:
         file = self._files[0]
         try:
             _write_all(file, CLEAN_SHUTDOWN_LINE)
-            os.fsync(file)
+            sync_file(file)
             self.detach()
             fsync_directory(self._path.parent)
         except OSError as error:

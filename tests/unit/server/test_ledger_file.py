@@ -10,7 +10,8 @@ import pytest
 
 from licraft.errors import DataError
 from licraft.server.seats.ledger_entries import StoredCheckout
-from licraft.server.seats.ledger_file import LedgerFile, boot_id
+from licraft.server.seats.ledger_file import LedgerFile
+from licraft.util.portable.uptime import boot_id
 
 BOOT = "boot-1"
 

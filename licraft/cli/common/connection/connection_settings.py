@@ -90,7 +90,7 @@ class PoolOptions:
 
         A demo needs no access token, so a command that has one never sends it to further ports.
         """
-        from licraft.util.demo_ports import is_demo_port
+        from licraft.util.portable.demo_ports import is_demo_port
 
         urls: list[str] = []
         while not self.given_token and is_demo_port(port := _DEFAULT_PORT + len(urls)):

@@ -3,7 +3,7 @@
 import os
 import signal
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
@@ -19,7 +19,7 @@ from licraft.config.demo import CONTROLS_PORT_VARIABLE, find_controls_url
 from licraft.config.loading import load_settings
 from licraft.daemon.child_processes import start_child_server, stop_child_servers
 from licraft.provisioning.pool_files import PlannedPool, plan_local_servers, write_new_pool_files
-from licraft.util.demo_ports import mark_demo_port
+from licraft.util.portable.demo_ports import mark_demo_port
 
 PAGE = "http://127.0.0.1:7700"
 
@@ -133,7 +133,7 @@ def test_commands_without_settings_know_all_servers_while_a_demo_runs(monkeypatc
 
     with ExitStack() as stack:
         for port in (base, base + 1, base + 3):
-            stack.enter_context(closing(mark_demo_port(port)))
+            stack.enter_context(mark_demo_port(port))
         assert list_urls() == (f"http://127.0.0.1:{base}", f"http://127.0.0.1:{base + 1}")
         assert list_urls("secret") == (connection_settings.DEFAULT_URL,)
     assert list_urls() == (connection_settings.DEFAULT_URL,)

@@ -1,0 +1,48 @@
+"""The options of a server's sockets that differ between Linux and macOS."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import struct
+import sys
+
+_QUEUED_AND_MAXIMUM = struct.Struct("24xII")
+"""In the `tcp_info` of a listening socket, `tcpi_unacked` and `tcpi_sacked` have this meaning."""
+
+
+def enable_keepalive(listener: socket.socket, idle_s: int, interval_s: int, probes: int) -> None:
+    """Probe connections that have been idle for `idle_s`, and close those that do not respond."""
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    if sys.platform == "darwin":
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPALIVE, idle_s)
+    else:
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval_s)
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes)
+
+
+def limit_unsent_bytes(listener: socket.socket, limit: int) -> None:
+    """On Linux, limit the unsent data that the kernel buffers for each connection."""
+    if sys.platform == "linux":
+        # A Python that was built with old headers, such as conda's, does not have the constant.
+        listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, "TCP_NOTSENT_LOWAT", 25), limit)
+
+
+def set_reset_on_close(connection: socket.socket, enabled: bool) -> None:
+    """Choose whether closing a connection resets it."""
+    try:
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", enabled, 0))
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # macOS reports this once the client has reset it.
+            raise
+
+
+def measure_accept_queue(listener: socket.socket) -> tuple[int, int]:
+    """Return the accept queue's current and maximum length, or zeros if they are unknown."""
+    if sys.platform == "linux":
+        info = listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _QUEUED_AND_MAXIMUM.size)
+        if len(info) == _QUEUED_AND_MAXIMUM.size:  # qemu-user shortens it.
+            queued, maximum = _QUEUED_AND_MAXIMUM.unpack(info)
+            return queued, maximum
+    return 0, 0
