@@ -167,7 +167,8 @@ clean:
 
 .venv/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-	  { echo "licraft needs Python 3.11 or newer: make PYTHON=/path/to/python3.11" >&2; exit 2; }
+	  { echo "licraft needs Python 3.11 or newer: install it (macOS: brew install python)," \
+	    "or run make PYTHON=/path/to/python3.11" >&2; exit 2; }
 	@echo "setting up .venv" >&2
 	@$(PYTHON) -m venv .venv || { rm -rf .venv; \
 	  echo "licraft needs Python's venv module (Debian: apt-get install python3-venv)" >&2; exit 2; }

@@ -151,7 +151,9 @@ class MacDescendants:
             "-A", *(word for name in _PS_COLUMNS for word in ("-o", f"{name}="))
         )
         if lines:
-            rows = [row for row in map(_PsRow, lines) if row.state != "Z" and row.id[0] != ps_pid]
+            # A line break in a process's name adds a line.
+            rows = [_PsRow(line) for line in lines if _is_ps_row(line)]
+            rows = [row for row in rows if row.state != "Z" and row.id[0] != ps_pid]
         else:
             rows = [row for pid, row in self._rows.items() if _exists(pid)]
             for row in rows:
@@ -244,6 +246,11 @@ def _run_ps(*arguments: str) -> tuple[int, list[str]]:
         return 0, []
     lines = output.decode("utf-8", "replace").split("\n") if ps.returncode == 0 else []
     return ps.pid, [line for line in lines if line.strip()]
+
+
+def _is_ps_row(line: str) -> bool:
+    fields = line.split()
+    return len(fields) >= 9 and "".join(fields[:3]).isdecimal()
 
 
 def _exists(pid: int) -> bool:
