@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+from licraft.cli.common.parameters.input_files import reject_wrong_file
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
+from licraft.util.file_kinds import FileKind
 from licraft.util.plurals import format_count
 
 if TYPE_CHECKING:
@@ -148,6 +150,7 @@ def _read_audit_files(
     files = audit_files(path)
     if not files:
         raise CommandError(f"{path}: there is no such file")
+    reject_wrong_file(path, FileKind.AUDIT_LOG)
     records: list[AuditRecord] = []
     # The expected number of the next line. A server that was down writes a gap marker for the
     # records it missed, and log rotation overwrites the oldest files.

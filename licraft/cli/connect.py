@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from pathlib import Path
 
 import click
@@ -15,11 +14,13 @@ from licraft.cli.common.connection.installed import (
     remember_pool_directory,
 )
 from licraft.cli.common.connection.pool_choice import KnownPool
+from licraft.cli.common.parameters.input_files import expect_file, read_bytes
 from licraft.cli.common.terminal.errors import OK, CommandError, exit_status_for
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.errors import LicraftError, NotAuthorized
 from licraft.offline.connection_file import VARIABLE, parse_connection
 from licraft.offline.license_files import MAX_FILE_BYTES
+from licraft.util.file_kinds import FileKind
 from licraft.util.portable.files import is_root
 
 _MAX_LISTED_FEATURES = 8
@@ -56,7 +57,8 @@ def connect(source: Path | None, all_users: bool | None, no_test: bool) -> int:
     if source is None:
         return _test_installed()
     if str(source) == "-":
-        connection = parse_connection(sys.stdin.buffer.read(MAX_FILE_BYTES), "on standard input")
+        with expect_file("-", FileKind.CONNECTION):
+            connection = parse_connection(read_bytes("-", MAX_FILE_BYTES), "on standard input")
     else:
         connection = read_source(source)
     if connection.admin and all_users:

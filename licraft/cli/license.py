@@ -43,6 +43,7 @@ from licraft.cli.seats import validate_distribution
 from licraft.errors import ClientError, Denied, InvalidRequest, LicenseError, PoolUnavailable
 from licraft.schema.licenses import CodeView, Installed, LicensePreview
 from licraft.schema.pool import PoolView
+from licraft.util.file_kinds import FileKind, explain_wrong_file, identify_file
 from licraft.util.plurals import format_count
 from licraft.util.portable.files import is_root
 from licraft.util.portable.shells import quote_argument
@@ -331,19 +332,14 @@ def _read_received_license(argument: str, *, is_text: bool) -> ReceivedLicense:
     """Find the license in an argument, which is pasted text or the name of a file."""
     from licraft.licensing.pasted_text import split_codes
     from licraft.licensing.received_licenses import ReceivedLicense, parse_received_license
-    from licraft.offline.connection_file import BEGIN_LINE
 
     if is_text:
         return ReceivedLicense(split_codes(argument), None)
     text = read_license(argument, "surrogateescape")
     with prefix_license_errors(argument):
-        received = parse_received_license(text)
-        if BEGIN_LINE in text and not received.codes:
-            raise LicenseError(
-                "this is the connection file for the desktops, not a license: install the file "
-                "that your vendor has sent"
-            )
-        return received
+        if identify_file(text) is FileKind.SALES_REGISTER:  # It has the codes of all customers.
+            raise LicenseError(explain_wrong_file(text, FileKind.LICENSE_FILE))
+        return parse_received_license(text)
 
 
 def _install_file(

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import click
 
+from licraft.cli.common.parameters.input_files import reject_wrong_file
 from licraft.client.machine_id_command import (
     CHECK_HELP,
     VENDOR_KEY_HELP,
     check_license_file,
     print_machine_id,
 )
+from licraft.util.file_kinds import FileKind
 
 
 @click.command("machine-id")
@@ -29,4 +31,8 @@ def machine_id(path: str | None, vendor_key: str | None) -> int:
     """
     if path is None and vendor_key is not None:
         raise click.UsageError("--vendor-key needs --check")
+    if path:
+        reject_wrong_file(path, FileKind.LOCAL_LICENSE, FileKind.LICENSE_CODES)
+    if vendor_key:
+        reject_wrong_file(vendor_key, FileKind.VENDOR_PUBLIC_KEY)
     return print_machine_id() if path is None else check_license_file(path, vendor_key)

@@ -10,10 +10,9 @@ import click
 from licraft.cli.common.checkout_filters import CheckoutFilter
 from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.input_files import display_path, read_bytes
+from licraft.cli.common.parameters.input_files import display_path, read_bytes, reject_wrong_file
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
-from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import (
     Columns,
     join_names,
@@ -25,6 +24,7 @@ from licraft.cli.common.terminal.output import (
 )
 from licraft.core.licenses.named_users import user_key
 from licraft.schema.named_users import NamedUserChange, NamedUsersView, NamedUserView
+from licraft.util.file_kinds import FileKind
 from licraft.util.plurals import format_count
 from licraft.util.text_input import decode_legacy_text, decode_text
 from licraft.util.user_lists import MAX_LIST_BYTES, parse_typed_users, parse_user_list, strip_name
@@ -40,7 +40,6 @@ _COLUMNS: Columns[NamedUserView] = {
 }
 _PLACES: Columns[NamedUserView] = {"PLACES": lambda each: "; ".join(each.places or ["not chosen"])}
 _LIST_SUFFIXES = (".csv", ".tsv", ".txt", ".lst", ".json", ".xls", ".xlsx", ".ods")
-_WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 
 _file_option = click.option(
     "--file",
@@ -199,8 +198,7 @@ def _collect_users(
 
 def _read_user_file(path: str) -> list[str]:
     data, source = read_bytes(path, MAX_LIST_BYTES), display_path(path)
-    if data.startswith(_WORKBOOKS):
-        raise CommandError(f'{source} is a workbook: save it as "CSV UTF-8"')
+    reject_wrong_file(path, FileKind.USER_LIST)
     text = decode_legacy_text(data, source, MAX_LIST_BYTES)
     names = parse_user_list(text, source)
     guessed = next((name for name in names if not name.isascii()), None)

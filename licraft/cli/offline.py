@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from os.path import exists
 from typing import TYPE_CHECKING, Any
 
@@ -12,7 +13,7 @@ import click
 
 from licraft.cli.common.connection.fast_http import new_client_identity
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.input_files import read_delivered_text
+from licraft.cli.common.parameters.input_files import expect_file, read_delivered_text
 from licraft.cli.common.parameters.options import (
     PoolOptions,
     as_json_option,
@@ -35,6 +36,7 @@ from licraft.cli.common.views.site_listings import note_omitted_sites
 from licraft.errors import LicraftError
 from licraft.util.clock import boottime
 from licraft.util.delivered_text import unwrap_json
+from licraft.util.file_kinds import FileKind
 from licraft.util.value_parsing import parse_duration
 
 if TYPE_CHECKING:
@@ -206,7 +208,8 @@ def give_back(
     name = " ".join(words)
     with pool_options.create_client_for_all_pools() as client:
         if for_other:
-            client.hand_in_offline(_read_transfer_code(words))
+            with _read_transfer_code(words, FileKind.OFFLINE_RETURN) as code:
+                client.hand_in_offline(code)
             text = None
         else:
             text = client.return_offline(name)
@@ -367,8 +370,11 @@ def answer(pool_options: PoolOptions, text: tuple[str, ...], proof: bool) -> Non
     from licraft.client.offline import encode_short_response
     from licraft.offline.ticket import parse_ticket
 
-    with pool_options.create_client() as client:
-        signed = client.answer_offline(_read_transfer_code(text), proof=True)
+    with (
+        pool_options.create_client() as client,
+        _read_transfer_code(text, FileKind.OFFLINE_REQUEST) as code,
+    ):
+        signed = client.answer_offline(code, proof=True)
     found = signed if proof else encode_short_response(signed)
     _print_transfer_code(
         found, pool_options.as_json, "accept", "on the machine that made the request"
@@ -396,7 +402,8 @@ def accept(text: tuple[str, ...], as_json: bool) -> None:
     from licraft.offline import by_hand
 
     files = _open_offline_store()
-    saved = by_hand.accept(files, _read_transfer_code(text))
+    with _read_transfer_code(text, FileKind.OFFLINE_ANSWER) as code:
+        saved = by_hand.accept(files, code)
     here = files.look(saved.ticket.id)
     if here.fault:
         raise CommandError(f"{saved.ticket.feature}: {here.fault}")
@@ -418,17 +425,24 @@ def _print_transfer_code(text: str, as_json: bool, command: str, where: str) -> 
     print_message(f"pass this code to `licraft offline {command}` {where}")
 
 
-def _read_transfer_code(words: tuple[str, ...]) -> str:
-    """Return the request or response code that the user copied from another machine.
+@contextmanager
+def _read_transfer_code(words: tuple[str, ...], expected: FileKind) -> Iterator[str]:
+    """Yield the request or response code that the user copied from another machine.
 
     These codes carry an offline checkout to and from an air-gapped machine. The arguments are the
     code or a file name. Without any, the code is read from standard input.
     """
-    from licraft.offline.base32_groups import MAX_CHARS
-
     text = unwrap_json(" ".join(words)) or "-"
     if text == "-" or exists(text):
-        text = read_delivered_text(text, _MAX_BYTES, rf"OFF1\.|{_GROUPS}")
+        with expect_file(text, expected):
+            yield _trim_transfer_code(read_delivered_text(text, _MAX_BYTES, rf"OFF1\.|{_GROUPS}"))
+    else:
+        yield _trim_transfer_code(text)
+
+
+def _trim_transfer_code(text: str) -> str:
+    from licraft.offline.base32_groups import MAX_CHARS
+
     text = text.replace("\\n", "\n")  # It was copied out of JSON.
     if len(text) > MAX_CHARS and "OFF1." not in text:
         return "\n".join(re.findall(_GROUPS, text)) or text

@@ -6,11 +6,18 @@ import re
 from contextlib import suppress
 from datetime import UTC, datetime
 from difflib import unified_diff
+from os.path import isfile
 from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.parameters.input_files import display_path, read_bytes, read_text
+from licraft.cli.common.parameters.input_files import (
+    display_path,
+    expect_file,
+    read_bytes,
+    read_text,
+    reject_wrong_file,
+)
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam
 from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
@@ -24,8 +31,9 @@ from licraft.cli.common.terminal.output import (
     sanitize_for_terminal,
 )
 from licraft.errors import ClientError, NotAuthorized, PoolUnavailable
-from licraft.schema.fields import MAX_POLICY_CHARS
+from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_POLICY_CHARS
 from licraft.util.delivered_text import unwrap_json
+from licraft.util.file_kinds import FileKind
 
 if TYPE_CHECKING:
     from licraft.client import Client
@@ -51,6 +59,40 @@ def _parse_package_options(
         if not name or not found[name] or re.search(r"\w[\s;=]+\w", features):
             raise click.BadParameter(f"found {text!r}; expected a package with its features: s=a,b")
     return found
+
+
+def _parse_feature_options(
+    context: click.Context, option: click.Parameter, given: tuple[str, ...]
+) -> list[str]:
+    """Parse --features values, each of which is a list such as `cad,sim` or a license file."""
+    found: list[str] = []
+    for text in given:
+        # A feature may have the name of a file in this directory, such as its program.
+        names = _read_licensed_features(text) if isfile(text) else []
+        if not names and re.search(r"\.(lic|dat|txt)$|[/\\]", text, re.IGNORECASE):
+            raise click.BadParameter(f"{text} is not a FlexNet, RLM or licraft license file")
+        names = names or text.replace(",", " ").split()
+        if not names or "*" in names:
+            raise click.BadParameter(f"found {text!r}; expected one vendor's features: cad,sim")
+        found += names
+    return found
+
+
+def _read_licensed_features(file: str) -> list[str]:
+    """Return the features in a license file of FlexNet, RLM or licraft, which has one vendor."""
+    from licraft.licensing.codes import read_codes_in
+    from licraft.policies.vendor_features import find_licensed_features
+
+    text = read_text(file, MAX_LICENSE_BYTES, "replace")
+    vendors = find_licensed_features(text)
+    for code in read_codes_in(text):
+        vendors.setdefault(code.vendor, []).append(code.feature)
+    if len(vendors) > 1:
+        raise click.BadParameter(
+            f"{file} has the features of several vendors ({join_names(list(vendors))}): name the "
+            "features instead"
+        )
+    return next(iter(vendors.values()), [])
 
 
 @click.group()
@@ -281,41 +323,69 @@ def _print_ldap_groups(pool_options: PoolOptions, listing: LdapGroupList) -> int
     callback=_parse_package_options,
     help="The features in a package that the FlexNet file refers to.",
 )
-def import_(file: str, product: str | None, number: int, packages: dict[str, list[str]]) -> None:
+@click.option(
+    "--features",
+    metavar="F,F|FILE",
+    multiple=True,
+    callback=_parse_feature_options,
+    help="The vendor's features, or its license file. Lines such as INCLUDEALL apply only to them.",
+)
+def import_(
+    file: str, product: str | None, number: int, packages: dict[str, list[str]], features: list[str]
+) -> None:
     """Convert another license manager's options file to a policy.
 
     This reads FlexNet and RLM options files and Sentinel lsreserv files. The policy is printed on
     standard output, and a report on each input line on standard error.
 
-    --package may be repeated.
+    Without --features, lines for all features also apply to those of other vendors in the pool. The
+    exit status is 2 if the file has faulty lines and no rule could be converted.
+
+    --features and --package may be repeated.
 
     \b
     licraft policy import vendor.opt > policy.yaml
+    licraft policy import vendor.opt --features cad,sim > policy.yaml
     """
     from licraft.policies import options_file, sentinel_reservations
 
     text, reason = _read_import_file(file), ""
     if product == "sentinel" or (product is None and sentinel_reservations.is_lsreserv_file(text)):
-        result = sentinel_reservations.read_lsreserv(text)
+        result = sentinel_reservations.read_lsreserv(text, features)
     else:
         names = {"flexnet": options_file.FLEXNET, "rlm": options_file.RLM}
         name = names[product] if product else options_file.detect_product(text)
-        result = options_file.read_options_file(text, name, packages)
+        result = options_file.read_options_file(text, name, packages, features)
         if product is None and (line := options_file.find_first_rlm_specific_line(text)):
             reason = f" because of line {line}; if it is a FlexNet file, use --product flexnet"
-    click.echo(result.render_policy(number, display_path(file)), nl=False)
+    if result.lines and len(result.unrecognized) == len(result.lines):
+        # The lines are not shown, because an unknown file may be long or secret.
+        raise CommandError(
+            f"{display_path(file)}: no line is in {result.product} format: expected a FlexNet or "
+            "RLM options file, or a Sentinel lsreserv file; --product overrides the format"
+        )
+    has_failed = bool(result.to_review) and not result.has_converted_rules
+    if not has_failed:
+        click.echo(result.render_policy(number, display_path(file)), nl=False)
     click.echo(
         f"reading {sanitize_for_terminal(display_path(file))} in {result.product} format{reason}",
         err=True,
     )
     for imported_line in result.lines:
         click.echo(sanitize_for_terminal(_format_import_report_line(imported_line)), err=True)
+    if has_failed:
+        raise CommandError("no rule could be converted: correct the lines above, and try again")
+    if result.reaches_other_vendors:
+        print_message(
+            'the rules for "*" also apply to the features of other vendors in the pool: limit them '
+            "to this vendor with --features"
+        )
     if numbers := [f"line {number}" for number in sorted(result.to_review)]:
         print_message(
             f"review {join_names(numbers)} before you install this policy: not every restriction "
             "could be converted exactly"
         )
-    if not any(rule.line or rule.verb in ("deny", "offline") for rule in result.rules):
+    if not result.has_converted_rules:
         print_message(
             "the file has no access rules, so this policy lets everybody use every feature"
         )
@@ -331,9 +401,9 @@ def _read_import_file(file: str) -> str:
     """Read another license manager's file, without the characters that would disguise a name."""
     from licraft.util.text_input import decode_legacy_text, normalize_nfc
 
-    text = decode_legacy_text(
-        read_bytes(file, MAX_POLICY_CHARS), display_path(file), MAX_POLICY_CHARS
-    )
+    data = read_bytes(file, MAX_POLICY_CHARS)
+    reject_wrong_file(file, FileKind.OPTIONS, FileKind.RESERVATIONS)
+    text = decode_legacy_text(data, display_path(file), MAX_POLICY_CHARS)
     return normalize_nfc(re.sub("[\u201c-\u201e]", '"', re.sub("[\x1a\u200b\ufeff]", "", text)))
 
 
@@ -341,8 +411,9 @@ def _read_policy_file(file: str) -> tuple[str, Policy]:
     from licraft.policies.policy import read_policy
     from licraft.util.text_input import normalize_nfc
 
-    text = normalize_nfc(unwrap_json(read_text(file, MAX_POLICY_CHARS)))
-    return text, read_policy(text, display_path(file))
+    with expect_file(file, FileKind.POLICY):
+        text = normalize_nfc(unwrap_json(read_text(file, MAX_POLICY_CHARS)))
+        return text, read_policy(text, display_path(file))
 
 
 def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:

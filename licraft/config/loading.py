@@ -13,6 +13,7 @@ from typing import Any
 from licraft.config.settings import Settings
 from licraft.config.validation import validate_settings
 from licraft.errors import SettingsError, TextError
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.strict_yaml import YamlError, read_yaml
 from licraft.util.text_input import read_text
 
@@ -75,8 +76,16 @@ def load_settings(path: Path, environ: Mapping[str, str]) -> Settings:
         text = read_text(path, MAX_CONFIG_BYTES)
     except TextError as error:
         hint = "; `licraft init` writes a new pool" if error.missing else ""
-        raise SettingsError(str(path), [f"{error.detail}{hint}"]) from error.__cause__
-    return parse_settings(text, source=str(path), directory=path.parent.absolute(), environ=environ)
+        reason = explain_wrong_file(path, FileKind.CONFIGURATION) or f"{error.detail}{hint}"
+        raise SettingsError(str(path), [reason]) from error.__cause__
+    try:
+        return parse_settings(
+            text, source=str(path), directory=path.parent.absolute(), environ=environ
+        )
+    except SettingsError:
+        if reason := explain_wrong_file(text, FileKind.CONFIGURATION):
+            raise SettingsError(str(path), [reason]) from None
+        raise
 
 
 def parse_settings(

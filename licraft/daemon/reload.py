@@ -34,7 +34,11 @@ from licraft.daemon.token_files import (
 from licraft.errors import LicenseError, LicraftError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
 from licraft.licensing.license_checks import unusable_file_error
-from licraft.licensing.license_file import explain_local_license, parse_license_file
+from licraft.licensing.license_file import (
+    explain_local_license,
+    explain_wrong_license,
+    parse_license_file,
+)
 from licraft.replication.peer_credentials import LoadedPeerCredentials, PeerCredentials
 from licraft.schema.config_reload import FAILED, OK, SKIPPED, ReloadStep, failed_steps
 from licraft.schema.credentials import fingerprint
@@ -88,7 +92,8 @@ def check_startup_files(settings: Settings) -> list[str]:
     build_usable_channels(settings.notify)
     build_usable_directory(settings.ldap)
     text = settings.license_file and read_license_text(settings.license_file)
-    if isinstance(text, str) and (reason := explain_local_license(text)):
+    local = explain_local_license(text) if isinstance(text, str) else ""
+    if reason := settings.license_file and (explain_wrong_license(settings.license_file) or local):
         warnings.append(f"license_file: {settings.license_file}: {reason}")
     _, missing = load_trusted_keys(settings.vendor_keys)
     alerts = [*find_likely_mistakes(settings), *find_exposed_secrets(settings), *access.alerts()]

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from licraft.errors import LicenseError, TextError
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import create_descriptor
 from licraft.util.text_input import read_pem
@@ -175,7 +176,9 @@ def load_private_key(path: Path, passphrase: str | None = None) -> VendorPrivate
             f"{path} cannot be unlocked: the passphrase is wrong, or the file is damaged"
         ) from None
     if not isinstance(key, Ed25519PrivateKey):
-        raise LicenseError(f"{path} is not an Ed25519 key; `licraft vendor keygen` makes one")
+        problem = f"{path} is not an Ed25519 key; `licraft vendor keygen` makes one"
+        reason = explain_wrong_file(path, FileKind.VENDOR_PRIVATE_KEY)
+        raise LicenseError(f"{problem}; {reason}" if reason else problem)
     return _wrap_private_key(key)
 
 
@@ -186,14 +189,15 @@ def load_public_key(path: Path) -> VendorPublicKey:
 
 def load_public_keys(path: Path) -> list[VendorPublicKey]:
     """Load all public keys in a file. A vendor that is rotating its key ships more than one."""
-    text = _read_key_file(path)
+    text = _read_key_file(path, FileKind.VENDOR_PUBLIC_KEY)
     if "PRIVATE KEY-----" in text:
         raise LicenseError(
             f"{path} is a private key, which only the vendor may have: remove it from this "
             f"machine and use the public key ({PUBLIC_NAME})"
         )
     if "PUBLIC KEY-----" not in text:
-        raise LicenseError(f"{path} is not a vendor's public key ({PUBLIC_NAME})")
+        problem = f"{path} is not a vendor's public key ({PUBLIC_NAME})"
+        raise _wrong_file_error(path, FileKind.VENDOR_PUBLIC_KEY, problem)
     first, *others = text.split(_PUBLIC_BEGIN)
     found = []
     for block in others or [first]:
@@ -231,14 +235,17 @@ def load_trusted_keys(
 
 def _read_private_pem(path: Path) -> str:
     """Read a private key file as PEM text. Raise LicenseError if it holds no private key."""
-    text = _read_key_file(path)
+    text = _read_key_file(path, FileKind.VENDOR_PRIVATE_KEY)
     if "PRIVATE KEY-----" in text:
         return text
-    if "PUBLIC KEY-----" in text:
-        raise LicenseError(
-            f"{path} is a public key; codes are made with the private one ({PRIVATE_NAME})"
-        )
-    raise LicenseError(f"{path} is not a vendor key; `licraft vendor keygen` makes one")
+    problem = f"{path} is not a vendor key; `licraft vendor keygen` makes one"
+    raise _wrong_file_error(path, FileKind.VENDOR_PRIVATE_KEY, problem)
+
+
+def _wrong_file_error(path: Path, expected: FileKind, problem: str) -> LicenseError:
+    """Build an error that says what a file is instead, or else states `problem`."""
+    reason = explain_wrong_file(path, expected)
+    return LicenseError(f"{path}: {reason}" if reason else problem)
 
 
 def _encode_passphrase(passphrase: str) -> bytes:
@@ -255,12 +262,12 @@ def _wrap_public_key(key: Ed25519PublicKey) -> VendorPublicKey:
     return VendorPublicKey(fingerprint=hashlib.sha256(raw).hexdigest()[:16], key=key)
 
 
-def _read_key_file(path: Path) -> str:
+def _read_key_file(path: Path, expected: FileKind) -> str:
     """Read a key file as PEM text. Raise LicenseError if it is unreadable."""
     try:
         return read_pem(path, MAX_KEY_FILE_BYTES)
     except TextError as error:
-        raise LicenseError(str(error)) from error.__cause__
+        raise _wrong_file_error(path, expected, str(error)) from error.__cause__
 
 
 def _create_key_file(path: Path, text: str, mode: int) -> None:

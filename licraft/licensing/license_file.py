@@ -24,6 +24,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -42,6 +43,7 @@ from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_models import explain_local_code
 from licraft.licensing.quoting import first_of, one_line, shown
 from licraft.schema.fields import MAX_LICENSE_BYTES
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.strict_yaml import YamlDocument, YamlError, read_document
 from licraft.util.text_input import decode_text
 from licraft.util.value_parsing import NAME_DESCRIPTION, NAME_PATTERN
@@ -73,7 +75,12 @@ def decode_license_file(data: bytes, errors: str = "strict") -> str:
     try:
         return decode_text(data, "the license file", MAX_LICENSE_BYTES, errors)
     except TextError as error:
-        raise LicenseError(str(error)) from None
+        raise LicenseError(explain_wrong_license(data) or str(error)) from None
+
+
+def explain_wrong_license(content: bytes | str | Path) -> str:
+    """Say what a file is instead of a license, or return "" if that is not known."""
+    return explain_wrong_file(content, FileKind.LICENSE_FILE, FileKind.LICENSE_CODES)
 
 
 def parse_license_file(text: str, keys: Iterable[VendorPublicKey]) -> LicenseFile:
@@ -212,7 +219,7 @@ def _parse_with_line_numbers(
     try:
         document, value = _load_yaml(text)
     except LicenseError:
-        if reason := explain_local_license(text):
+        if reason := explain_wrong_license(text) or explain_local_license(text):
             raise LicenseError(reason) from None
         raise
     trusted_keys = tuple(keys)
@@ -223,7 +230,9 @@ def _parse_with_line_numbers(
         entries = _validate_license_code_list(value.get("codes"))
     except _FieldError as error:
         reason = f"line {document.line_number(error.key)}: {error}"
-        raise LicenseError(explain_local_license(text) or reason) from None
+        raise LicenseError(
+            explain_wrong_license(text) or explain_local_license(text) or reason
+        ) from None
     codes, faults = [], []
     for index, entry in enumerate(entries):
         try:

@@ -33,6 +33,7 @@ from licraft.licensing.quoting import first_of, shown
 from licraft.licensing.sales import Sale, SalesHistory, make_customer_key
 from licraft.licensing.spreadsheet import CsvSheet, make_empty_sheet, parse_possible_dates
 from licraft.util.atomic_files import atomic_write
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 
 MAX_REGISTER_BYTES = 64 * 1024 * 1024
 LOCK_WAIT_S = 60.0
@@ -233,7 +234,15 @@ def _parse_register(
 
     Raises LicenseError for a row that looks like a damaged sale.
     """
-    sheet = CsvSheet(data if data.strip() else make_empty_sheet(_HEADINGS), ("customer", "code"))
+    try:
+        sheet = CsvSheet(
+            data if data.strip() else make_empty_sheet(_HEADINGS), ("customer", "code")
+        )
+    except LicenseError as error:
+        raise LicenseError(
+            explain_wrong_file(data, FileKind.SALES_REGISTER, FileKind.TABLE_WITH_CODES)
+            or str(error)
+        ) from None
     sales = SalesHistory(datetime.now(UTC).date())
     notes = []
     if sheet.is_encoding_guessed:

@@ -20,7 +20,6 @@ from licraft.errors import LicenseError
 
 _HEADINGS_WITHIN = 30
 _SEPARATORS = ",;\t|"
-_WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _BOM_ENCODINGS = {
     codecs.BOM_UTF8: "utf-8",
     codecs.BOM_UTF16_LE: "utf-16-le",
@@ -53,8 +52,6 @@ class CsvSheet:
 
     def __init__(self, data: bytes, needed: Sequence[str]) -> None:
         """Parse a file that has all the `needed` headings. Raises LicenseError."""
-        if is_workbook(data):
-            raise LicenseError('it is a workbook: save it as "CSV UTF-8"')
         self._data = data
         self._bom = next((mark for mark in _BOM_ENCODINGS if data.startswith(mark)), b"")
         self._encoding = _BOM_ENCODINGS.get(self._bom) or (
@@ -140,11 +137,6 @@ class CsvSheet:
             # A spreadsheet that expected another separator saves each line as one quoted cell.
             whole = len(row) == 1 and separator in row[0] and not re.search("[\r\n]", row[0])
             yield next(csv.reader(row, delimiter=separator)) if whole else row
-
-
-def is_workbook(data: bytes) -> bool:
-    """Return whether a file is in a spreadsheet's own format, such as .xlsx."""
-    return data.startswith(_WORKBOOKS)
 
 
 def make_empty_sheet(headings: Iterable[str]) -> bytes:

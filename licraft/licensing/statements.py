@@ -21,7 +21,6 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from licraft.errors import LicenseError
-from licraft.licensing.pasted_text import PREFIX
 from licraft.schema.usage_statement import (
     MONTH_PATTERN,
     STATEMENT_VERSION,
@@ -88,8 +87,6 @@ def _find_statements(text: str) -> list[VerifiedStatement]:
         except (ValueError, RecursionError):
             raise LicenseError(f"the statement is truncated or damaged: {_RESEND}") from None
         found.append(_verify_document(document))
-    if not found and f"{PREFIX}." in text:
-        raise LicenseError("this is a license, not a usage statement: see `licraft vendor inspect`")
     if not found:
         raise LicenseError(f"no usage statement was found: {_RESEND}")
     return found

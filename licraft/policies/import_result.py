@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import re
 import textwrap
-from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from licraft.policies.ambiguity import find_subject_ambiguities
@@ -62,6 +62,48 @@ class ImportResult:
     lines: list[ImportedLine] = field(default_factory=list)
     to_review: set[int] = field(default_factory=set)
     """The numbers of the lines whose restriction could not be converted exactly."""
+    unrecognized: set[int] = field(default_factory=set)
+    """The numbers of the lines that do not have the product's syntax at all."""
+    for_all_features: set[int] = field(default_factory=set)
+    """The numbers of the lines that apply to all features of the file's vendor."""
+
+    @property
+    def has_converted_rules(self) -> bool:
+        """Whether any rule comes from the file, as opposed to the product's defaults."""
+        return any(rule.line or rule.verb in ("deny", "offline") for rule in self.rules)
+
+    @property
+    def reaches_other_vendors(self) -> bool:
+        """Whether a rule applies to every feature of a pool."""
+        return any("*" in rule.features.split(", ") for rule in self.rules)
+
+    def limit_to_vendor(self, features: Sequence[str]) -> None:
+        """Limit the rules for all features to `features` and to those that other rules name.
+
+        The original file belongs to one vendor, while a policy covers the whole pool. If `features`
+        is empty, the lines that now apply more widely are reported as changed.
+        """
+        if features:
+            named = (name for rule in self.rules for name in rule.features.split(", "))
+            own = {name.lower(): name for name in (*named, *features) if name != "*"}
+            self.rules = [
+                replace(rule, features=", ".join(own.values()))
+                if "*" in rule.features.split(", ")
+                else rule
+                for rule in self.rules
+            ]
+            return
+        for index, line in enumerate(self.lines):
+            if line.number in self.for_all_features and line.verdict != ImportVerdict.NO_EFFECT:
+                why = "; ".join(
+                    filter(None, ["it also applies to other vendors' features", line.why])
+                )
+                self.lines[index] = replace(line, verdict=ImportVerdict.CHANGED, why=why)
+
+    def record_features(self, number: int, features: str) -> None:
+        """Record the features of a line, in the syntax of a policy rule."""
+        if "*" in features.split(", "):
+            self.for_all_features.add(number)
 
     def record_inexact(self, number: int, text: str, reason: str) -> None:
         """Record a restriction that was changed, and that the administrator should review."""

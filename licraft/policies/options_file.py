@@ -51,10 +51,16 @@ _GROUP_KEYWORDS = {
     "HOST_GROUP": "host_group",
     "INTERNET_GROUP": "internet_group",
 }
-_SERVER_OPERATION_KEYWORDS = re.compile(
-    "REPORTLOG|DEBUGLOG|NOLOG|AUTOMATIC_REREAD|DAEMON_SELECT_TIMEOUT|MAX_CONNECTIONS|ROTATE"
-    "|CLIENT_CACHE|NO_OLD_RLMUTIL|PURGE_REPORTLOG"
-)
+_SERVER_OPERATION_KEYWORDS = {
+    **dict.fromkeys(("NOLOG", "AUTOMATIC_REREAD", "DAEMON_SELECT_TIMEOUT", "MAX_CONNECTIONS"), 1),
+    **{"ROTATE": 1, "PURGE_REPORTLOG": 1, "NO_OLD_RLMUTIL": 0, "CLIENT_CACHE": 3},
+    **{"REPORTLOG": 3, "DEBUGLOG": 4},
+}
+"""Keywords that configure the server itself, mapped to the most words that may follow them."""
+_GLOBAL_OPTIONS = {
+    "GROUPCASEINSENSITIVE": ("ON", "OFF"),
+    "FQDN_MATCHING": ("EXACT", "LENIENT", "PRIMARY_ONLY"),
+}
 _NUMBER = re.compile(r"[+-]?[0-9]{1,18}")
 _RESTRICTION = re.compile(
     r"\s*((IN|EX)CLUDE\w*\s|(MAX|RESERVE)\s+-?\d|ROAM_MAX_|MAX_(BORROW|OVERDRAFT)|BORROW_)", re.I
@@ -202,11 +208,15 @@ def find_first_rlm_specific_line(text: str) -> int:
 
 
 def read_options_file(
-    text: str, product: str, packages: Mapping[str, Sequence[str]] | None = None
+    text: str,
+    product: str,
+    packages: Mapping[str, Sequence[str]] | None = None,
+    features: Sequence[str] = (),
 ) -> ImportResult:
     """Import an options file of `product`. An invalid line is reported and the rest is still read.
 
-    `packages` maps each package in a FlexNet site's license file to its features.
+    `packages` maps each package in a FlexNet site's license file to its features. `features` are
+    those of the file's vendor, if they are known.
     """
     state = _ParserState(
         ImportResult(product), case_sensitive=product == FLEXNET, packages=packages or {}
@@ -227,7 +237,7 @@ def read_options_file(
     ]
     result.rules += [*state.priorities, *reversed(state.times), *state.offline.build_rules()]
     result.rules += sorted(state.overdrafts, key=lambda rule: rule.extra_keys)  # Strictest first
-    result.rules += state.others
+    result.rules += sorted(state.others, key=lambda rule: rule.features == "*")
     if product == RLM and not state.is_rlm_server_file:
         more = (("seats", MAX_SEATS),)
         result.rules.append(
@@ -237,6 +247,7 @@ def read_options_file(
     used = {name for people in named for name in re.findall("group ([^,]+)", people)}
     result.groups = {name: each for name, each in result.groups.items() if name in used}
     result.lines.sort(key=lambda line: line.number)
+    result.limit_to_vendor(features)
     return result
 
 
@@ -247,9 +258,9 @@ def _scan_global_options(state: _ParserState, lines: Sequence[_OptionsLine]) -> 
         keyword, *words = line.words
         keyword = keyword.upper()
         if keyword == "GROUPCASEINSENSITIVE" and state.case_sensitive:
-            state.group_case = " ".join(words).upper() != "ON"
+            state.group_case = "".join(words[:1]).upper() != "ON"
         elif keyword == "FQDN_MATCHING" and state.case_sensitive:
-            state.host_matching = " ".join(words).upper()
+            state.host_matching = "".join(words[:1]).upper()
         elif keyword in _GROUP_KEYWORDS:
             groups.update(name.lower() for name in words[:1])
         elif _FEATURE_WORD_INDEX.get(keyword):
@@ -391,11 +402,16 @@ def _import_line(state: _ParserState, line: _OptionsLine) -> None:
         _import_numeric_line(state, line, keyword)
     elif keyword == "EXPRESS" and not state.case_sensitive:
         _import_express_line(state, line)
-    elif keyword in ("GROUPCASEINSENSITIVE", "FQDN_MATCHING") and state.case_sensitive:
-        result.record_verdict(line.number, line.text, ImportVerdict.KEPT)
-    elif _SERVER_OPERATION_KEYWORDS.fullmatch(keyword):
+    elif keyword in _GLOBAL_OPTIONS and state.case_sensitive:
+        if "".join(words[:1]).upper() in _GLOBAL_OPTIONS[keyword]:
+            _record_line(state, line, ImportVerdict.KEPT, [], words[1:])
+        else:
+            reason = f"expected {' or '.join(_GLOBAL_OPTIONS[keyword])}"
+            _import_unreadable_line(state, line, keyword, [], reason)
+    elif keyword in _SERVER_OPERATION_KEYWORDS:
         reason = "it configures the license server's operation, not who may use a feature"
-        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
+        surplus = words[_SERVER_OPERATION_KEYWORDS[keyword] :]
+        _record_line(state, line, ImportVerdict.NO_EFFECT, [reason], surplus)
     elif re.search("ACTIVATION|ENTITLEMENT", keyword):
         result.to_review.add(line.number)
         reason = "licraft has no activation: use offline seats to tie seats to one machine"
@@ -405,17 +421,34 @@ def _import_line(state: _ParserState, line: _OptionsLine) -> None:
         _deny_everyone(state, line, "EXCLUDE", feature, "licraft has no rules by time zone")
     elif keyword == "MINREMOVE":
         reason = "licraft has no times before a seat can be revoked"
-        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
+        surplus = words[2 : -1 if _parse_license_id(words) else None]
+        _record_line(state, line, ImportVerdict.NO_EFFECT, [reason], surplus)
     elif keyword in ("MAX", "RESERVE"):
         result.to_review.add(line.number)
         reason = f"expected {keyword} NUMBER FEATURE TYPE NAME"
         result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
     else:
         result.to_review.add(line.number)
+        result.unrecognized.add(line.number)
         reason = f"{result.product} has no keyword `{line.words[0][:40]}`"
         if state.case_sensitive:
             reason += "; if it belongs to the line above, end that with `\\`"
         result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
+
+
+def _record_line(
+    state: _ParserState,
+    line: _OptionsLine,
+    verdict: ImportVerdict,
+    remarks: list[str],
+    surplus: Sequence[str],
+) -> None:
+    """Record a line's verdict. A line with `surplus` words is never reported as kept."""
+    if surplus:
+        state.result.to_review.add(line.number)
+        remarks = [f"too many words: `{' '.join(surplus)[:40]}` is not used", *remarks]
+        verdict = ImportVerdict.CHANGED if verdict == ImportVerdict.KEPT else verdict
+    state.result.record_verdict(line.number, line.text, verdict, "; ".join(remarks))
 
 
 def _deny_everyone(
@@ -423,7 +456,10 @@ def _deny_everyone(
 ) -> None:
     """Import an INCLUDE or EXCLUDE line whose subject is unknown, so that nobody gains access."""
     qualified, included = _QUALIFIER.fullmatch(feature), keyword.startswith("IN")
-    feature = state.expand_feature(qualified["name"] if qualified else feature)
+    feature = qualified["name"] if qualified else feature
+    is_roaming = keyword.endswith("-OFFLINE") and feature.lower() == _ROAM_LICENSE
+    feature = "*" if is_roaming else state.expand_feature(feature)
+    state.result.record_features(line.number, feature)
     what = "every feature" if feature == "*" else feature
     comment = f"line {line.number} could not be converted: replace this rule"
     rule = ImportedRule("deny", feature, EVERYONE, line.number, comment)
@@ -500,7 +536,7 @@ def _import_subject_line(
         reason = (
             "it says who may control RLM's server; licraft authenticates administrators by token"
         )
-        result.record_verdict(line.number, line.text, ImportVerdict.NO_EFFECT, reason)
+        _record_line(state, line, ImportVerdict.NO_EFFECT, [reason], words[2:])
         return
     license = _parse_license_id(words)
     words = words[:-1] if license else words
@@ -517,6 +553,8 @@ def _import_subject_line(
         if keyword == "RESERVE" and license.upper().startswith("VERSION="):
             license, version = "", license.partition("=")[2]
     feature = state.expand_feature(feature)
+    if keyword != "EXEMPT":  # An exemption changes only the limits of this file.
+        result.record_features(line.number, feature)
     divided = keyword in ("INCLUDE", "EXCLUDE") and state.access.has_multiple_licenses(feature)
     if license and keyword != "RESERVE":
         result.to_review.add(line.number)
@@ -527,9 +565,10 @@ def _import_subject_line(
     elif license:
         remarks.append(f"for all licenses of the feature, not only `{license}`")
     names = _split_at_commas(words[1:])
-    if len(names) > 1:
-        used = "all are used" if ", " in people else f"only `{names[0]}` is used"
-        remarks.append(f"expected one name without spaces: {used}")
+    surplus = names if kind == "noproject" else names[1:]
+    if are_all_banned := ", " in people and len(names) > 1:
+        result.to_review.add(line.number)
+        remarks.append("expected one name without spaces: all are used")
     rule = ImportedRule(_VERBS.get(keyword, ""), feature, people, line.number)
     verdict = ImportVerdict.CHANGED if license or len(names) > 1 else ImportVerdict.KEPT
     is_overridden = state.case_sensitive and (kind, feature) in state.limited_for_all
@@ -557,7 +596,7 @@ def _import_subject_line(
         remarks.append("the name is case-sensitive: remove the `=` to ignore case")
     if kind == "user" and (domain := _format_windows_domain_warning(words[1:2])):
         remarks.append(domain)
-    result.record_verdict(line.number, line.text, verdict, "; ".join(remarks))
+    _record_line(state, line, verdict, remarks, [] if are_all_banned else surplus)
 
 
 _EXPRESS_COMMENT = (
@@ -602,7 +641,15 @@ def _import_numeric_line(state: _ParserState, line: _OptionsLine, keyword: str) 
     FlexNet puts the feature first, while RLM puts the number first.
     """
     license, kind = _parse_license_id(line.words), _NUMERIC_LIMIT_KEYWORDS.get(keyword)
-    words = line.words[1 : -1 if license else None][:2]
+    words = line.words[1 : -1 if license else None]
+    meaning = keyword if kind in (None, "overdraft") else "EX-OFFLINE"
+    if surplus := words[1 if keyword == "TIMEOUTALL" else 2 :]:
+        # Any word could be the number: a feature's name may consist of digits.
+        named = [word for word in words[:2] if word != "*" and not _NUMBER.fullmatch(word)]
+        features = named or words[0 if state.case_sensitive else 1 :]
+        reason = f"too many words: nothing is expected in place of `{' '.join(surplus)[:40]}`"
+        _import_unreadable_line(state, line, meaning, features, reason)
+        return
     if keyword == "TIMEOUTALL" or (kind and len(words) == 1 and _NUMBER.fullmatch(words[0])):
         words = [*words[:1], "*"]
     elif state.case_sensitive:
@@ -610,7 +657,6 @@ def _import_numeric_line(state: _ParserState, line: _OptionsLine, keyword: str) 
     words.sort(key=lambda word: not _NUMBER.fullmatch(word))  # Accept the other product's order.
     if len(words) < 2 or not _NUMBER.fullmatch(words[0]) or (not kind and int(words[0]) < 0):
         reason = f"expected {keyword} with a feature and a number"
-        meaning = keyword if kind in (None, "overdraft") else "EX-OFFLINE"
         _import_unreadable_line(state, line, meaning, words[-1:], reason)
         return
     number, feature, remarks = int(words[0]), words[1], []
@@ -622,6 +668,7 @@ def _import_numeric_line(state: _ParserState, line: _OptionsLine, keyword: str) 
     if license:
         remarks.append(f"for all licenses of the feature, not only `{license}`")
     feature = "*" if feature.lower() == _ROAM_LICENSE else state.expand_feature(feature)
+    state.result.record_features(line.number, feature)
     rule = ImportedRule(
         _DURATION_KEYWORDS.get(keyword, "overdraft"), feature, EVERYONE, line.number
     )
@@ -648,13 +695,15 @@ def _import_express_line(state: _ParserState, line: _OptionsLine) -> None:
 
     The line says whether small requests may overtake larger ones that are waiting for seats.
     """
-    on, *features = line.words[1:] or [""]
-    if on.upper() == "OFF" and features:
-        rule = ImportedRule(
-            "overtake", features[0], EVERYONE, line.number, extra_keys=(("seats", 0),)
-        )
-        state.others.append(rule)
-    state.result.record_verdict(line.number, line.text, ImportVerdict.KEPT)
+    on, *words = line.words[1:] or [""]
+    if on.upper() not in ("ON", "OFF"):
+        _import_unreadable_line(state, line, "EXPRESS", [], "expected ON or OFF")
+        return
+    feature = state.expand_feature(words[0]) if words else "*"
+    more = (("seats", MAX_SEATS if on.upper() == "ON" else 0),)
+    state.others.append(ImportedRule("overtake", feature, EVERYONE, line.number, extra_keys=more))
+    state.result.record_features(line.number, feature)
+    _record_line(state, line, ImportVerdict.KEPT, [], words[1:])
 
 
 def _add_exempt_users_to_limit(state: _ParserState, rule: ImportedRule) -> ImportedRule:

@@ -64,6 +64,7 @@ from licraft.policies.subjects import (
     parse_subjects,
     suggest_similar_name,
 )
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.strict_yaml import YamlDocument, YamlError, read_document
 from licraft.util.text_input import normalize_nfc
 from licraft.util.user_host_matching import user_host_key
@@ -530,13 +531,16 @@ def read_policy(text: str, name: str = "", *, allow_ldap: bool = True) -> Policy
     try:
         document = read_document(text)
     except YamlError as error:
-        raise TextError(str(error), name) from None
+        raise TextError(explain_wrong_file(text, FileKind.POLICY) or str(error), name) from None
     value = document.value
     if not isinstance(value, dict) or not {"rules", "groups", "number"} & value.keys():
-        raise TextError("this is not a policy: expected `number`, `groups` and `rules`", name)
+        detail = "this is not a policy: expected `number`, `groups` and `rules`"
+        raise TextError(explain_wrong_file(text, FileKind.POLICY) or detail, name)
     unknown = next((key for key in value if key not in _KEYS), None)
     if unknown is not None:
         detail = f"unknown key `{unknown}`; known here: {', '.join(sorted(_KEYS))}"
+        if reason := explain_wrong_file(text, FileKind.POLICY):
+            raise TextError(reason, name)
         raise TextError(detail, name, document.line_number(unknown))
     number = value.get("number")
     if type(number) is not int or not 1 <= number < MAX_NUMBER:

@@ -8,7 +8,7 @@ of a line match a user, the first one applies. Lines that start with `#` are com
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 
 from licraft.policies.import_result import (
@@ -39,16 +39,18 @@ def is_lsreserv_file(text: str) -> bool:
     return any(_LINE.fullmatch(line) for line in lines if not line.startswith("#"))
 
 
-def read_lsreserv(text: str) -> ImportResult:
+def read_lsreserv(text: str, features: Sequence[str] = ()) -> ImportResult:
     """Import a Sentinel reservation file.
 
     An invalid line is reported, and the rest of the file is still read. A ban that cannot be
-    converted applies to everyone, so that it never becomes a permission.
+    converted applies to everyone, so that it never becomes a permission. `features` are those of
+    the file's vendor, if they are known.
     """
     result, feature = ImportResult(SENTINEL), "*"
     for number, line in _iter_lines(text):
         if ":" in line:
             feature = re.split("[:,]", line)[0].strip() or "*"
+        result.record_features(number, feature)
         reason = "expected feature:group:seats:members"
         if match := _LINE.fullmatch(line):
             _import_line(result, number, feature, match)
@@ -57,7 +59,9 @@ def read_lsreserv(text: str) -> ImportResult:
             result.record_inexact(number, line, f"{reason}; {_describe_full_ban(feature)}")
         else:
             result.to_review.add(number)
+            result.unrecognized.add(number)
             result.record_verdict(number, line, ImportVerdict.NO_EFFECT, reason)
+    result.limit_to_vendor(features)
     return result
 
 
@@ -78,6 +82,11 @@ def _iter_lines(text: str) -> Iterator[tuple[int, str]]:
 def _import_line(result: ImportResult, number: int, feature: str, line: re.Match[str]) -> None:
     seats, version = min(int(line[3]), MAX_SEATS), line[1].partition(",")[2].strip()
     remarks = [f"for all versions of {feature}, not only {version}"] if version else []
+    if " " in feature:
+        feature, _, surplus = feature.partition(" ")
+        result.to_review.add(number)
+        result.record_features(number, feature)
+        remarks.append(f"expected one feature: `{surplus[:40]}` is not used")
     before, allowed = len(result.rules), list[str]()
     members = line[4].partition(" #")[0].replace(",", " ").replace("! ", "!").replace("$!", "!$")
     for is_banned, run in groupby(members.split(), lambda each: "!" in each or seats <= 0):
@@ -85,12 +94,12 @@ def _import_line(result: ImportResult, number: int, feature: str, line: re.Match
         people = list(filter(None, subjects.values()))
         if lost := ", ".join(member for member, subject in subjects.items() if not subject):
             remarks.append(f"{lost} was left out: use a user name, host name or address instead")
+            result.to_review.add(number)
         if not is_banned:
             allowed += people
             continue
         if lost:
             people = [EVERYONE]
-            result.to_review.add(number)
             remarks.append(_describe_full_ban(feature))
         # An `allow` rule for the earlier members would also override the bans on later lines.
         spared = (("except", join_subjects(allowed)),) if allowed else ()

@@ -23,6 +23,7 @@ from typing import IO
 
 from licraft.errors import SettingsError
 from licraft.util.atomic_files import atomic_write
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import drop_cached_pages
 
@@ -89,6 +90,9 @@ def read_archive(path: Path) -> BackupArchive:
 
     Raises SettingsError if the file is corrupt or is not a backup.
     """
+    # A damaged backup may be recognizable only as a gzip file.
+    if reason := explain_wrong_file(path, FileKind.BACKUP, FileKind.GZIP):
+        raise SettingsError(str(path), [reason])
     archive, _ = _read_with_usage_digest(path)
     if not archive.pool_files or not archive.state:
         raise SettingsError(str(path), ["expected a file that `licraft pool save` wrote"])

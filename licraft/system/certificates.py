@@ -22,6 +22,7 @@ from cryptography import x509
 from licraft.errors import SettingsError, TextError
 from licraft.system.startup_retry import INTERACTIVE_TIMEOUT_S, NotYetAvailableError
 from licraft.util import text_input as texts
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 
 log = logging.getLogger(__name__)
 
@@ -117,7 +118,9 @@ def read_pem(source: str, key: str, path: Path) -> str:
     kind = "PRIVATE KEY" if key == "key" else "CERTIFICATE"
     if f"{kind}-----" not in text:
         line = f"-----BEGIN {kind}-----"
-        raise SettingsError(source, [f"{key} {path} is not a PEM file: it has no line `{line}`"])
+        problem = f"{key} {path} is not a PEM file: it has no line `{line}`"
+        found = explain_wrong_file(path, FileKind.TLS_KEY if key == "key" else FileKind.CERTIFICATE)
+        raise SettingsError(source, [f"{problem}; {found}" if found else problem])
     return text
 
 

@@ -82,6 +82,8 @@ function RollbackDialog() {
   <//>`;
 }
 
+const SAMPLE_CHARS = 16_384;
+
 export const openLicenseDialog = () => openDialog(() => html`<${LicenseDialog} />`);
 
 function LicenseDialog() {
@@ -91,8 +93,13 @@ function LicenseDialog() {
   });
   const installed = resource.result;
   const { sequence, codes } = parseLicenseText(text);
-  const clean = sequence === null ? codes.map(({ code }) => code).join("\n") : text;
+  const isPrivateKey = !codes.length && text.includes("PRIVATE KEY");
+  const isOtherFile = sequence === null && !text.includes("LIC1.") && !isPrivateKey;
+  // The server recognizes a wrong file by its beginning. A private key is never uploaded.
+  const withoutFile = isOtherFile ? text.slice(0, SAMPLE_CHARS) : codes.map(({ code }) => code).join("\n");
+  const clean = sequence === null ? withoutFile : text;
   const preview = usePreview("v1/license/preview", clean);
+  const isRecognized = isOtherFile && /this is .*, not a license/i.test(preview.error);
   const known = new Set(installed?.codes.map((code) => code.id));
   const given = new Set(codes.map((code) => code.id));
   const more = codes.filter((code) => !known.has(code.id));
@@ -125,9 +132,10 @@ function LicenseDialog() {
       Or choose a file
       <input type="file" onChange=${async (event) => setText(unwrapEmail(await readTextFile(event.target.files[0]), "LIC1."))} />
     </label>
-    ${text && !codes.length && html`<p class="wait">A license code is missing or incomplete. Copy and paste it again.</p>`}
+    ${isPrivateKey && html`<p class="wait">This is a private key, not a license. Keep it secret, and use the file that your vendor has sent.</p>`}
+    ${text && !codes.length && !isPrivateKey && !isRecognized && html`<p class="wait">A license code is missing or incomplete. Copy and paste it again.</p>`}
     <${LoadStatus} resource=${resource} what="the installed license" quiet />
-    ${preview.error && html`<p class="wait">${formatQuotesIn(preview.error)}</p>`}
+    ${preview.error && (!isOtherFile || isRecognized) && html`<p class="wait">${formatQuotesIn(preview.error)}</p>`}
     <${PreviewLines} preview=${preview.result} />
     ${unusable && html`<label class="inline"><input type="checkbox" name="force" required />Install it although ${unusable}</label>`}
     ${

@@ -304,6 +304,8 @@ def test_a_license_code_is_previewed_before_it_is_added(open_ui, pool):
     page.get_by_role("button", name="Install license").click()
     code = make_code(pool.vendor, feature="mesh", count=7)
     text = page.get_by_label("Paste a license file")
+    text.fill("INCREMENT cad acmed 1.0 permanent 5")
+    expect(page.get_by_text("is a FlexNet license file")).to_be_visible()
     text.fill(code[:-5])
     expect(page.get_by_text("is missing or incomplete")).to_be_visible()
     text.fill(f"Your code:\n> {code[:60]}\n> {code[60:]}\n")

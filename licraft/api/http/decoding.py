@@ -15,6 +15,7 @@ import msgspec
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import TextError
+from licraft.licensing.license_file import explain_wrong_license
 from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_WAIT_S, describe_invalid_field
 from licraft.util import text_input
 from licraft.util.value_parsing import parse_duration, parse_server_url
@@ -201,7 +202,8 @@ def decode_license(body: bytes) -> str:
     try:
         return text_input.decode_text(body, "the license file", MAX_LICENSE_BYTES)
     except TextError as error:
-        raise InvalidRequestError(str(error), code=DenialCode.INVALID_LICENSE) from None
+        reason = explain_wrong_license(body) or str(error)
+        raise InvalidRequestError(reason, code=DenialCode.INVALID_LICENSE) from None
 
 
 def parse_query(query: bytes, known_names: tuple[str, ...]) -> dict[str, str]:

@@ -15,9 +15,11 @@ from typing import IO, Annotated
 
 import msgspec
 
+from licraft.cli.common.parameters.input_files import expect_file
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.licensing.keys import load_public_keys
 from licraft.provisioning.archive import CHECKSUM_FILE, RELEASE_FILE, list_vendor_keys
+from licraft.util.file_kinds import FileKind
 
 _Word = Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9._+-]{0,63}\Z")]
 _BLOCK_KB = 4
@@ -71,7 +73,10 @@ def unpack_archive(path: Path) -> Iterator[Path]:
     if path.is_dir():
         yield path
         return
-    with tempfile.TemporaryDirectory(prefix="licraft-") as directory:
+    with (
+        expect_file(path, FileKind.GZIP, FileKind.ZIP),
+        tempfile.TemporaryDirectory(prefix="licraft-") as directory,
+    ):
         try:
             _extract_files(path, Path(directory))
         except (OSError, EOFError, ValueError, tarfile.TarError, zlib.error) as error:

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from unicodedata import normalize
 
 from licraft.errors import TextError
+from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.plurals import format_count
 from licraft.util.strict_yaml import YamlDocument, YamlError, read_document
 from licraft.util.text_input import normalize_nfc, read_text
@@ -54,6 +55,10 @@ class UserGroups:
         `fetch_ldap_members` is called only if the file names an LDAP group.
         """
         self._path = path
+        if reason := explain_wrong_file(
+            path, FileKind.USER_GROUPS, FileKind.USER_LIST, FileKind.POLICY
+        ):
+            raise TextError(reason, str(path))
         try:
             document = read_document(read_text(path, _MAX_BYTES))
             self._lines = list(_parse_entries(document, cache(fetch_ldap_members)))

@@ -15,9 +15,15 @@ from pathlib import Path
 
 import msgspec
 
-from licraft.cli.common.parameters.input_files import display_path, read_delivered_text
+from licraft.cli.common.parameters.input_files import (
+    display_path,
+    expect_file,
+    read_delivered_text,
+    reject_wrong_file,
+)
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.schema.sites import SiteFile
+from licraft.util.file_kinds import FileKind
 from licraft.util.outgoing_tls import create_outgoing_context
 from licraft.util.text_input import extract_pem, read_pem
 
@@ -47,6 +53,11 @@ def format_site_file(file: SiteFile) -> str:
 
 def read_site_file(path: str) -> SiteFile:
     """Read a site file, or the JSON of `licraft site add --json`. Raises CommandError."""
+    with expect_file(path, FileKind.SITE):
+        return _parse_site_file(path)
+
+
+def _parse_site_file(path: str) -> SiteFile:
     name, text = display_path(path), read_delivered_text(path, _MAX_FILE_BYTES, _MARKER)
     # These come from UTF-16 without a byte order mark, and from quoted-printable email.
     text = text.replace("\0", "").replace("=\n", "")
@@ -83,12 +94,14 @@ def _explain_missing_block(text: str) -> str:
         return "is empty: `licraft site add` prints nothing if it fails, so check its message"
     if _LABEL in text or "licraft site join" in text:
         return f"is incomplete, because its BEGIN or END line is missing: {_COPY_AGAIN}"
-    kind = "a license file" if "LIC1." in text else "not a site file"
-    return f"is {kind}: create a site file at the parent with `licraft site add NAME > FILE`"
+    return (
+        "is not a site file: create a site file at the parent with `licraft site add NAME > FILE`"
+    )
 
 
 def read_ca_certificates(path: Path) -> str:
     """Return the certificates in a PEM file, and never a private key that it may also contain."""
+    reject_wrong_file(path, FileKind.CERTIFICATE)
     pem = "".join(_find_blocks(read_pem(path, _MAX_FILE_BYTES), "CERTIFICATE"))
     if len(pem) > _MAX_CA_CHARS:
         raise CommandError(

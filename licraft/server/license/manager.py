@@ -35,6 +35,7 @@ from licraft.licensing.license_checks import unusable_file_error
 from licraft.licensing.license_file import (
     ADD_VENDOR_KEY_HINT,
     explain_refused_seat_setting,
+    explain_wrong_license,
     parse_license_file,
     read_license_file,
 )
@@ -229,7 +230,10 @@ class LicenseManager:
     async def add_codes(self, text: str) -> int:
         """Add all license codes in `text` in one change. Otherwise this is like `add_code`."""
         if not text.lstrip().startswith(f"{PREFIX}."):
-            raise LicenseError(f"expected license codes, which begin with `{PREFIX}.`")
+            raise LicenseError(
+                explain_wrong_license(text)
+                or f"expected license codes, which begin with `{PREFIX}.`"
+            )
         return await self._update_installed_file(partial(self._merge_codes_text, text=text))
 
     async def roll_back(self, to: int) -> int:

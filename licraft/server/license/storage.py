@@ -6,6 +6,7 @@ import contextlib
 from pathlib import Path
 
 from licraft.errors import TextError
+from licraft.licensing.license_file import explain_wrong_license
 from licraft.schema.fields import MAX_LICENSE_BYTES
 from licraft.util.atomic_files import write_atomically
 from licraft.util.text_input import read_text
@@ -16,7 +17,8 @@ def read_license_text(path: Path) -> str | TextError:
     try:
         return read_text(path, MAX_LICENSE_BYTES)
     except TextError as error:
-        return error
+        reason = explain_wrong_license(path)
+        return TextError(reason, str(path)) if reason else error
 
 
 def backup_path(path: Path) -> Path:

@@ -67,9 +67,9 @@ def _bad_bytes(vendor: Vendor) -> Iterator[InvalidLicenseCase]:
         )
     yield InvalidLicenseCase("a NUL at the end", good + b"\0", r"U[+]0000 is not allowed", 6)
     yield InvalidLicenseCase(
-        "a picture", b"\x89PNG\r\n\x1a\n" + bytes(range(256)), "not UTF-8 text", 1
+        "a picture", b"\x89PNG\r\n\x1a\n" + bytes(range(256)), "is an image", None
     )
-    yield InvalidLicenseCase("an archive", b"PK\x03\x04" + bytes(60), "is not allowed", 1)
+    yield InvalidLicenseCase("an archive", b"PK\x03\x04" + bytes(60), "is an archive", None)
     yield InvalidLicenseCase(
         "carriage returns for lines", good.replace(b"\n", b"\r") + b"x: \x01", "U[+]0001", 6
     )

@@ -102,7 +102,7 @@ def test_changed_cell_changes_no_sale_and_is_reported(register, old, new, note):
 @pytest.mark.parametrize(
     ("pattern", "new", "fault"),
     [
-        (rb"(?s).*", b"PK\x03\x04", "it is a workbook"),
+        (rb"(?s).*", b"PK\x03\x04xl/workbook.xml", "this is a workbook"),
         (rb",code", b",key", "no row has the headings `customer` and `code`"),
         (rb",sold", b",Code", "two columns are called `code`"),
         (rb"LIC1\S+", b"", "row 2: its `code` is empty"),

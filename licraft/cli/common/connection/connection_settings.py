@@ -280,8 +280,13 @@ def read_token(path: Path) -> str:
 
     Raise CommandError if the file contains no token.
     """
+    from licraft.errors import TextError
+    from licraft.util.file_kinds import FileKind, explain_wrong_file
     from licraft.util.text_input import read_text
 
+    # Otherwise a line of another file, such as a private key, would be sent to the servers.
+    if reason := explain_wrong_file(path, FileKind.TOKEN):
+        raise TextError(reason, str(path))
     text = read_text(path)
     if text.startswith("{"):  # The output of `licraft admin add --json`
         from licraft.util.delivered_text import unwrap_json

@@ -38,7 +38,14 @@ def is_same_pool(one: PoolConnection, other: PoolConnection) -> bool:
 def read_source(path: Path) -> PoolConnection:
     """Read a connection file, or the administrator's connection from a pool directory."""
     if not os.path.isdir(path):
-        return read_connection(str(path))
+        try:
+            return read_connection(str(path))
+        except InvalidRequest:
+            from licraft.util.file_kinds import FileKind, explain_wrong_file
+
+            if reason := explain_wrong_file(path, FileKind.CONNECTION):
+                raise InvalidRequest(f"{path}: {reason}") from None
+            raise
     from licraft.provisioning.directory_connection import read_directory_connection
 
     return read_directory_connection(path, admin=True)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import click
 
 from licraft.cli.common.terminal.errors import CommandError
-from licraft.errors import LicenseError
+from licraft.errors import InvalidRequest, LicenseError, SettingsError, TextError
 from licraft.util.delivered_text import MAX_EMAIL_BYTES, find_email_parts, unwrap_json
+from licraft.util.file_kinds import HEAD_BYTES, FileKind, explain_wrong_file
 from licraft.util.text_input import decode_text
 
 
@@ -40,13 +42,16 @@ def read_license(path: str, errors: str = "strict") -> str:
 
     Raise LicenseError if the file cannot be read as the text of a license file.
     """
-    from licraft.licensing.license_file import decode_license_file
+    from licraft.licensing.license_file import decode_license_file, explain_wrong_license
     from licraft.licensing.pasted_text import find_mailed_license
 
     data = read_bytes(path, MAX_EMAIL_BYTES)
     with prefix_license_errors(path):
         if len(data) <= MAX_EMAIL_BYTES:
             data = find_mailed_license(data).encode() or data
+        # With a lenient `errors`, decoding would hide the first bytes of a binary file.
+        if b"LIC1" not in data.replace(b"\0", b"") and (reason := explain_wrong_license(data)):
+            raise LicenseError(reason)
         return unwrap_json(decode_license_file(data, errors))
 
 
@@ -57,6 +62,40 @@ def prefix_license_errors(path: str) -> Iterator[None]:
         yield
     except LicenseError as error:
         raise LicenseError(f"{display_path(path)}: {error}", error.code, error.cause) from None
+
+
+def reject_wrong_file(path: str | Path, *expected: FileKind) -> None:
+    """Raise CommandError if a file is of another known kind. Standard input must have been read.
+
+    This is for input whose parser would accept almost any text. Otherwise use `expect_file`.
+    """
+    if reason := _explain_wrong_input(str(path), expected):
+        raise CommandError(reason)
+
+
+@contextmanager
+def expect_file(path: str | Path, *expected: FileKind) -> Iterator[None]:
+    """If the `with` block rejects a file that is of another known kind, report that instead."""
+    try:
+        yield
+    except (click.ClickException, InvalidRequest, LicenseError, SettingsError, TextError) as error:
+        if reason := _explain_wrong_input(str(path), expected):
+            raise (LicenseError if isinstance(error, LicenseError) else CommandError)(
+                reason
+            ) from None
+        raise
+
+
+def _explain_wrong_input(path: str, expected: tuple[FileKind, ...]) -> str:
+    reason = explain_wrong_file(_get_file_heads().get(path, Path(path)), *expected)
+    return reason and f"{display_path(path)}: {reason}"
+
+
+def _get_file_heads() -> dict[str, bytes]:
+    """Return the start of each file that this command has read. A pipe cannot be read again."""
+    context = click.get_current_context(silent=True)
+    heads: dict[str, bytes] = context.meta.setdefault("licraft.file_heads", {}) if context else {}
+    return heads
 
 
 def display_path(path: str) -> str:
@@ -70,4 +109,5 @@ def _read_up_to_limit(path: str, limit: int) -> bytes:
             data: bytes = stream.read(limit)
     except OSError as error:
         raise CommandError(f"{display_path(path)} cannot be read: {error.strerror}") from None
+    _get_file_heads()[path] = data[:HEAD_BYTES]
     return data

@@ -7,11 +7,12 @@ from os.path import exists
 
 import click
 
-from licraft.cli.common.parameters.input_files import display_path, read_delivered_text
+from licraft.cli.common.parameters.input_files import display_path, expect_file, read_delivered_text
 from licraft.errors import LicenseError
 from licraft.licensing.license_requests import REQUEST_MARKER, parse_pool_request
 from licraft.licensing.pool_history import PoolRequest
 from licraft.schema.fields import MAX_LICENSE_BYTES
+from licraft.util.file_kinds import FileKind
 
 
 def read_pool_request(value: str) -> PoolRequest:
@@ -19,8 +20,9 @@ def read_pool_request(value: str) -> PoolRequest:
     try:
         if _is_pasted_request(value):
             return parse_pool_request(value)
-        text = read_delivered_text(value, MAX_LICENSE_BYTES, REQUEST_MARKER)
-        return parse_pool_request(text, display_path(value))
+        with expect_file(value, FileKind.LICENSE_REQUEST):
+            text = read_delivered_text(value, MAX_LICENSE_BYTES, REQUEST_MARKER)
+            return parse_pool_request(text, display_path(value))
     except LicenseError as error:
         raise click.BadParameter(str(error)) from None
 

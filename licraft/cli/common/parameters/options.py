@@ -109,6 +109,11 @@ def with_connection_options(command: Callable[Concatenate[PoolOptions, P], R]) -
         source = connection or pool_directory
         if source and str(ca) == str(Path(os.environ.get("LICRAFT_CA", ""))):
             ca = None
+        if ca:
+            from licraft.cli.common.parameters.input_files import reject_wrong_file
+            from licraft.util.file_kinds import FileKind
+
+            reject_wrong_file(ca, FileKind.CERTIFICATE)
         if not token and (token_file or not source):
             token = resolve_token(token_file)
         urls = resolve_server_urls(servers) if servers or not source else ()

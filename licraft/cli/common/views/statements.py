@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.parameters.input_files import prefix_license_errors, read_text
+from licraft.cli.common.parameters.input_files import expect_file, prefix_license_errors, read_text
 from licraft.cli.common.terminal.output import Columns, print_table, sanitize_for_terminal
 from licraft.licensing.statements import MAX_FILE_BYTES, VerifiedStatement, read_statements
 from licraft.schema.usage_statement import (
@@ -16,6 +16,7 @@ from licraft.schema.usage_statement import (
     StatementProduct,
     UsageStatement,
 )
+from licraft.util.file_kinds import FileKind
 from licraft.util.headings import name_heading
 
 _FEATURE_COLUMNS: Columns[StatementFeature] = {
@@ -37,7 +38,7 @@ _PRODUCT_COLUMNS: Columns[tuple[str, StatementProduct]] = {
 
 def read_statement_file(path: Path | str) -> list[VerifiedStatement]:
     """Return the statements in a file. Raises LicenseError if it has none, or a damaged one."""
-    with prefix_license_errors(str(path)):
+    with expect_file(path, FileKind.STATEMENT), prefix_license_errors(str(path)):
         return read_statements(read_text(str(path), MAX_FILE_BYTES, "replace"))
 
 

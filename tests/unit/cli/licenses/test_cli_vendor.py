@@ -409,7 +409,7 @@ CODE = ["code", "--key", "vendor.key", "--feature", "cad", "--count", "1"]
         (["keygen", "."], "exists and is not replaced"),
         (["sign", "--key", "vendor.key"], "standard input is empty"),
         (["sign", "none", "--key", "vendor.key"], "No such file"),
-        (["sign", "vendor.pub", "--key", "vendor.key"], "lines are invalid"),
+        (["sign", "vendor.pub", "--key", "vendor.key"], "this is a public key"),
     ],
 )
 def test_wrong_usage_is_one_line_and_exit_status_2(keys, monkeypatch, arguments, message):

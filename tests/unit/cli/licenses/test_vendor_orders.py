@@ -225,4 +225,4 @@ def test_a_pools_key_is_taken_from_its_request():
     Path("mail.txt").write_text(REQUEST)
     assert made(*CAD, "--pool-key", "mail.txt")[0].pool_key == POOL_KEY
     done = run("code", "--key", "vendor.key", *CAD, "--pool-key", "vendor.pub")
-    assert (done.exit_code, "no lines with a pool key" in done.stderr) == (2, True)
+    assert (done.exit_code, "not a license request" in done.stderr) == (2, True)

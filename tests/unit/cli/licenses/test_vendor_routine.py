@@ -129,7 +129,7 @@ def test_a_bad_row_is_named_by_its_line_and_nothing_is_signed(row, reason):
         ("feature,count,seats\ncad,1,2", "two columns give `count`"),
         ("feature,count,customer,email\ncad,1,A,ann", "`email` is 'ann'"),
         (HEAD, "has no orders"),
-        (b"PK\x03\x04\0\xff", "it is a workbook"),
+        (b"PK\x03\x04\0\xffxl/workbook.xml", "this is a workbook"),
     ],
 )
 def test_an_unclear_table_is_refused(table, reason):

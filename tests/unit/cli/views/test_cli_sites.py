@@ -55,7 +55,7 @@ def test_a_site_file_survives_mail_and_editors(tmp_path, data):
         ("".join(LINES[:-2] + LINES[-1:]), "is damaged"),
         ("".join([*LINES[:-3], LINES[-3].swapcase(), *LINES[-2:]]), "is damaged"),
         (TEXT + format_site_file(msgspec.structs.replace(FILE, site="oslo")), "2 site files"),
-        ("sequence: 1\ncodes:\n  - code: LIC1.eyJ.abc\n", "is a license file"),
+        ("sequence: 1\ncodes:\n  - code: LIC1.eyJ.abc\n", "is a license file for licraft"),
         ('{"site": "lyon"}', "missing required field `parent`"),
     ],
     ids=["empty", "cut", "line-lost", "changed", "two", "license", "json"],
@@ -71,7 +71,7 @@ def test_a_ca_key_never_gets_into_a_site_file(tmp_path):
     key, certificate = ((tmp_path / "p" / name).read_text() for name in ("ca.key", "ca.crt"))
     (tmp_path / "both.pem").write_text(key + certificate)
     assert read_ca_certificates(tmp_path / "both.pem") == certificate
-    with pytest.raises(CommandError, match="no valid CA certificate"):
+    with pytest.raises(CommandError, match="private key for TLS, not a certificate"):
         read_ca_certificates(tmp_path / "p" / "ca.key")
 
 
