@@ -13,7 +13,7 @@ from licraft.core.licenses.license import (
     license_code_statuses,
 )
 from licraft.errors import LicenseError
-from licraft.licensing.price_checks import find_price_faults
+from licraft.licensing.price_checks import explain_vendor_collision, find_price_faults
 
 
 def find_license_faults(
@@ -41,16 +41,20 @@ def find_mixed_named_users(
         for day in sorted({today, *(day for day in changes if day > today)}):
             statuses = license_code_statuses(own, pool, day, pool_key)
             valid = {
-                bool(code.named_users): code.id
+                bool(code.named_users): code
                 for code, status in zip(codes, statuses, strict=True)
                 if status is CodeStatus.VALID
             }
             if len(valid) == 2:
+                named, other = valid[True], valid[False]
+                remedy = explain_vendor_collision(named, other) or (
+                    ", so the vendor must replace one of the codes (--replaces), or use two "
+                    "features"
+                )
                 yield (
-                    f"{feature}: the code {valid[True]} is for named users and the code "
-                    f"{valid[False]} is not, but both are valid{f' on {day}' * (day > today)}: a "
-                    "feature cannot have both kinds, so the vendor must replace one of the codes "
-                    "(--replaces), or use two features"
+                    f"{feature}: the code {named.id} is for named users and the code {other.id} is "
+                    f"not, but both are valid{f' on {day}' * (day > today)}: a feature cannot have "
+                    f"both kinds{remedy}"
                 )
                 break
 

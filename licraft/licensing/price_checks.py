@@ -53,6 +53,17 @@ def find_price_faults(
         )
 
 
+def explain_vendor_collision(one: LicenseCode, other: LicenseCode) -> str:
+    """Return the end of an error about two conflicting codes, or "" if one vendor signed both."""
+    if one.vendor == other.vendor:
+        return ""
+    return (
+        f". Two vendors use the name {other.feature}: {one.id} is from the vendor key "
+        f"{one.vendor}, and {other.id} from {other.vendor}. Ask one of them for a feature name "
+        "with its own prefix, or use a separate pool"
+    )
+
+
 def find_price_chains(
     license: LicenseFile, pool: str, today: date, pool_key: str | None
 ) -> Iterator[str]:
@@ -73,7 +84,11 @@ def _explain_chains(schedules: Mapping[str, PriceSchedule]) -> dict[str, str]:
                         code.code,
                         f"{code.feature} (code {code.id}) is paid with {link.feature}, which is "
                         f"itself paid with {its.paid_with} (code {link.id}): prices cannot form a "
-                        "chain, so name a feature that has only seats of its own",
+                        "chain"
+                        + (
+                            explain_vendor_collision(code, link)
+                            or ", so name a feature that has only seats of its own"
+                        ),
                     )
     return chains
 
