@@ -87,7 +87,7 @@ def test_a_statement_survives_mail_and_editors(verify, content):
         ('{"statement": []}', "edited or damaged"),
         ('{"statement":' + "[" * 100_000, "damaged"),
         (b"\xff\x00PK", "no usage statement"),
-        (make_code(generate(), feature="cad", count=1), "this is a license"),
+        (make_code(generate(), feature="cad", count=1), "this is a file of license codes"),
     ],
     ids=lambda value: value[:20] if len(value) < 25 else "",
 )
