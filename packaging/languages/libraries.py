@@ -11,6 +11,8 @@ from importlib.metadata import version as installed_version
 from importlib.resources import files
 from pathlib import Path
 
+from version_resource import encode_version_resource
+
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 HEADER = ROOT / "clients/c/licraft.h"
@@ -124,7 +126,8 @@ def build(name: str, sodium: Path, work: Path) -> Path:
 
     parts.append(_compile([*compile_, "-DLICRAFT_SHARED"], client, objects))
     if windows:
-        parts.append(_write_version_resource(objects))
+        (objects / "licraft.res").write_bytes(encode_version_resource(VERSION))
+        parts.append("licraft.res")
     progress(f"  linking {system.shared}")
     run(*cc, "-shared", "-s", *parts, *LINKED[system.shared], "-o", system.shared, at=objects)
     if not windows:
@@ -135,17 +138,6 @@ def build(name: str, sodium: Path, work: Path) -> Path:
     for made in (system.shared, "licraft.lib" if windows else "liblicraft.a"):
         shutil.copy(objects / made, folder)
     return folder
-
-
-def _write_version_resource(objects: Path) -> str:
-    """Write the DLL's resource script into `objects`, and return its name.
-
-    Windows Installer compares file versions to decide whether an upgrade replaces the DLL.
-    """
-    script = (HERE / "licraft.rc").read_text()
-    numbers = VERSION.partition("-")[0].replace(".", ",")
-    (objects / "licraft.rc").write_text(script.replace("0,0,0", numbers).replace("0.0.0", VERSION))
-    return "licraft.rc"
 
 
 def _compile(command: list[str], source: Path, objects: Path) -> str:

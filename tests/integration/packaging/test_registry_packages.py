@@ -167,6 +167,17 @@ def test_the_nuget_package_gives_framework_projects_every_windows_library(builde
     assert copied == {f"runtimes/{name}/native/licraft.dll": name for name in windows}
 
 
+@pytest.mark.soak
+def test_windres_reads_the_version_resource(builder, tmp_path):
+    if not (windres := shutil.which("x86_64-w64-mingw32-windres")):
+        pytest.skip("needs MinGW: .ci/install soak")
+    resource = import_module("version_resource").encode_version_resource("1.20.3-dev0")
+    (tmp_path / "licraft.res").write_bytes(resource)
+    script = subprocess.check_output([windres, tmp_path / "licraft.res"], text=True)
+    assert "FILEVERSION 1, 20, 3, 0" in script
+    assert 'VALUE "ProductVersion", "1.20.3-dev0"' in script
+
+
 @pytest.mark.gate
 @needs_uv
 def test_the_clients_source_distribution_builds_the_same_wheel_as_the_source_tree(tmp_path):
