@@ -41,7 +41,7 @@ TESTED_ELSEWHERE = (
     *("no server can grant seats", "no seats can be granted", "a backup is being restored"),
     *("is waiting for its data", "could form a new pool", "the unreadable end of its journal"),
     *("has never started in this pool", "under the rules of an older release"),
-    "for lack of a license proof",
+    *("for lack of a license proof", "a backup is expected every"),
 )
 """Alerts that other files test."""
 
