@@ -1,4 +1,5 @@
-# The gate for every change, and the soak tests every night. CONTRIBUTING.rst explains both.
+# The gate and the smoke tests for every change, and the soak tests every night.
+# CONTRIBUTING.rst explains them.
 name: CI
 
 on:
@@ -18,7 +19,15 @@ concurrency:
 
 jobs:
   test:
-    name: ${{ github.event_name == 'schedule' && 'soak' || 'gate' }}
+    name: ${{ matrix.parts && format('soak ({0})', matrix.parts) || 'gate' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # A job may take six hours, so four share the parts of .ci/soak. The gate has no parts.
+        parts: >-
+          ${{ fromJSON(github.event_name == 'schedule'
+          && '["seeds consistency properties model", "chaos proxies leaks", "marked", "pythons newest"]'
+          || '[""]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ github.event_name == 'schedule' && 355 || 90 }}
     container:
@@ -41,13 +50,13 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
           generate-run-shell: false
-      - if: github.event_name != 'schedule'
+      - if: matrix.parts == ''
         run: .ci/run
-      - if: github.event_name == 'schedule'
-        run: make soak
-      - if: github.event_name == 'schedule'
+      - if: matrix.parts != ''
+        run: make soak ARGS="${{ matrix.parts }}"
+      - if: matrix.parts == 'marked'
         run: make rpm && make rpm ARCH=aarch64
-      - if: github.event_name == 'schedule'
+      - if: matrix.parts == 'marked'
         uses: actions/upload-artifact@v7
         with:
           name: archives
@@ -56,8 +65,48 @@ jobs:
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
-          name: failures
+          name: failures-${{ strategy.job-index }}
           path: |
             build/chaos
             simulation-failures
           if-no-files-found: ignore
+
+  # These three jobs have not run yet. So far, .ci/smoke.py has run only on Linux on x86-64.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.14"
+      - run: make .venv/run.stamp PYTHON=python
+      - run: .venv/bin/python .ci/smoke.py demo readme workstation
+
+  windows:
+    runs-on: windows-2025
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.13"
+      - run: python -m pip install --constraint .ci/constraints.txt .
+      - run: python .ci/smoke.py workstation
+
+  arm:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.12"
+      - run: make test PYTHON=python ARGS="-q tests/contract tests/unit/core tests/unit/replication"
+      - run: .venv/bin/python .ci/smoke.py demo readme workstation

@@ -4,6 +4,7 @@ import ast
 import configparser
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -67,6 +68,26 @@ def test_make_knows_its_targets(target):
         ["make", "--dry-run", "-C", str(ROOT), target], capture_output=True, text=True, check=False
     )
     assert dry.returncode == 0, dry.stderr
+
+
+def test_the_workflow_runs_each_part_of_the_soak_once():
+    parts = re.search(r"(?m)^PARTS=\((.*)\)", (ROOT / ".ci/soak").read_text())[1]
+    jobs = re.search(r"&& '(\[.*\])'", (ROOT / ".github/workflows/ci.yml").read_text())[1]
+    assert sorted(re.findall(r"\w+", jobs)) == sorted(parts.split())
+
+
+def test_make_finds_each_supported_python_beside_an_older_python3(tmp_path):
+    make = shutil.which("make")
+    (tmp_path / "python3").symlink_to(shutil.which("false"))
+    versions = re.findall(r"Python :: (3\.\d+)", (ROOT / "setup.cfg").read_text())
+    assert versions
+    for version in versions:
+        python = tmp_path / f"python{version}"
+        python.symlink_to(shutil.which("true"))
+        command = [make, "--dry-run", "--always-make", "-C", ROOT, ".venv/bin/python"]
+        done = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True)
+        assert f"{python} -m venv" in done.stdout
+        python.unlink()
 
 
 def test_the_arguments_of_make_test_are_not_those_of_what_it_runs(tmp_path):
