@@ -44,6 +44,7 @@
 #define ID_SIZE 129
 #define KEY_SIZE 64
 #define NONCE_SIZE 33
+#define BOOT_ID_SIZE 64
 #define MAX_KEYS 5           /* vendor keys; a proof nonce has room for this many fingerprints */
 #define PROOF_NONCE_SIZE 129 /* the format is `3.RANDOM.FINGERPRINT,FINGERPRINT` */
 #define REQUEST_ID_SIZE (NONCE_SIZE + 12)
@@ -432,6 +433,9 @@ static double json_number(const char *value, double otherwise) {
 /* The result of `read_regular_file`. */
 enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_ACCESS, READ_FAILED };
 
+/* Whether `lock_file` accepts an existing file that it cannot open for writing. */
+enum lock_access { MUST_BE_WRITABLE, MAY_BE_READ_ONLY };
+
 #if defined _WIN32
 
 /* ---- Windows: clock, locking, threads, user and host names ---- */
@@ -728,6 +732,11 @@ static int write_file(const char *path, const char *bytes, size_t size) {
     return file && CloseHandle(file) && good;
 }
 
+static void create_empty_file(const char *path) {
+    HANDLE file = open_file(path, GENERIC_WRITE, CREATE_NEW);
+    if (file) CloseHandle(file);
+}
+
 static void make_directory(const char *path) {
     wchar_t named[PATH_SIZE];
     CreateDirectoryW(wide(path, named), NULL);
@@ -756,8 +765,9 @@ static int file_identity(const char *path, uint64_t *place, uint64_t *came) {
 }
 
 /* Lock the first byte, for compatibility with Python's `msvcrt.locking`. */
-static int lock_file(const char *path, intptr_t *into) {
+static int lock_file(const char *path, enum lock_access mode, intptr_t *into) {
     HANDLE file = open_file(path, GENERIC_WRITE, OPEN_ALWAYS);
+    if (!file && mode == MAY_BE_READ_ONLY) file = open_file(path, GENERIC_READ, OPEN_EXISTING);
     if (!file) return -1;
     if (LockFile(file, 0, 0, 1, 0)) return *into = (intptr_t)file, 1;
     int taken = GetLastError() == ERROR_LOCK_VIOLATION;
@@ -786,9 +796,18 @@ static double uptime_s(void) {
     return clock_s();
 }
 
-/* Python 3.13 and later read a different uptime counter, so a small difference does not mean that
-   the machine rebooted. */
-#define UPTIMES_DIFFER_S 60.0
+static void read_boot_session(char *into) {
+    typedef LONG(WINAPI * system_query)(int, void *, ULONG, ULONG *);
+    const int system_time_of_day_information = 3;
+    HMODULE library = GetModuleHandleW(L"ntdll.dll");
+    FARPROC found = library ? GetProcAddress(library, "NtQuerySystemInformation") : NULL;
+    system_query query = (system_query)(void (*)(void))found;
+    uint64_t times[6] = {0}; /* BootTime is the first, and BootTimeBias the fifth */
+    *into = 0;
+    if (!query || query(system_time_of_day_information, times, sizeof times, NULL)) return;
+    ULONG counter = *(const volatile ULONG *)(uintptr_t)0x7FFE02C4; /* KUSER_SHARED_DATA.BootId */
+    snprintf(into, BOOT_ID_SIZE, "%lu-%" PRIu64, (unsigned long)counter, times[0] - times[4]);
+}
 #else
 
 /* ---- Linux and macOS: clock, locking, threads, user and host names ---- */
@@ -1051,6 +1070,9 @@ static void add_host(struct text *text) {
 #include <dirent.h>
 #include <sys/file.h>
 #include <sys/stat.h>
+#if defined __APPLE__
+#include <sys/sysctl.h>
+#endif
 
 #define SLASH "/"
 #define PATH_SEPARATOR ":"
@@ -1165,6 +1187,12 @@ static int write_file(const char *path, const char *bytes, size_t size) {
     return file >= 0 && !close(file) && good;
 }
 
+/* Create a file that only its owner can read, unless it exists. */
+static void create_empty_file(const char *path) {
+    int file = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (file >= 0) close(file);
+}
+
 static void make_directory(const char *path) {
     mkdir(path, 0700);
 }
@@ -1202,8 +1230,9 @@ static int file_identity(const char *path, uint64_t *place, uint64_t *came) {
 
 /* Lock a file until `unlock_file` or process exit. Returns 1 on success, 0 if the file is already
    locked, or -1 if locking is not possible in this directory. */
-static int lock_file(const char *path, intptr_t *into) {
-    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+static int lock_file(const char *path, enum lock_access mode, intptr_t *into) {
+    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600); /* NFS locks no other file */
+    if (file < 0 && mode == MAY_BE_READ_ONLY) file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     if (file < 0) return -1;
     if (!flock(file, LOCK_EX | LOCK_NB)) return *into = file, 1;
     int taken = errno == EWOULDBLOCK || errno == EACCES || errno == EDEADLK;
@@ -1232,7 +1261,31 @@ static double uptime_s(void) {
     return (double)uptime_ns() / 1e9;
 }
 
-#define UPTIMES_DIFFER_S 0.0
+/* Read what identifies this boot where Linux's boot ID is missing, or "". See `read_boot_session`
+   in licraft/util/portable/uptime.py. */
+static void read_boot_session(char *into) {
+#if defined __APPLE__
+    size_t size = BOOT_ID_SIZE - 1;
+    memset(into, 0, BOOT_ID_SIZE);
+    if (sysctlbyname("kern.bootsessionuuid", into, &size, NULL, 0)) *into = 0;
+#else
+    const int get_seals = 1034; /* F_GET_SEALS, which fails for a file that is on a disk */
+    char path[48], token[NONCE_SIZE];
+    unsigned char bytes[NONCE_SIZE / 2];
+    struct stat about;
+    snprintf(path, sizeof path, "/dev/shm/licraft-boot-%lu", (unsigned long)geteuid());
+    int file = open(path, O_RDWR | O_CREAT | O_NOFOLLOW | O_APPEND | O_NONBLOCK | O_CLOEXEC, 0600);
+    int good = file >= 0 && fcntl(file, get_seals) >= 0 && !fstat(file, &about) &&
+               about.st_uid == geteuid();
+    if (good && !about.st_size && random_bytes(bytes, sizeof bytes)) {
+        to_hex(bytes, sizeof bytes, token);
+        good = write(file, token, NONCE_SIZE - 1) > 0;
+    }
+    good = good && pread(file, into, NONCE_SIZE - 1, 0) == NONCE_SIZE - 1;
+    into[good ? NONCE_SIZE - 1 : 0] = 0;
+    if (file >= 0) close(file);
+#endif
+}
 #endif
 
 
@@ -2760,6 +2813,7 @@ static void parse_http_end(struct http_parser *parser) {
 #endif
 
 #define MAX_TLS_INPUT (256 << 10) /* unprocessed bytes; a record has at most 18 KB */
+#define EXCLUSIVE_ENABLE_CA 1     /* CERT_CHAIN_EXCLUSIVE_ENABLE_CA_FLAG, since Windows 8 */
 #define TLS_ALERT 21              /* a record's content type */
 
 struct tls {
@@ -2832,6 +2886,8 @@ static int is_for_host(const CERT_CONTEXT *shown, const CERT_CHAIN_CONTEXT *chai
     if (parse_address(host, &address)) return is_for_address(shown, &address);
     https.cbSize = sizeof https, https.dwAuthType = AUTHTYPE_SERVER;
     https.pwszServerName = wide(host, name);
+    https.fdwChecks = 0x100; /* SECURITY_FLAG_IGNORE_UNKNOWN_CA: the caller has checked the CA */
+    policy.dwFlags = CERT_CHAIN_POLICY_ALLOW_UNKNOWN_CA_FLAG;
     policy.cbSize = sizeof policy, policy.pvExtraPolicyPara = &https;
     status.cbSize = sizeof status;
     return *name && /* an empty name would skip the check */
@@ -2839,23 +2895,70 @@ static int is_for_host(const CERT_CONTEXT *shown, const CERT_CHAIN_CONTEXT *chai
            !status.dwError;
 }
 
+/* Create an engine that trusts only the CAs in `store`. Windows rejects a larger configuration than
+   it knows, so the second attempt is without the flag that trusts an issuing CA. */
+static int create_engine(HCERTSTORE store, HCERTCHAINENGINE *engine) {
+    enum { WINDOWS_7_SIZE = offsetof(CERT_CHAIN_ENGINE_CONFIG, hExclusiveRoot) + 2 * sizeof store };
+    union {
+        CERT_CHAIN_ENGINE_CONFIG config;
+        DWORD words[(WINDOWS_7_SIZE + sizeof store) / sizeof(DWORD)]; /* older headers have less */
+    } only;
+    memset(&only, 0, sizeof only);
+    only.config.hExclusiveRoot = store;
+    only.config.cbSize = sizeof only.words;
+    only.words[WINDOWS_7_SIZE / sizeof(DWORD)] = EXCLUSIVE_ENABLE_CA;
+    if (CertCreateCertificateChainEngine(&only.config, engine)) return 1;
+    only.config.cbSize = WINDOWS_7_SIZE;
+    return CertCreateCertificateChainEngine(&only.config, engine);
+}
+
+static int is_in_store(const CERT_CONTEXT *wanted, HCERTSTORE store) {
+    const CERT_CONTEXT *each = NULL;
+    while ((each = CertEnumCertificatesInStore(store, each)))
+        if (each->cbCertEncoded == wanted->cbCertEncoded &&
+            !memcmp(each->pbCertEncoded, wanted->pbCertEncoded, each->cbCertEncoded))
+            return CertFreeCertificateContext(each), 1;
+    return 0;
+}
+
+/* Return whether valid signatures lead from the server's certificate to a CA in `store`. */
+static int is_issued_by(const CERT_SIMPLE_CHAIN *chain, HCERTSTORE store) {
+    for (DWORD i = 1; i < chain->cElement; i++) {
+        const CERT_CONTEXT *subject = chain->rgpElement[i - 1]->pCertContext;
+        const CERT_CONTEXT *issuer = chain->rgpElement[i]->pCertContext;
+        if (!CryptVerifyCertificateSignatureEx(
+                0, X509_ASN_ENCODING, CRYPT_VERIFY_CERT_SIGN_SUBJECT_CERT, (void *)subject,
+                CRYPT_VERIFY_CERT_SIGN_ISSUER_CERT, (void *)issuer, 0, NULL))
+            return 0;
+        if (is_in_store(issuer, store)) return 1;
+    }
+    return 0;
+}
+
+/* Return a chain's errors. Windows 7 and Wine report a missing root above a trusted issuing CA. */
+static DWORD find_chain_errors(const CERT_CHAIN_CONTEXT *chain, HCERTSTORE store) {
+    const DWORD no_root = CERT_TRUST_IS_PARTIAL_CHAIN | CERT_TRUST_IS_UNTRUSTED_ROOT;
+    DWORD errors = chain->TrustStatus.dwErrorStatus;
+    int is_anchored =
+        (errors & no_root) && store && chain->cChain && is_issued_by(chain->rgpChain[0], store);
+    return is_anchored ? errors & ~no_root : errors;
+}
+
 /* Check that the server's certificate chains to a trusted CA and is for this host. Sets
    `verified`, or returns an error message. */
 static const char *verify_chain(struct tls *tls, const char *ca_pem) {
-    CERT_CHAIN_ENGINE_CONFIG only = {0};
+    HCERTSTORE store = NULL;
+    DWORD errors = 0;
     CERT_CHAIN_PARA wanted = {0};
     HCERTCHAINENGINE engine = NULL; /* the default engine uses the system's trust store */
     const CERT_CONTEXT *shown = NULL;
     const CERT_CHAIN_CONTEXT *chain = NULL;
     char for_servers[] = szOID_PKIX_KP_SERVER_AUTH, *usage = for_servers;
     const char *error = NULL;
-    /* Use the Windows 7 size of the struct, because Windows rejects a larger size than it knows. */
-    only.cbSize = offsetof(CERT_CHAIN_ENGINE_CONFIG, hExclusiveTrustedPeople) + sizeof(HCERTSTORE);
     wanted.cbSize = sizeof wanted;
     wanted.RequestedUsage.Usage.cUsageIdentifier = 1;
     wanted.RequestedUsage.Usage.rgpszUsageIdentifier = &usage;
-    if ((ca_pem && (!(only.hExclusiveRoot = make_cert_store(ca_pem)) ||
-                    !CertCreateCertificateChainEngine(&only, &engine))) ||
+    if ((ca_pem && (!(store = make_cert_store(ca_pem)) || !create_engine(store, &engine))) ||
         sspi->QueryContextAttributesW(&tls->context, SECPKG_ATTR_REMOTE_CERT_CONTEXT,
                                       (void *)&shown) != SEC_E_OK ||
         !shown ||
@@ -2863,9 +2966,9 @@ static const char *verify_chain(struct tls *tls, const char *ca_pem) {
                                  CERT_CHAIN_CACHE_ONLY_URL_RETRIEVAL, NULL, &chain)) {
         error = "its certificate could not be checked: add the pool's ca.crt to the Windows trust "
                 "store, and unset LICRAFT_CA or ca_file";
-    } else if (chain->TrustStatus.dwErrorStatus == CERT_TRUST_IS_NOT_TIME_VALID) {
+    } else if ((errors = find_chain_errors(chain, store)) == CERT_TRUST_IS_NOT_TIME_VALID) {
         error = EXPIRED_CERTIFICATE;
-    } else if (chain->TrustStatus.dwErrorStatus != CERT_TRUST_NO_ERROR) {
+    } else if (errors != CERT_TRUST_NO_ERROR) {
         error = "its certificate is not trusted: " CA_ADVICE;
     } else if (!is_for_host(shown, chain, tls->host)) {
         error = "its certificate is for another host: use the name or address in the certificate";
@@ -2876,7 +2979,7 @@ static const char *verify_chain(struct tls *tls, const char *ca_pem) {
     if (chain) CertFreeCertificateChain(chain);
     if (engine) CertFreeCertificateChainEngine(engine);
     if (shown) CertFreeCertificateContext(shown);
-    if (only.hExclusiveRoot) CertCloseStore(only.hExclusiveRoot, 0);
+    if (store) CertCloseStore(store, 0);
     return error;
 }
 
@@ -3727,6 +3830,9 @@ typedef struct {
     int age;
     const char *version;
     unsigned version_num;
+    const char *host;
+    int features;
+    const char *ssl_version;
 } curl_version_info_data;
 
 enum {
@@ -3763,6 +3869,7 @@ enum {
     CURLOPT_NOPROXY = 10177,
     CURLOPT_PROXYHEADER = 10228,
     CURLOPT_WRITEFUNCTION = 20011,
+    CURLOPT_SSL_CTX_FUNCTION = 20108,
     CURLOPT_SOCKOPTFUNCTION = 20148,
     CURLINFO_PRIVATE = 0x100015,
     CURLINFO_RESPONSE_CODE = 0x200002,
@@ -3800,12 +3907,33 @@ enum {
 
 CURL_FUNCTIONS(DECLARE)
 
+/* Functions of the OpenSSL that libcurl uses, if any. */
+static void *(*get_verify_settings)(void *context);
+static int (*set_verify_flags)(void *settings, unsigned long flags);
+
+static CURLcode allow_partial_chain(CURL *easy, void *context, void *unused) {
+    (void)easy, (void)unused;
+    set_verify_flags(get_verify_settings(context), 0x80000 /* X509_V_FLAG_PARTIAL_CHAIN */);
+    return CURLE_OK;
+}
+
+/* Trust an issuing CA without its root, as libcurl itself does since 7.68. RHEL 8 has 7.61. */
+static void trust_issuing_cas(CURL *easy) {
+    const curl_version_info_data *curl = curl_version_info(CURLVERSION_FIRST);
+    if (get_verify_settings && set_verify_flags && curl->version_num < 0x074400 &&
+        curl->ssl_version && !strncmp(curl->ssl_version, "OpenSSL/", 8))
+        curl_easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, allow_partial_chain);
+}
+
 /* The library is never unloaded, because its DNS resolver threads may outlive a client. */
 static int load_curl(void) {
     static const char *const names[] = {LICRAFT_CURL_NAMES};
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         void *library = dlopen(names[i], RTLD_NOW | RTLD_LOCAL);
-        if (library CURL_FUNCTIONS(FIND)) return 1;
+        if (!(library CURL_FUNCTIONS(FIND))) continue;
+        *(void **)&get_verify_settings = dlsym(library, "SSL_CTX_get0_param");
+        *(void **)&set_verify_flags = dlsym(library, "X509_VERIFY_PARAM_set_flags");
+        return 1;
     }
     return 0;
 }
@@ -4044,6 +4172,9 @@ static int start_call(void *it, struct request *request, const char *url, const 
         if (!uses_route_ca) curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
         curl_easy_setopt(easy, CURLOPT_CAPATH, directory);
     }
+#if defined LICRAFT_LOAD_CURL
+    trust_issuing_cas(easy);
+#endif
     const char *ca_path = client->given[CA_FILE];
     CURLSH *sessions = is_https(url) ? usable_tls_sessions(transport, ca_path) : NULL;
     if (sessions) curl_easy_setopt(easy, CURLOPT_SHARE, sessions);
@@ -5407,7 +5538,6 @@ static void unlock_and_release(struct client *client) {
 #define LONG_TTL_S 60.0
 #define MAX_RECORDED 100
 #define INSTALLATION_ID_SIZE 33
-#define BOOT_ID_SIZE 64
 #define SAME_BOOT_S 10.0
 
 /* Write the path of a record, or with "" of their directory, into PATH_SIZE bytes. Returns 0 if
@@ -5433,7 +5563,7 @@ static const char *read_installation_id(char *into) {
     return into;
 }
 
-/* Read the ID of the current boot, or "" if the system has none. */
+/* Read Linux's boot ID, or "". Earlier releases expect no other ID in the clients' files. */
 static const char *read_boot_id(char *into) {
     struct text file = {0};
     const char *id = read_file("/proc/sys/kernel/random/boot_id", &file) ? file.data : "";
@@ -5459,10 +5589,10 @@ static int create_record(struct route *route) {
     if (!random_bytes(bytes, sizeof bytes)) return 0;
     to_hex(bytes, sizeof bytes, name);
     if (!format_record_path(strcat(name, ".json"), path)) return 0;
-    int locked = lock_file(path, &route->record_file);
+    int locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
     if (locked < 0) {
         make_parent_directories(path);
-        locked = lock_file(path, &route->record_file);
+        locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
     }
     route->record_size = 0;
     if (locked > 0 && (route->record_path = copy_string(path))) return 1;
@@ -6881,7 +7011,7 @@ static int recover_seats(struct session *session, const struct text *names,
         const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
             seat || !acquire ? find_common_server(session->route, record) : NULL;
-        if (server && lock_file(path, &file) > 0) {
+        if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
             int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
             if (has_ended && may_remove) remove_file(path);
@@ -7662,16 +7792,20 @@ static int matches_machine(const char *taken_on, const struct traits *traits) {
 /* ---- Offline seat files. licraft/offline/saved_seats.py has the format and locking rules. ---- */
 
 #define BEHIND_S 600.0 /* how far the clock may lag until a time server corrects it */
+#define COUNTERS_DIFFER_S 60.0 /* between the uptimes that earlier releases saved on Windows */
 #define MAX_LOCK_SLOTS 200
 #define STORE_LOCK_S 5.0 /* how long to wait for `files.lock` */
 #define NOT_LOCKED ((intptr_t)-1)
+#define MAKE_WRITABLE "make this directory writable"
+#define WITH_LOCKS ", on a file system that supports locks"
+#define OR_ANOTHER_DIRECTORY ", or set LICRAFT_OFFLINE to another directory for new seats"
 
 /* The latest trusted time, with the clock values at that point, to detect a clock that was set
    back. See licraft/offline/trusted_time.py. */
 struct clock_reading {
     double seen_s, steady_s, ahead_s;
     int unsure;
-    char boot[BOOT_ID_SIZE];
+    char boot[BOOT_ID_SIZE], session[BOOT_ID_SIZE];
 };
 
 /* The contents of a `.seat` file. The seats are valid from `asked_s` for the ticket's duration. */
@@ -7701,7 +7835,7 @@ static char *copy_value(const char *value) {
 /* Take an initial clock reading, which trusts the wall clock. */
 static void read_clocks(struct clock_reading *moment) {
     memset(moment, 0, sizeof *moment);
-    read_boot_id(moment->boot);
+    if (!*read_boot_id(moment->boot)) read_boot_session(moment->session);
     moment->seen_s = wall_s(), moment->steady_s = uptime_s();
 }
 
@@ -7713,15 +7847,30 @@ static void begin_saved(struct saved_seat *saved, const char *id) {
     saved->asked_s = saved->moment.seen_s;
 }
 
+/* Return whether a reboot is certain, so that the whole uptime has passed since `last`. */
+static int has_rebooted(const struct clock_reading *last, const struct clock_reading *now) {
+    if (*last->boot && *now->boot)
+        return strcmp(now->boot, last->boot) || now->steady_s < last->steady_s;
+    return now->steady_s < last->steady_s - COUNTERS_DIFFER_S;
+}
+
 /* Adjust the raw reading `now` so that its trusted time never precedes that of `last`. */
 static void advance_reading(const struct clock_reading *last, struct clock_reading *now) {
-    int restarted =
-        now->steady_s < last->steady_s - UPTIMES_DIFFER_S || strcmp(now->boot, last->boot);
-    double wall = now->seen_s, told_s = wall + last->ahead_s;
-    double least_s = last->seen_s + max_of(0, now->steady_s - (restarted ? 0 : last->steady_s));
-    now->seen_s = *now->boot && !restarted ? least_s : max_of(least_s, told_s);
-    now->ahead_s = now->seen_s - wall;
-    now->unsure = restarted && told_s < last->seen_s - BEHIND_S;
+    double wall = now->seen_s, passed_s = now->steady_s - last->steady_s;
+    int boots_differ = strcmp(now->boot, last->boot);
+    int sessions_differ = strcmp(now->session, last->session);
+    if (((*now->boot && !boots_differ) || (*now->session && !sessions_differ)) && passed_s >= 0) {
+        now->seen_s = last->seen_s + passed_s;
+        now->unsure = 0;
+    } else {
+        double earliest_s = last->seen_s - BEHIND_S, told_s = wall + last->ahead_s;
+        double least_s = has_rebooted(last, now) ? now->steady_s : max_of(0, passed_s);
+        int has_other_session = *now->session && *last->session && sessions_differ;
+        if (told_s < earliest_s) told_s = max_of(told_s, wall);
+        now->seen_s = max_of(last->seen_s + least_s, told_s);
+        now->unsure = (passed_s < 0 || boots_differ || has_other_session) && told_s < earliest_s;
+    }
+    now->ahead_s = *now->boot ? now->seen_s - wall : max_of(0, now->seen_s - wall);
 }
 
 static void update_reading(struct saved_seat *saved) {
@@ -7795,7 +7944,7 @@ static intptr_t lock_store(const struct client *client) {
     intptr_t file = NOT_LOCKED;
     double deadline = clock_s() + STORE_LOCK_S;
     seat_file_path(client, "files", ".lock", path);
-    while (!lock_file(path, &file) && clock_s() < deadline) nap();
+    while (!lock_file(path, MUST_BE_WRITABLE, &file) && clock_s() < deadline) nap();
     return file;
 }
 
@@ -7835,6 +7984,7 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     saved->moment.steady_s = json_number(json_member(moment, "steady_s"), -1);
     saved->moment.ahead_s = json_number(json_member(moment, "ahead_s"), 0);
     json_string(json_member(moment, "boot"), saved->moment.boot, sizeof saved->moment.boot);
+    json_string(json_member(moment, "session"), saved->moment.session, BOOT_ID_SIZE);
     json_string(json_member(file, "held"), saved->held, sizeof saved->held);
     double times[] = {saved->asked_s, saved->moment.seen_s, saved->moment.steady_s,
                       saved->moment.ahead_s + 5e11};
@@ -7955,9 +8105,10 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
     char hash[65], temporary[NONCE_SIZE + 5] = ".", mark[48], path[PATH_SIZE];
     int written = 0;
     add_json(&text, "{'ticket':"), add(&text, saved->ticket);
-    add_json(&text, ",'asked_s':%,'moment':{'seen_s':%,'steady_s':%,'boot':?,'ahead_s':%}",
+    add_json(&text, ",'asked_s':%,'moment':{'seen_s':%,'steady_s':%,'boot':?,'ahead_s':%",
              saved->asked_s, moment->seen_s + 0.001, moment->steady_s, moment->boot,
              moment->ahead_s);
+    add_json(&text, ",'session':?}", moment->session);
     if (saved->signed_text) add_json(&text, ",'signed':"), add(&text, saved->signed_text);
     if (saved->by_text) add_json(&text, ",'by_text':true");
     if (*saved->paid.feature)
@@ -7978,9 +8129,18 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
     return written;
 }
 
-/* Save seats that the pool has just confirmed, along with their `.held` marker file. */
+static const char *slot_path(const struct client *client, const char *id, long number, char *into) {
+    char ending[32];
+    snprintf(ending, sizeof ending, ".%ld.lock", number);
+    return seat_file_path(client, id, ending, into);
+}
+
+/* Save seats that the pool has just confirmed, along with their `.held` marker file, and the lock
+   files, which a process in a read-only sandbox could not create. */
 static int write_confirmed(const struct client *client, struct saved_seat *saved) {
     char path[PATH_SIZE];
+    for (long number = count_lock_slots(saved, NULL); number > 0; number--)
+        create_empty_file(slot_path(client, saved->id, number, path));
     if (!*file_fingerprint(client, saved->id, ".held", saved->held))
         write_file(seat_file_path(client, saved->id, ".held", path), "", 0);
     file_fingerprint(client, saved->id, ".held", saved->held);
@@ -8045,7 +8205,7 @@ static void undo_return(const struct client *client, const char *id, int was_con
 /* Take one lock file per requested seat. Returns 1 on success, 0 if other processes are using too
    many of the seats, or -1 on error. */
 static int lock_slots(const struct saved_seat *saved, struct seat *seat) {
-    char ending[32], path[PATH_SIZE];
+    char path[PATH_SIZE];
     long places = count_lock_slots(saved, NULL), count = 0;
     /* With a vendor key, the seat has the signed options, and the pool cannot allow more sharing.
      */
@@ -8054,8 +8214,8 @@ static int lock_slots(const struct saved_seat *saved, struct seat *seat) {
     intptr_t *locks = calloc((size_t)seat->count, sizeof *locks);
     int locked = locks ? 0 : -1;
     for (long number = 1; number <= places && count < seat->count && locked >= 0; number++) {
-        snprintf(ending, sizeof ending, ".%ld.lock", number);
-        locked = lock_file(seat_file_path(seat->client, saved->id, ending, path), &locks[count]);
+        slot_path(seat->client, saved->id, number, path);
+        locked = lock_file(path, MAY_BE_READ_ONLY, &locks[count]);
         count += locked > 0;
     }
     if (count == seat->count) return seat->locks = locks, 1;
@@ -8360,7 +8520,7 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     int taken = lock_slots(saved, seat);
     if (taken < 0)
         return set_error(why, LICRAFT_FAILED,
-                         "cannot lock files in %s; set LICRAFT_OFFLINE to another directory",
+                         "cannot lock offline seats in %s; " MAKE_WRITABLE WITH_LOCKS,
                          seat->client->directory);
     if (!taken)
         return set_error(why, LICRAFT_NO_SEATS,
@@ -11405,10 +11565,10 @@ static int send_return(struct offline_call *call, const char *id, const char *ti
 /* ---- Returning offline seats, and completing operations that were interrupted ----
    licraft/client/offline.py implements the same logic. */
 
-static int directory_error(struct offline_call *call, const char *action) {
+static int directory_error(struct offline_call *call, const char *action, const char *more_advice) {
     return set_error(&call->why, LICRAFT_FAILED,
-                     "cannot %s offline seats in %s; set LICRAFT_OFFLINE to another directory",
-                     action, call->client->directory);
+                     "cannot %s offline seats in %s; " MAKE_WRITABLE "%s", action,
+                     call->client->directory, more_advice);
 }
 
 /* Take all locks of an offline checkout for `holder`, so that no program can use its seats. Returns
@@ -11519,7 +11679,7 @@ static int return_saved(struct offline_call *call, struct saved_seat *saved, con
     struct seat holder = {0};
     int locked = lock_all_slots(client, saved, &holder), confirmed = is_confirmed(client, saved);
     *call->denial = 0;
-    if (locked < 0) return directory_error(call, "lock");
+    if (locked < 0) return directory_error(call, "lock", WITH_LOCKS);
     if (!locked)
         return set_error(&call->why, LICRAFT_INVALID,
                          "%.128s: a program on this machine is still using the seat: close that "
@@ -11530,7 +11690,7 @@ static int return_saved(struct offline_call *call, struct saved_seat *saved, con
     int is_repeated = was_checked_in(client, saved->id);
     if (!is_repeated && !begin_return(client, saved->id)) {
         unlock_seat(&holder);
-        return directory_error(call, "return");
+        return directory_error(call, "return", "");
     }
     int code = complete_return(call, saved);
     licraft_error why = call->why;
@@ -11620,7 +11780,7 @@ static int save_granted(struct offline_call *call, struct offline_order *order,
                   why.text);
     else if ((code = save_grant(call->client, fresh, previous)) == LICRAFT_LOST)
         set_error(&call->why, code, "%.128s: it was given back", seat->feature);
-    else if (code) directory_error(call, "save");
+    else if (code) directory_error(call, "save", OR_ANOTHER_DIRECTORY);
     else report_period(call, fresh, seat);
     free_saved(fresh);
     return code;
@@ -11710,7 +11870,7 @@ static int take_new(struct offline_call *call, struct offline_order *order) {
     make_directories(client->directory);
     int code = lock_all_slots(client, &asked, &holder) > 0 && write_saved(client, &asked, ".asked")
                    ? request_and_save(call, order, &asked)
-                   : directory_error(call, "save");
+                   : directory_error(call, "save", OR_ANOTHER_DIRECTORY);
     unlock_seat(&holder);
     free_saved(&asked);
     return code;

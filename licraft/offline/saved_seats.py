@@ -12,7 +12,8 @@ The file extension gives the state of the checkout:
   if it is reachable, before they are used.
 
 Each process that uses a seat holds a lock on one of its `.lock` files. The operating system
-releases the lock no matter how the process exits.
+releases the lock no matter how the process exits. These files are created with the `.seat` file, so
+that a process in a read-only sandbox can lock them too.
 
 Processes and threads, in Python and in C, follow two rules:
 
@@ -70,7 +71,8 @@ _LOCK_TIMEOUT_S = 5.0
 _LOCK_POLL_S = 0.002
 _SEAT_MODE = 0o666 if sys.platform == "win32" else PRIVATE
 """On Windows, a seat's file has the permissions of its directory, as in the C client."""
-_CANNOT_SAVE_MESSAGE = "cannot save offline seats"
+_MAKE_WRITABLE = "make this directory writable"
+_USE_ANOTHER = "set LICRAFT_OFFLINE to use another directory"
 _LOCK_BUSY_ERRNOS = (errno.EWOULDBLOCK, errno.EACCES, errno.EDEADLK)
 """The `errno` values which mean that another process holds a lock."""
 
@@ -195,7 +197,7 @@ class OfflineSeatStore:
         file, deadline = None, time.monotonic() + _LOCK_TIMEOUT_S
         with suppress(OSError):
             path = self.folder / "files.lock"
-            while (file := _try_lock_file(path)) is None and time.monotonic() < deadline:
+            while (file := _try_lock(path.open("wb"))) is None and time.monotonic() < deadline:
                 time.sleep(_LOCK_POLL_S)  # File locks have no timeout of their own.
         try:
             yield file is not None
@@ -276,7 +278,7 @@ class OfflineSeatStore:
                 raise FileNotFoundError(0, "this user has no home directory")
             self.folder.mkdir(0o700, parents=True, exist_ok=True)
         except OSError as error:
-            raise self._make_directory_error(_CANNOT_SAVE_MESSAGE, error) from None
+            raise self._make_directory_error("save", error, _USE_ANOTHER) from None
 
     def save(self, saved: SavedSeat, state: str = SEAT_SUFFIX) -> None:
         """Write a seat file atomically. Raises InvalidRequest if it cannot be written."""
@@ -287,11 +289,12 @@ class OfflineSeatStore:
             with atomic_write(path, _SEAT_MODE, suffix=f".{os.getpid()}.{get_ident()}.new") as file:
                 file.write(content + b"\n" + sha256(content).hexdigest().encode() + b"\n")
         except OSError as error:
-            raise self._make_directory_error(_CANNOT_SAVE_MESSAGE, error) from None
+            advice = f"{_MAKE_WRITABLE}, or {_USE_ANOTHER} for new seats"
+            raise self._make_directory_error("save", error, advice) from None
 
-    def _make_directory_error(self, description: str, error: OSError) -> InvalidRequest:
-        reason = f"{error.strerror}; set LICRAFT_OFFLINE to use another directory"
-        return InvalidRequest(f"{description} in {self.folder}: {reason}")
+    def _make_directory_error(self, action: str, error: OSError, advice: str) -> InvalidRequest:
+        reason = f"{error.strerror}; {advice}"
+        return InvalidRequest(f"cannot {action} offline seats in {self.folder}: {reason}")
 
     def asked(self) -> list[SavedSeat]:
         """List the saved offline checkout requests that the pool has not responded to yet."""
@@ -393,6 +396,12 @@ class OfflineSeatStore:
         with suppress(OSError):
             (self.folder / f"{saved_seat.ticket.id}{HELD_SUFFIX}").touch(0o600, exist_ok=False)
         saved_seat.held = self._marker_file_identity(saved_seat.ticket.id)
+        for path in self._list_slot_paths(saved_seat):
+            with suppress(OSError):
+                path.touch(0o600, exist_ok=False)
+
+    def _list_slot_paths(self, seat: SavedSeat) -> Iterator[Path]:
+        return (self.folder / f"{seat.ticket.id}.{n}.lock" for n in range(1, seat.places + 1))
 
     def is_held(self, saved: SavedSeat) -> bool:
         """Return whether a seat file is the original, and not a copy or a restored backup.
@@ -426,15 +435,16 @@ class OfflineSeatStore:
         files: list[IO[bytes]] = []
         seat_locks = SeatLocks(files)
         try:
-            for number in range(1, seat.places + 1):
+            for path in self._list_slot_paths(seat):
                 if len(files) == count:
                     return seat_locks
-                file = _try_lock_file(self.folder / f"{seat.ticket.id}.{number}.lock")
+                file = _try_lock(_open_slot(path))
                 if file is not None:
                     files.append(file)
         except OSError as error:
             seat_locks.free()
-            raise self._make_directory_error("cannot lock offline seats", error) from None
+            advice = f"{_MAKE_WRITABLE}, on a file system that supports locks"
+            raise self._make_directory_error("lock", error, advice) from None
         if len(files) == count:
             return seat_locks
         seat_locks.free()
@@ -454,7 +464,7 @@ class OfflineSeatStore:
                 self._rename(id, RETURNING_SUFFIX if is_returning else SEAT_SUFFIX, state)
                 fsync_directory(self.folder)  # Or a power failure could bring the seats back.
             except OSError as error:
-                raise self._make_directory_error("cannot return offline seats", error) from None
+                raise self._make_directory_error("return", error, _MAKE_WRITABLE) from None
             self.remove(id, HELD_SUFFIX)
 
     def undo_return(self, id: str, *, was_held: bool) -> None:
@@ -486,12 +496,21 @@ class OfflineSeatStore:
         return sorted(name[: -len(state)] for name in names if name.endswith(state))
 
 
-def _try_lock_file(path: Path) -> IO[bytes] | None:
-    """Open and lock a file, or return None if another process holds the lock.
+def _open_slot(path: Path) -> IO[bytes]:
+    """Open a seat's lock file, for writing if possible, because NFS locks no other file."""
+    try:
+        return path.open("wb")
+    except OSError:
+        if not path.is_file():
+            raise
+        return path.open("rb")
+
+
+def _try_lock(file: IO[bytes]) -> IO[bytes] | None:
+    """Lock a file, or close it and return None if another process holds the lock.
 
     Raises OSError on failure.
     """
-    file = path.open("wb")
     try:
         if sys.platform == "win32":
             import msvcrt

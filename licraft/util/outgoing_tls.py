@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import ssl
+import sys
 from contextlib import suppress
 
 _PARTIAL_CHAIN = 0x80000
@@ -40,7 +41,7 @@ def create_outgoing_context(ca_pem: str | None = None, *, system_cas: bool) -> s
 def _load_system_cas(context: ssl.SSLContext) -> None:
     """Trust the system's CAs, even if Python brings an OpenSSL that was built for other paths.
 
-    As in OpenSSL, SSL_CERT_FILE replaces the system's file, and SSL_CERT_DIR its directory.
+    SSL_CERT_FILE replaces the system's file and keychain, and SSL_CERT_DIR its directory.
     """
     context.load_default_certs()
     if os.name != "posix":  # On Windows, any user could create these paths.
@@ -48,6 +49,12 @@ def _load_system_cas(context: ssl.SSLContext) -> None:
     if "SSL_CERT_DIR" not in os.environ:
         context.load_verify_locations(capath=_SYSTEM_CA_DIRECTORY)
     if "SSL_CERT_FILE" not in os.environ:
+        if sys.platform == "darwin":
+            from licraft.util.portable.keychain import read_keychain_cas
+
+            for pem in read_keychain_cas():
+                with suppress(ssl.SSLError):
+                    context.load_verify_locations(cadata=pem)
         loaded = ssl.get_default_verify_paths().cafile
         for path in filter(os.path.isfile, _SYSTEM_CA_FILES):
             with suppress(OSError):

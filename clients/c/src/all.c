@@ -44,6 +44,7 @@
 #define ID_SIZE 129
 #define KEY_SIZE 64
 #define NONCE_SIZE 33
+#define BOOT_ID_SIZE 64
 #define MAX_KEYS 5           /* vendor keys; a proof nonce has room for this many fingerprints */
 #define PROOF_NONCE_SIZE 129 /* the format is `3.RANDOM.FINGERPRINT,FINGERPRINT` */
 #define REQUEST_ID_SIZE (NONCE_SIZE + 12)
@@ -94,6 +95,9 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 
 /* The result of `read_regular_file`. */
 enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_ACCESS, READ_FAILED };
+
+/* Whether `lock_file` accepts an existing file that it cannot open for writing. */
+enum lock_access { MUST_BE_WRITABLE, MAY_BE_READ_ONLY };
 
 #if defined _WIN32
 #include "windows.c"

@@ -4,7 +4,6 @@
 #define LONG_TTL_S 60.0
 #define MAX_RECORDED 100
 #define INSTALLATION_ID_SIZE 33
-#define BOOT_ID_SIZE 64
 #define SAME_BOOT_S 10.0
 
 /* Write the path of a record, or with "" of their directory, into PATH_SIZE bytes. Returns 0 if
@@ -30,7 +29,7 @@ static const char *read_installation_id(char *into) {
     return into;
 }
 
-/* Read the ID of the current boot, or "" if the system has none. */
+/* Read Linux's boot ID, or "". Earlier releases expect no other ID in the clients' files. */
 static const char *read_boot_id(char *into) {
     struct text file = {0};
     const char *id = read_file("/proc/sys/kernel/random/boot_id", &file) ? file.data : "";
@@ -56,10 +55,10 @@ static int create_record(struct route *route) {
     if (!random_bytes(bytes, sizeof bytes)) return 0;
     to_hex(bytes, sizeof bytes, name);
     if (!format_record_path(strcat(name, ".json"), path)) return 0;
-    int locked = lock_file(path, &route->record_file);
+    int locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
     if (locked < 0) {
         make_parent_directories(path);
-        locked = lock_file(path, &route->record_file);
+        locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
     }
     route->record_size = 0;
     if (locked > 0 && (route->record_path = copy_string(path))) return 1;

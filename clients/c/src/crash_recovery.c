@@ -89,7 +89,7 @@ static int recover_seats(struct session *session, const struct text *names,
         const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
             seat || !acquire ? find_common_server(session->route, record) : NULL;
-        if (server && lock_file(path, &file) > 0) {
+        if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
             int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
             if (has_ended && may_remove) remove_file(path);

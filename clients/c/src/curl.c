@@ -173,6 +173,9 @@ static int start_call(void *it, struct request *request, const char *url, const 
         if (!uses_route_ca) curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
         curl_easy_setopt(easy, CURLOPT_CAPATH, directory);
     }
+#if defined LICRAFT_LOAD_CURL
+    trust_issuing_cas(easy);
+#endif
     const char *ca_path = client->given[CA_FILE];
     CURLSH *sessions = is_https(url) ? usable_tls_sessions(transport, ca_path) : NULL;
     if (sessions) curl_easy_setopt(easy, CURLOPT_SHARE, sessions);

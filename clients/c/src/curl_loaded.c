@@ -38,6 +38,9 @@ typedef struct {
     int age;
     const char *version;
     unsigned version_num;
+    const char *host;
+    int features;
+    const char *ssl_version;
 } curl_version_info_data;
 
 enum {
@@ -74,6 +77,7 @@ enum {
     CURLOPT_NOPROXY = 10177,
     CURLOPT_PROXYHEADER = 10228,
     CURLOPT_WRITEFUNCTION = 20011,
+    CURLOPT_SSL_CTX_FUNCTION = 20108,
     CURLOPT_SOCKOPTFUNCTION = 20148,
     CURLINFO_PRIVATE = 0x100015,
     CURLINFO_RESPONSE_CODE = 0x200002,
@@ -111,12 +115,33 @@ enum {
 
 CURL_FUNCTIONS(DECLARE)
 
+/* Functions of the OpenSSL that libcurl uses, if any. */
+static void *(*get_verify_settings)(void *context);
+static int (*set_verify_flags)(void *settings, unsigned long flags);
+
+static CURLcode allow_partial_chain(CURL *easy, void *context, void *unused) {
+    (void)easy, (void)unused;
+    set_verify_flags(get_verify_settings(context), 0x80000 /* X509_V_FLAG_PARTIAL_CHAIN */);
+    return CURLE_OK;
+}
+
+/* Trust an issuing CA without its root, as libcurl itself does since 7.68. RHEL 8 has 7.61. */
+static void trust_issuing_cas(CURL *easy) {
+    const curl_version_info_data *curl = curl_version_info(CURLVERSION_FIRST);
+    if (get_verify_settings && set_verify_flags && curl->version_num < 0x074400 &&
+        curl->ssl_version && !strncmp(curl->ssl_version, "OpenSSL/", 8))
+        curl_easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, allow_partial_chain);
+}
+
 /* The library is never unloaded, because its DNS resolver threads may outlive a client. */
 static int load_curl(void) {
     static const char *const names[] = {LICRAFT_CURL_NAMES};
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         void *library = dlopen(names[i], RTLD_NOW | RTLD_LOCAL);
-        if (library CURL_FUNCTIONS(FIND)) return 1;
+        if (!(library CURL_FUNCTIONS(FIND))) continue;
+        *(void **)&get_verify_settings = dlsym(library, "SSL_CTX_get0_param");
+        *(void **)&set_verify_flags = dlsym(library, "X509_VERIFY_PARAM_set_flags");
+        return 1;
     }
     return 0;
 }

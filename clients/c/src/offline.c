@@ -293,7 +293,7 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     int taken = lock_slots(saved, seat);
     if (taken < 0)
         return set_error(why, LICRAFT_FAILED,
-                         "cannot lock files in %s; set LICRAFT_OFFLINE to another directory",
+                         "cannot lock offline seats in %s; " MAKE_WRITABLE WITH_LOCKS,
                          seat->client->directory);
     if (!taken)
         return set_error(why, LICRAFT_NO_SEATS,

@@ -46,7 +46,7 @@ static int save_granted(struct offline_call *call, struct offline_order *order,
                   why.text);
     else if ((code = save_grant(call->client, fresh, previous)) == LICRAFT_LOST)
         set_error(&call->why, code, "%.128s: it was given back", seat->feature);
-    else if (code) directory_error(call, "save");
+    else if (code) directory_error(call, "save", OR_ANOTHER_DIRECTORY);
     else report_period(call, fresh, seat);
     free_saved(fresh);
     return code;
@@ -136,7 +136,7 @@ static int take_new(struct offline_call *call, struct offline_order *order) {
     make_directories(client->directory);
     int code = lock_all_slots(client, &asked, &holder) > 0 && write_saved(client, &asked, ".asked")
                    ? request_and_save(call, order, &asked)
-                   : directory_error(call, "save");
+                   : directory_error(call, "save", OR_ANOTHER_DIRECTORY);
     unlock_seat(&holder);
     free_saved(&asked);
     return code;

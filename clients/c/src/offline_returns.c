@@ -1,10 +1,10 @@
 /* ---- Returning offline seats, and completing operations that were interrupted ----
    licraft/client/offline.py implements the same logic. */
 
-static int directory_error(struct offline_call *call, const char *action) {
+static int directory_error(struct offline_call *call, const char *action, const char *more_advice) {
     return set_error(&call->why, LICRAFT_FAILED,
-                     "cannot %s offline seats in %s; set LICRAFT_OFFLINE to another directory",
-                     action, call->client->directory);
+                     "cannot %s offline seats in %s; " MAKE_WRITABLE "%s", action,
+                     call->client->directory, more_advice);
 }
 
 /* Take all locks of an offline checkout for `holder`, so that no program can use its seats. Returns
@@ -115,7 +115,7 @@ static int return_saved(struct offline_call *call, struct saved_seat *saved, con
     struct seat holder = {0};
     int locked = lock_all_slots(client, saved, &holder), confirmed = is_confirmed(client, saved);
     *call->denial = 0;
-    if (locked < 0) return directory_error(call, "lock");
+    if (locked < 0) return directory_error(call, "lock", WITH_LOCKS);
     if (!locked)
         return set_error(&call->why, LICRAFT_INVALID,
                          "%.128s: a program on this machine is still using the seat: close that "
@@ -126,7 +126,7 @@ static int return_saved(struct offline_call *call, struct saved_seat *saved, con
     int is_repeated = was_checked_in(client, saved->id);
     if (!is_repeated && !begin_return(client, saved->id)) {
         unlock_seat(&holder);
-        return directory_error(call, "return");
+        return directory_error(call, "return", "");
     }
     int code = complete_return(call, saved);
     licraft_error why = call->why;

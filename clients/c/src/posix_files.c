@@ -3,6 +3,9 @@
 #include <dirent.h>
 #include <sys/file.h>
 #include <sys/stat.h>
+#if defined __APPLE__
+#include <sys/sysctl.h>
+#endif
 
 #define SLASH "/"
 #define PATH_SEPARATOR ":"
@@ -117,6 +120,12 @@ static int write_file(const char *path, const char *bytes, size_t size) {
     return file >= 0 && !close(file) && good;
 }
 
+/* Create a file that only its owner can read, unless it exists. */
+static void create_empty_file(const char *path) {
+    int file = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (file >= 0) close(file);
+}
+
 static void make_directory(const char *path) {
     mkdir(path, 0700);
 }
@@ -154,8 +163,9 @@ static int file_identity(const char *path, uint64_t *place, uint64_t *came) {
 
 /* Lock a file until `unlock_file` or process exit. Returns 1 on success, 0 if the file is already
    locked, or -1 if locking is not possible in this directory. */
-static int lock_file(const char *path, intptr_t *into) {
-    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+static int lock_file(const char *path, enum lock_access mode, intptr_t *into) {
+    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600); /* NFS locks no other file */
+    if (file < 0 && mode == MAY_BE_READ_ONLY) file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     if (file < 0) return -1;
     if (!flock(file, LOCK_EX | LOCK_NB)) return *into = file, 1;
     int taken = errno == EWOULDBLOCK || errno == EACCES || errno == EDEADLK;
@@ -184,4 +194,28 @@ static double uptime_s(void) {
     return (double)uptime_ns() / 1e9;
 }
 
-#define UPTIMES_DIFFER_S 0.0
+/* Read what identifies this boot where Linux's boot ID is missing, or "". See `read_boot_session`
+   in licraft/util/portable/uptime.py. */
+static void read_boot_session(char *into) {
+#if defined __APPLE__
+    size_t size = BOOT_ID_SIZE - 1;
+    memset(into, 0, BOOT_ID_SIZE);
+    if (sysctlbyname("kern.bootsessionuuid", into, &size, NULL, 0)) *into = 0;
+#else
+    const int get_seals = 1034; /* F_GET_SEALS, which fails for a file that is on a disk */
+    char path[48], token[NONCE_SIZE];
+    unsigned char bytes[NONCE_SIZE / 2];
+    struct stat about;
+    snprintf(path, sizeof path, "/dev/shm/licraft-boot-%lu", (unsigned long)geteuid());
+    int file = open(path, O_RDWR | O_CREAT | O_NOFOLLOW | O_APPEND | O_NONBLOCK | O_CLOEXEC, 0600);
+    int good = file >= 0 && fcntl(file, get_seals) >= 0 && !fstat(file, &about) &&
+               about.st_uid == geteuid();
+    if (good && !about.st_size && random_bytes(bytes, sizeof bytes)) {
+        to_hex(bytes, sizeof bytes, token);
+        good = write(file, token, NONCE_SIZE - 1) > 0;
+    }
+    good = good && pread(file, into, NONCE_SIZE - 1, 0) == NONCE_SIZE - 1;
+    into[good ? NONCE_SIZE - 1 : 0] = 0;
+    if (file >= 0) close(file);
+#endif
+}

@@ -1,16 +1,20 @@
 /* ---- Offline seat files. licraft/offline/saved_seats.py has the format and locking rules. ---- */
 
 #define BEHIND_S 600.0 /* how far the clock may lag until a time server corrects it */
+#define COUNTERS_DIFFER_S 60.0 /* between the uptimes that earlier releases saved on Windows */
 #define MAX_LOCK_SLOTS 200
 #define STORE_LOCK_S 5.0 /* how long to wait for `files.lock` */
 #define NOT_LOCKED ((intptr_t)-1)
+#define MAKE_WRITABLE "make this directory writable"
+#define WITH_LOCKS ", on a file system that supports locks"
+#define OR_ANOTHER_DIRECTORY ", or set LICRAFT_OFFLINE to another directory for new seats"
 
 /* The latest trusted time, with the clock values at that point, to detect a clock that was set
    back. See licraft/offline/trusted_time.py. */
 struct clock_reading {
     double seen_s, steady_s, ahead_s;
     int unsure;
-    char boot[BOOT_ID_SIZE];
+    char boot[BOOT_ID_SIZE], session[BOOT_ID_SIZE];
 };
 
 /* The contents of a `.seat` file. The seats are valid from `asked_s` for the ticket's duration. */
@@ -40,7 +44,7 @@ static char *copy_value(const char *value) {
 /* Take an initial clock reading, which trusts the wall clock. */
 static void read_clocks(struct clock_reading *moment) {
     memset(moment, 0, sizeof *moment);
-    read_boot_id(moment->boot);
+    if (!*read_boot_id(moment->boot)) read_boot_session(moment->session);
     moment->seen_s = wall_s(), moment->steady_s = uptime_s();
 }
 
@@ -52,15 +56,30 @@ static void begin_saved(struct saved_seat *saved, const char *id) {
     saved->asked_s = saved->moment.seen_s;
 }
 
+/* Return whether a reboot is certain, so that the whole uptime has passed since `last`. */
+static int has_rebooted(const struct clock_reading *last, const struct clock_reading *now) {
+    if (*last->boot && *now->boot)
+        return strcmp(now->boot, last->boot) || now->steady_s < last->steady_s;
+    return now->steady_s < last->steady_s - COUNTERS_DIFFER_S;
+}
+
 /* Adjust the raw reading `now` so that its trusted time never precedes that of `last`. */
 static void advance_reading(const struct clock_reading *last, struct clock_reading *now) {
-    int restarted =
-        now->steady_s < last->steady_s - UPTIMES_DIFFER_S || strcmp(now->boot, last->boot);
-    double wall = now->seen_s, told_s = wall + last->ahead_s;
-    double least_s = last->seen_s + max_of(0, now->steady_s - (restarted ? 0 : last->steady_s));
-    now->seen_s = *now->boot && !restarted ? least_s : max_of(least_s, told_s);
-    now->ahead_s = now->seen_s - wall;
-    now->unsure = restarted && told_s < last->seen_s - BEHIND_S;
+    double wall = now->seen_s, passed_s = now->steady_s - last->steady_s;
+    int boots_differ = strcmp(now->boot, last->boot);
+    int sessions_differ = strcmp(now->session, last->session);
+    if (((*now->boot && !boots_differ) || (*now->session && !sessions_differ)) && passed_s >= 0) {
+        now->seen_s = last->seen_s + passed_s;
+        now->unsure = 0;
+    } else {
+        double earliest_s = last->seen_s - BEHIND_S, told_s = wall + last->ahead_s;
+        double least_s = has_rebooted(last, now) ? now->steady_s : max_of(0, passed_s);
+        int has_other_session = *now->session && *last->session && sessions_differ;
+        if (told_s < earliest_s) told_s = max_of(told_s, wall);
+        now->seen_s = max_of(last->seen_s + least_s, told_s);
+        now->unsure = (passed_s < 0 || boots_differ || has_other_session) && told_s < earliest_s;
+    }
+    now->ahead_s = *now->boot ? now->seen_s - wall : max_of(0, now->seen_s - wall);
 }
 
 static void update_reading(struct saved_seat *saved) {
@@ -134,7 +153,7 @@ static intptr_t lock_store(const struct client *client) {
     intptr_t file = NOT_LOCKED;
     double deadline = clock_s() + STORE_LOCK_S;
     seat_file_path(client, "files", ".lock", path);
-    while (!lock_file(path, &file) && clock_s() < deadline) nap();
+    while (!lock_file(path, MUST_BE_WRITABLE, &file) && clock_s() < deadline) nap();
     return file;
 }
 
@@ -174,6 +193,7 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     saved->moment.steady_s = json_number(json_member(moment, "steady_s"), -1);
     saved->moment.ahead_s = json_number(json_member(moment, "ahead_s"), 0);
     json_string(json_member(moment, "boot"), saved->moment.boot, sizeof saved->moment.boot);
+    json_string(json_member(moment, "session"), saved->moment.session, BOOT_ID_SIZE);
     json_string(json_member(file, "held"), saved->held, sizeof saved->held);
     double times[] = {saved->asked_s, saved->moment.seen_s, saved->moment.steady_s,
                       saved->moment.ahead_s + 5e11};
@@ -294,9 +314,10 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
     char hash[65], temporary[NONCE_SIZE + 5] = ".", mark[48], path[PATH_SIZE];
     int written = 0;
     add_json(&text, "{'ticket':"), add(&text, saved->ticket);
-    add_json(&text, ",'asked_s':%,'moment':{'seen_s':%,'steady_s':%,'boot':?,'ahead_s':%}",
+    add_json(&text, ",'asked_s':%,'moment':{'seen_s':%,'steady_s':%,'boot':?,'ahead_s':%",
              saved->asked_s, moment->seen_s + 0.001, moment->steady_s, moment->boot,
              moment->ahead_s);
+    add_json(&text, ",'session':?}", moment->session);
     if (saved->signed_text) add_json(&text, ",'signed':"), add(&text, saved->signed_text);
     if (saved->by_text) add_json(&text, ",'by_text':true");
     if (*saved->paid.feature)
@@ -317,9 +338,18 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
     return written;
 }
 
-/* Save seats that the pool has just confirmed, along with their `.held` marker file. */
+static const char *slot_path(const struct client *client, const char *id, long number, char *into) {
+    char ending[32];
+    snprintf(ending, sizeof ending, ".%ld.lock", number);
+    return seat_file_path(client, id, ending, into);
+}
+
+/* Save seats that the pool has just confirmed, along with their `.held` marker file, and the lock
+   files, which a process in a read-only sandbox could not create. */
 static int write_confirmed(const struct client *client, struct saved_seat *saved) {
     char path[PATH_SIZE];
+    for (long number = count_lock_slots(saved, NULL); number > 0; number--)
+        create_empty_file(slot_path(client, saved->id, number, path));
     if (!*file_fingerprint(client, saved->id, ".held", saved->held))
         write_file(seat_file_path(client, saved->id, ".held", path), "", 0);
     file_fingerprint(client, saved->id, ".held", saved->held);
@@ -384,7 +414,7 @@ static void undo_return(const struct client *client, const char *id, int was_con
 /* Take one lock file per requested seat. Returns 1 on success, 0 if other processes are using too
    many of the seats, or -1 on error. */
 static int lock_slots(const struct saved_seat *saved, struct seat *seat) {
-    char ending[32], path[PATH_SIZE];
+    char path[PATH_SIZE];
     long places = count_lock_slots(saved, NULL), count = 0;
     /* With a vendor key, the seat has the signed options, and the pool cannot allow more sharing.
      */
@@ -393,8 +423,8 @@ static int lock_slots(const struct saved_seat *saved, struct seat *seat) {
     intptr_t *locks = calloc((size_t)seat->count, sizeof *locks);
     int locked = locks ? 0 : -1;
     for (long number = 1; number <= places && count < seat->count && locked >= 0; number++) {
-        snprintf(ending, sizeof ending, ".%ld.lock", number);
-        locked = lock_file(seat_file_path(seat->client, saved->id, ending, path), &locks[count]);
+        slot_path(seat->client, saved->id, number, path);
+        locked = lock_file(path, MAY_BE_READ_ONLY, &locks[count]);
         count += locked > 0;
     }
     if (count == seat->count) return seat->locks = locks, 1;

@@ -16,6 +16,7 @@
 #endif
 
 #define MAX_TLS_INPUT (256 << 10) /* unprocessed bytes; a record has at most 18 KB */
+#define EXCLUSIVE_ENABLE_CA 1     /* CERT_CHAIN_EXCLUSIVE_ENABLE_CA_FLAG, since Windows 8 */
 #define TLS_ALERT 21              /* a record's content type */
 
 struct tls {
@@ -88,6 +89,8 @@ static int is_for_host(const CERT_CONTEXT *shown, const CERT_CHAIN_CONTEXT *chai
     if (parse_address(host, &address)) return is_for_address(shown, &address);
     https.cbSize = sizeof https, https.dwAuthType = AUTHTYPE_SERVER;
     https.pwszServerName = wide(host, name);
+    https.fdwChecks = 0x100; /* SECURITY_FLAG_IGNORE_UNKNOWN_CA: the caller has checked the CA */
+    policy.dwFlags = CERT_CHAIN_POLICY_ALLOW_UNKNOWN_CA_FLAG;
     policy.cbSize = sizeof policy, policy.pvExtraPolicyPara = &https;
     status.cbSize = sizeof status;
     return *name && /* an empty name would skip the check */
@@ -95,23 +98,70 @@ static int is_for_host(const CERT_CONTEXT *shown, const CERT_CHAIN_CONTEXT *chai
            !status.dwError;
 }
 
+/* Create an engine that trusts only the CAs in `store`. Windows rejects a larger configuration than
+   it knows, so the second attempt is without the flag that trusts an issuing CA. */
+static int create_engine(HCERTSTORE store, HCERTCHAINENGINE *engine) {
+    enum { WINDOWS_7_SIZE = offsetof(CERT_CHAIN_ENGINE_CONFIG, hExclusiveRoot) + 2 * sizeof store };
+    union {
+        CERT_CHAIN_ENGINE_CONFIG config;
+        DWORD words[(WINDOWS_7_SIZE + sizeof store) / sizeof(DWORD)]; /* older headers have less */
+    } only;
+    memset(&only, 0, sizeof only);
+    only.config.hExclusiveRoot = store;
+    only.config.cbSize = sizeof only.words;
+    only.words[WINDOWS_7_SIZE / sizeof(DWORD)] = EXCLUSIVE_ENABLE_CA;
+    if (CertCreateCertificateChainEngine(&only.config, engine)) return 1;
+    only.config.cbSize = WINDOWS_7_SIZE;
+    return CertCreateCertificateChainEngine(&only.config, engine);
+}
+
+static int is_in_store(const CERT_CONTEXT *wanted, HCERTSTORE store) {
+    const CERT_CONTEXT *each = NULL;
+    while ((each = CertEnumCertificatesInStore(store, each)))
+        if (each->cbCertEncoded == wanted->cbCertEncoded &&
+            !memcmp(each->pbCertEncoded, wanted->pbCertEncoded, each->cbCertEncoded))
+            return CertFreeCertificateContext(each), 1;
+    return 0;
+}
+
+/* Return whether valid signatures lead from the server's certificate to a CA in `store`. */
+static int is_issued_by(const CERT_SIMPLE_CHAIN *chain, HCERTSTORE store) {
+    for (DWORD i = 1; i < chain->cElement; i++) {
+        const CERT_CONTEXT *subject = chain->rgpElement[i - 1]->pCertContext;
+        const CERT_CONTEXT *issuer = chain->rgpElement[i]->pCertContext;
+        if (!CryptVerifyCertificateSignatureEx(
+                0, X509_ASN_ENCODING, CRYPT_VERIFY_CERT_SIGN_SUBJECT_CERT, (void *)subject,
+                CRYPT_VERIFY_CERT_SIGN_ISSUER_CERT, (void *)issuer, 0, NULL))
+            return 0;
+        if (is_in_store(issuer, store)) return 1;
+    }
+    return 0;
+}
+
+/* Return a chain's errors. Windows 7 and Wine report a missing root above a trusted issuing CA. */
+static DWORD find_chain_errors(const CERT_CHAIN_CONTEXT *chain, HCERTSTORE store) {
+    const DWORD no_root = CERT_TRUST_IS_PARTIAL_CHAIN | CERT_TRUST_IS_UNTRUSTED_ROOT;
+    DWORD errors = chain->TrustStatus.dwErrorStatus;
+    int is_anchored =
+        (errors & no_root) && store && chain->cChain && is_issued_by(chain->rgpChain[0], store);
+    return is_anchored ? errors & ~no_root : errors;
+}
+
 /* Check that the server's certificate chains to a trusted CA and is for this host. Sets
    `verified`, or returns an error message. */
 static const char *verify_chain(struct tls *tls, const char *ca_pem) {
-    CERT_CHAIN_ENGINE_CONFIG only = {0};
+    HCERTSTORE store = NULL;
+    DWORD errors = 0;
     CERT_CHAIN_PARA wanted = {0};
     HCERTCHAINENGINE engine = NULL; /* the default engine uses the system's trust store */
     const CERT_CONTEXT *shown = NULL;
     const CERT_CHAIN_CONTEXT *chain = NULL;
     char for_servers[] = szOID_PKIX_KP_SERVER_AUTH, *usage = for_servers;
     const char *error = NULL;
-    /* Use the Windows 7 size of the struct, because Windows rejects a larger size than it knows. */
-    only.cbSize = offsetof(CERT_CHAIN_ENGINE_CONFIG, hExclusiveTrustedPeople) + sizeof(HCERTSTORE);
     wanted.cbSize = sizeof wanted;
     wanted.RequestedUsage.Usage.cUsageIdentifier = 1;
     wanted.RequestedUsage.Usage.rgpszUsageIdentifier = &usage;
-    if ((ca_pem && (!(only.hExclusiveRoot = make_cert_store(ca_pem)) ||
-                    !CertCreateCertificateChainEngine(&only, &engine))) ||
+    if ((ca_pem && (!(store = make_cert_store(ca_pem)) || !create_engine(store, &engine))) ||
         sspi->QueryContextAttributesW(&tls->context, SECPKG_ATTR_REMOTE_CERT_CONTEXT,
                                       (void *)&shown) != SEC_E_OK ||
         !shown ||
@@ -119,9 +169,9 @@ static const char *verify_chain(struct tls *tls, const char *ca_pem) {
                                  CERT_CHAIN_CACHE_ONLY_URL_RETRIEVAL, NULL, &chain)) {
         error = "its certificate could not be checked: add the pool's ca.crt to the Windows trust "
                 "store, and unset LICRAFT_CA or ca_file";
-    } else if (chain->TrustStatus.dwErrorStatus == CERT_TRUST_IS_NOT_TIME_VALID) {
+    } else if ((errors = find_chain_errors(chain, store)) == CERT_TRUST_IS_NOT_TIME_VALID) {
         error = EXPIRED_CERTIFICATE;
-    } else if (chain->TrustStatus.dwErrorStatus != CERT_TRUST_NO_ERROR) {
+    } else if (errors != CERT_TRUST_NO_ERROR) {
         error = "its certificate is not trusted: " CA_ADVICE;
     } else if (!is_for_host(shown, chain, tls->host)) {
         error = "its certificate is for another host: use the name or address in the certificate";
@@ -132,7 +182,7 @@ static const char *verify_chain(struct tls *tls, const char *ca_pem) {
     if (chain) CertFreeCertificateChain(chain);
     if (engine) CertFreeCertificateChainEngine(engine);
     if (shown) CertFreeCertificateContext(shown);
-    if (only.hExclusiveRoot) CertCloseStore(only.hExclusiveRoot, 0);
+    if (store) CertCloseStore(store, 0);
     return error;
 }
 

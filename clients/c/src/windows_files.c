@@ -133,6 +133,11 @@ static int write_file(const char *path, const char *bytes, size_t size) {
     return file && CloseHandle(file) && good;
 }
 
+static void create_empty_file(const char *path) {
+    HANDLE file = open_file(path, GENERIC_WRITE, CREATE_NEW);
+    if (file) CloseHandle(file);
+}
+
 static void make_directory(const char *path) {
     wchar_t named[PATH_SIZE];
     CreateDirectoryW(wide(path, named), NULL);
@@ -161,8 +166,9 @@ static int file_identity(const char *path, uint64_t *place, uint64_t *came) {
 }
 
 /* Lock the first byte, for compatibility with Python's `msvcrt.locking`. */
-static int lock_file(const char *path, intptr_t *into) {
+static int lock_file(const char *path, enum lock_access mode, intptr_t *into) {
     HANDLE file = open_file(path, GENERIC_WRITE, OPEN_ALWAYS);
+    if (!file && mode == MAY_BE_READ_ONLY) file = open_file(path, GENERIC_READ, OPEN_EXISTING);
     if (!file) return -1;
     if (LockFile(file, 0, 0, 1, 0)) return *into = (intptr_t)file, 1;
     int taken = GetLastError() == ERROR_LOCK_VIOLATION;
@@ -191,6 +197,15 @@ static double uptime_s(void) {
     return clock_s();
 }
 
-/* Python 3.13 and later read a different uptime counter, so a small difference does not mean that
-   the machine rebooted. */
-#define UPTIMES_DIFFER_S 60.0
+static void read_boot_session(char *into) {
+    typedef LONG(WINAPI * system_query)(int, void *, ULONG, ULONG *);
+    const int system_time_of_day_information = 3;
+    HMODULE library = GetModuleHandleW(L"ntdll.dll");
+    FARPROC found = library ? GetProcAddress(library, "NtQuerySystemInformation") : NULL;
+    system_query query = (system_query)(void (*)(void))found;
+    uint64_t times[6] = {0}; /* BootTime is the first, and BootTimeBias the fifth */
+    *into = 0;
+    if (!query || query(system_time_of_day_information, times, sizeof times, NULL)) return;
+    ULONG counter = *(const volatile ULONG *)(uintptr_t)0x7FFE02C4; /* KUSER_SHARED_DATA.BootId */
+    snprintf(into, BOOT_ID_SIZE, "%lu-%" PRIu64, (unsigned long)counter, times[0] - times[4]);
+}

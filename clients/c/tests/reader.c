@@ -386,8 +386,10 @@ static void compare_tickets(const char *root) {
 static void follow_moments(void) {
     struct clock_reading last, now;
     char time[32];
-    while (scanf("%lf %lf %63s %lf %lf %lf %63s", &last.seen_s, &last.steady_s, last.boot,
-                 &last.ahead_s, &now.seen_s, &now.steady_s, now.boot) == 7) {
+    while (scanf("%lf %lf %63s %63s %lf %lf %lf %63s %63s", &last.seen_s, &last.steady_s, last.boot,
+                 last.session, &last.ahead_s, &now.seen_s, &now.steady_s, now.boot,
+                 now.session) == 9) {
+        last.session[strcspn(last.session, "-")] = now.session[strcspn(now.session, "-")] = 0;
         last.boot[strcspn(last.boot, "-")] = now.boot[strcspn(now.boot, "-")] = 0;
         advance_reading(&last, &now);
         printf("%.0f %.0f %d %s\n", now.seen_s, now.ahead_s, now.unsure,

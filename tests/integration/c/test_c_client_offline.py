@@ -3,7 +3,11 @@ the Python client.
 """
 
 import json
+import os
 import shutil
+import subprocess
+import time
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -18,6 +22,7 @@ from integration.helpers.c_event_driver import (
     RESUMED,
     UNAVAILABLE,
     WARNING,
+    EventDriver,
 )
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.client_fakes import FakePool, Lose, Reply
@@ -144,7 +149,7 @@ def test_an_offline_seat_is_used_without_servers_by_one_program_at_a_time(pool, 
     assert (granted.event, granted.held, granted.server) == (GRANTED, 1, "")
     assert 2 * DAY_S - 240 < granted.left_ms / 1000 <= 2 * DAY_S
     assert (program.text("id"), program.text("option.edition")) == (taken.id, "pro")
-    ends = [datetime.fromisoformat(time) for time in (program.text("until"), taken.until)]
+    ends = [datetime.fromisoformat(end) for end in (program.text("until"), taken.until)]
     assert abs((ends[0] - ends[1]).total_seconds()) <= 1
     assert "other programs on this machine are using too many of its 1" in claims([]).take().text
     with pytest.raises(InvalidRequest, match="a program on this machine is still using the seat"):
@@ -160,6 +165,20 @@ def test_an_offline_seat_is_used_without_servers_by_one_program_at_a_time(pool, 
     assert program.take().held, "the failed request for both features left no seat held"
 
 
+def test_an_offline_seat_is_counted_in_a_read_only_sandbox(near, python, claims, tmp_path):
+    read_only = 'mount --bind -o ro "$0" "$0" && exec "$@"'
+    sandbox = ["unshare", "--map-root-user", "--mount", "sh", "-c", read_only, str(tmp_path)]
+    if not shutil.which("unshare") or subprocess.run([*sandbox, "true"]).returncode:
+        pytest.skip("needs a private mount namespace")
+    outside = near()
+    assert outside.take_offline("sim").code == 0  # Two programs may share it.
+    environ = os.environ | {"LICRAFT_SERVERS": ""}
+    with closing(EventDriver([*sandbox, *outside.process.args], environ)) as inside:
+        assert inside.do("set", "servers", "") == "0"
+        assert [inside.take("sim", seat).held for seat in range(2)] == [1, 1]
+        assert "are using too many" in claims([]).take("sim").text
+
+
 def test_applications_share_an_offline_seat_as_the_license_allows(python, claims, near):
     python.take_offline("sim")
     assert [claims([]).take("sim").held for _ in range(3)] == [1, 1, 0]
@@ -172,7 +191,7 @@ def test_applications_share_an_offline_seat_as_the_license_allows(python, claims
         ({"machine": ["000000", "111111"]}, "it was checked out on another machine"),
         ({"later_s": 2 * DAY_S}, "it expired on 20"),
         (
-            {"moment": {"boot": "another", "ahead_s": -DAY_S}},
+            {"moment": {"boot": "another", "seen_s": time.time() + DAY_S}},
             "earlier than a time it showed before",
         ),
     ],

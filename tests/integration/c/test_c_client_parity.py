@@ -86,15 +86,21 @@ def test_version_comparison_matches_python(reader):
 
 def test_trusted_time_matches_python(reader, monkeypatch):
     """Includes reboots, and a wall clock that was set forward or back."""
-    seen_s, boots, lines, expected = 1_835_395_100, ("a", "b", ""), [], []  # 29 February is near.
+    seen_s, lines, expected = 1_835_395_100, [], []  # 29 February is near.
+    ids = ("a", ""), ("b", ""), ("", "a"), ("", "b"), ("", "")
     offsets = -1e8, -601, -599, 0, 50, 86_400, 3e8
-    for before, boot, steady_s, ahead_s, off_s in product(
-        boots, boots, (20, 1030), (0, 700), offsets
+    for (old_boot, old_session), (boot, session), steady_s, ahead_s, off_s in product(
+        ids, ids, (20, 939, 941, 1030), (-700, 0, 700), offsets
     ):
         monkeypatch.setattr(trusted_time, "read_boot_id", boot.__str__)
+        monkeypatch.setattr(trusted_time, "read_boot_session", session.__str__)
         clock = SimpleNamespace(wall=float(seen_s + off_s).__float__, now=steady_s.__float__)
-        now = trusted_time.TrustedTime(seen_s, 1000, before, ahead_s).advance(clock)
-        lines.append(f"{seen_s} 1000 {before}- {ahead_s} {seen_s + off_s} {steady_s} {boot}-")
+        last = trusted_time.TrustedTime(seen_s, 1000, old_boot, ahead_s, session=old_session)
+        now = last.advance(clock)
+        lines.append(
+            f"{seen_s} 1000 {old_boot}- {old_session}- {ahead_s} "
+            f"{seen_s + off_s} {steady_s} {boot}- {session}-"
+        )
         expected.append(
             f"{now.seen_s:.0f} {now.ahead_s:.0f} {now.unsure:d} {format_timestamp(now.seen_s)}"
         )

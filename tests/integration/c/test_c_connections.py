@@ -19,6 +19,7 @@ from integration.helpers.c_event_driver import wine_fixture as wine_fixture
 from integration.helpers.c_programs import Authority
 from integration.helpers.client_fakes import FakePool, Lose, Reply
 from integration.helpers.client_responses import GRANT
+from support.network.company_ca import CompanyCa
 from support.polling import wait_for
 from support.real.expiring_ca import ca_expiring
 
@@ -91,6 +92,37 @@ def test_nothing_is_sent_to_an_untrusted_server(claims, kind, ours, tmp_path, ca
     if case in ("other CA", "no CA"):
         assert "set LICRAFT_CA" in refused.text or kind == "memory"
     assert ("has expired" in refused.text) == case.startswith("expired")
+
+
+@pytest.mark.parametrize("case", ["right", "same names", "forged", "other name", "expired CA"])
+def test_an_issuing_ca_is_trusted_without_its_root(claims, tmp_path, case):
+    company = CompanyCa(tmp_path, issuing_days=-1 if case == "expired CA" else 900)
+    issuing = (tmp_path / "issuing.crt").rename(tmp_path / "trusted.crt")
+    if case in ("same names", "forged"):
+        company = CompanyCa(tmp_path)
+    name = "beta.example" if case == "other name" else "localhost"
+    files = company.issue("alpha", name, chain=case != "forged")
+    if case == "forged":
+        files.cert.write_text(files.cert.read_text() + issuing.read_text())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(files.cert, files.key)
+    with closing(Recorder(context)) as server:
+        program = claims([f"https://localhost:{server.port}"], ca_file=str(issuing))
+        program.request()
+        wait_for(lambda: server.received or is_refused(program), 90)
+        program.process.kill()  # It would wait for the response.
+        program.process.communicate()
+    assert bool(server.received) == (case == "right")
+
+
+def is_refused(program):
+    """Return whether a request has failed for another reason than a timeout, or else repeat it."""
+    report = program.held(wait_ms=0)
+    if report.code == UNAVAILABLE:
+        if "did not respond" not in report.text:
+            return True
+        program.request()
+    return False
 
 
 def test_ca_variable_applies_unless_ca_file_is_set(claims, ours):

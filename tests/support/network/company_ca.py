@@ -7,6 +7,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from licraft.replication.peer_credentials import PeerCredentials
@@ -62,7 +63,10 @@ def _sign(common_name, issuer, extensions, days):
     )
     for extension in extensions:
         builder = builder.add_extension(extension, critical=False)
-    return builder.sign(issuer[1] if issuer else key, hashes.SHA256()), key
+    while True:  # Wine 8 rejects a signature with a leading zero byte.
+        certificate = builder.sign(issuer[1] if issuer else key, hashes.SHA256())
+        if min(decode_dss_signature(certificate.signature)).bit_length() > 248:
+            return certificate, key
 
 
 def _general_name(host):

@@ -23,6 +23,7 @@ def clock_fixture(monkeypatch):
 
     clock = Machine()
     monkeypatch.setattr(trusted_time, "read_boot_id", lambda: str(clock.boots))
+    monkeypatch.setattr(trusted_time, "read_boot_session", lambda: "")
     return clock
 
 
@@ -70,3 +71,32 @@ def test_without_a_boot_id_the_later_time_applies(clock, monkeypatch):
     assert since(moment) == HOUR_S
     clock.start(after_s=DAY_S)
     assert since(moment.advance(clock)) == HOUR_S + DAY_S
+
+
+def test_a_date_that_was_ahead_and_is_corrected_before_a_reboot_blocks_nothing(clock):
+    moment = TrustedTime.from_wall_clock(clock)
+    clock.set_wall(WALL_S + 365 * DAY_S)
+    moment = moment.advance(clock)
+    clock.set_wall(WALL_S)
+    clock.start(after_s=DAY_S)
+    moment = moment.advance(clock)
+    assert (since(moment), moment.unsure) == (DAY_S, False)
+
+
+@pytest.mark.parametrize(
+    ("boot", "counter_ahead_s"), [("", 30), ("1", 0)], ids=["other counter", "hidden /proc"]
+)
+def test_another_view_of_the_same_boot_does_not_cost_the_uptime(
+    clock, monkeypatch, boot, counter_ahead_s
+):
+    clock.advance(20 * DAY_S)
+    saved = TrustedTime(clock.wall(), clock.now() + counter_ahead_s, boot)
+    monkeypatch.setattr(trusted_time, "read_boot_id", lambda: "")
+    assert saved.advance(clock).seen_s == saved.seen_s
+
+
+def test_a_session_is_not_saved_where_earlier_releases_would_see_a_reboot(clock, monkeypatch):
+    monkeypatch.setattr(trusted_time, "read_boot_id", lambda: "")
+    monkeypatch.setattr(trusted_time, "read_boot_session", lambda: "mac")
+    moment = TrustedTime.from_wall_clock(clock).advance(clock)
+    assert (moment.boot, moment.session) == ("", "mac")

@@ -182,6 +182,25 @@ def test_failed_file_creation_reports_the_os_error(files, monkeypatch, number):
         files.places(seat, 1)
 
 
+def test_seats_are_counted_in_a_read_only_directory(files, monkeypatch):
+    seat = files.keep(files.read("k3m97qpx"))
+    outside = files.places(seat, 1)
+    open_file = Path.open
+    monkeypatch.setattr(
+        Path,
+        "open",
+        lambda path, mode: open_file(path, mode) if mode == "rb" else failing(errno.EROFS)(),
+    )
+    inside = files.places(seat, 1)
+    assert inside is not None
+    assert files.places(seat, 1) is None
+    inside.free()
+    outside.free()
+    files.remove("k3m97qpx", ".1.lock")
+    with pytest.raises(InvalidRequest, match="Read-only file system; make this directory writable"):
+        files.places(seat, 1)
+
+
 def test_directory_without_lock_support_is_reported(files, monkeypatch):
     """For example, an NFS directory without its lock service."""
     monkeypatch.setattr("fcntl.flock", failing(errno.ENOLCK))

@@ -1,6 +1,9 @@
 """A company CA is trusted alike by every kind of outgoing connection, on every Python."""
 
+import hashlib
+import plistlib
 import ssl
+import sys
 
 import pytest
 from support.network.company_ca import CompanyCa
@@ -12,6 +15,7 @@ from licraft.system.ldap.directory import LdapDirectory
 from licraft.system.notifications import network_helpers
 from licraft.util import outgoing_tls
 from licraft.util.outgoing_tls import create_outgoing_context
+from licraft.util.portable import keychain
 
 
 def trust_from_pool_directory(ca):
@@ -64,3 +68,47 @@ def test_system_cas_outside_the_paths_of_openssl_are_trusted_unless_replaced(
     for context in (LdapDirectory((), "").create_tls_context(), network_helpers.tls_context(None)):
         context.check_hostname = False
         assert bool(find_handshake_error(context, server)) == bool(variable)
+
+
+SECURITY = """#!/bin/sh
+cd "$(dirname "$0")"
+case "$1 $2" in
+"find-certificate -a") cat issuing.crt ca.crt ;;
+"trust-settings-export -d") cp admin.plist "$3" ;;
+trust-settings-export*) cp user.plist "$2" ;;
+esac
+"""
+FOR_TLS = {"kSecTrustSettingsPolicy": b"", "kSecTrustSettingsPolicyName": "sslServer"}
+
+
+@pytest.mark.parametrize(
+    ("domains", "is_trusted"),
+    [
+        ({}, False),
+        ({"admin": []}, True),
+        ({"user": [FOR_TLS | {"kSecTrustSettingsResult": 1}]}, True),
+        ({"admin": [FOR_TLS | {"kSecTrustSettingsResult": 4}]}, False),
+        ({"admin": [FOR_TLS | {"kSecTrustSettingsPolicyName": "SMIME"}]}, False),
+        ({"admin": [FOR_TLS | {"kSecTrustSettingsPolicyString": "one.example"}]}, False),
+        ({"admin": [], "user": [{"kSecTrustSettingsResult": 3}]}, False),
+    ],
+)
+def test_a_ca_in_the_keychain_is_trusted_as_its_settings_say(
+    tmp_path, monkeypatch, domains, is_trusted
+):
+    files = CompanyCa(tmp_path).issue("alpha")
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(files.cert, files.key)
+    root = hashlib.sha1(ssl.PEM_cert_to_DER_cert(files.ca.read_text())).hexdigest().upper()
+    for domain, settings in domains.items():
+        entries = {root: {"trustSettings": settings}, "ANOTHER CA": {}}
+        (tmp_path / f"{domain}.plist").write_bytes(plistlib.dumps({"trustList": entries}))
+    (tmp_path / "security").write_text(SECURITY)
+    (tmp_path / "security").chmod(0o700)
+    monkeypatch.setattr(keychain, "_SECURITY", tmp_path / "security")
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    with monkeypatch.context() as mac:
+        mac.setattr(sys, "platform", "darwin")
+        context = create_outgoing_context(system_cas=True)
+    context.check_hostname = False
+    assert (find_handshake_error(context, server) == "") == is_trusted

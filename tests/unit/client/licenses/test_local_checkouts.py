@@ -23,7 +23,13 @@ from licraft.licensing.license_file import write_license_file
 from licraft.offline import license_files, trial_clock
 from licraft.offline import machine_id as machine_ids
 from licraft.offline.machine_id import format_machine_id
-from licraft.offline.trial_clock import DAY_S, ClockReading, merge_records
+from licraft.offline.trial_clock import (
+    DAY_S,
+    UNKNOWN_BOOT,
+    ClockReading,
+    advance_trial,
+    merge_records,
+)
 
 KEY, OTHER_KEY = generate(), generate()
 PUBLIC = public_text(KEY.public)
@@ -228,6 +234,17 @@ async def test_a_trial_runs_from_its_first_use_and_covers_all_its_features(machi
     machine.wait(0.2)
     assert (await refusal()).cause == (await refusal(feature="sim")).cause == "trial_ended"
     assert (await check_out(license=trial(id="trial-2"))).expires_in_days == 14
+
+
+@pytest.mark.parametrize("days_ahead", [3, 365])
+def test_a_briefly_wrong_date_costs_a_trial_no_time_without_a_boot_id(tmp_path, days_ahead):
+    def count_used_days(day, error_days=0):
+        now = ClockReading(START_S + (day + error_days) * DAY_S, day * DAY_S, UNKNOWN_BOOT)
+        return advance_trial([str(tmp_path / "trial")], now, 14 * DAY_S).used_s / DAY_S
+
+    count_used_days(0)
+    count_used_days(1, days_ahead)
+    assert count_used_days(2) == 2
 
 
 async def test_setting_the_clock_back_does_not_extend_a_trial(machine):
