@@ -11,13 +11,14 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).resolve().parents[2]
+PAGE = (ROOT / "docs/sell/dependencies.rst").read_text("utf-8")
 FAMILIES = "Apache", "BSD", "GPL", "ISC", "MIT", "MPL", "PSF"
 OLDEST_PYTHON = {"python_version": "3.9", "python_full_version": "3.9.0"}
 
 
 def read_table(column: str) -> dict[str, str]:
     """Return the license of each package in a column of the manual's table."""
-    table = (ROOT / "docs/sell/dependencies.rst").read_text("utf-8").split("\n\nThe table")[0]
+    table = PAGE.split("\n\nThe table")[0]
     header, *rows = (re.split(r"\n     - ?", row) for row in table.split("   * - ")[1:])
     index = [title.strip() for title in header].index(column)
     return {name: row[0] for row in rows for name in re.findall(r"``(.+?)``", row[index])}
@@ -64,7 +65,7 @@ def test_the_manual_names_the_declared_licenses(column):
         except PackageNotFoundError:  # It is only for another Python version.
             continue
         if expression := declared.get("License-Expression"):
-            assert listed == expression, name
+            assert listed == expression or f"``{name}`` declares {expression}." in PAGE, name
             continue
         # Older metadata has free text, which only shows the family of the license.
         classifiers = [each for each in declared.get_all("Classifier", []) if "License" in each]
