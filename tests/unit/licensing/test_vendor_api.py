@@ -39,8 +39,10 @@ def test_import_loads_no_server_client_or_cli_modules():
     assert utilities == {
         "atomic_files",
         "delivered_text",
+        "file_kinds",
         "pasted_codes",
         "plurals",
+        "portable",
         "saved_email",
         "strict_yaml",
         "text_input",
