@@ -355,7 +355,7 @@ class DenialTracker:
         event = stored_event.event
         if event.kind is EventKind.DENIED:
             self.recent.append(event)
-        elif self._pending and event.kind in (*_CONTINUATIONS, EventKind.REFUSED):
+        elif self._pending and (event.kind in _CONTINUATIONS or event.kind is EventKind.REFUSED):
             asker = _request_key(event.client, event.product or event)
             refusal = self._pending.get(asker)
             if refusal is None:
