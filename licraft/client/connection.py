@@ -6,6 +6,7 @@ import asyncio
 import select
 import socket
 import ssl
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 
 import h11
@@ -142,7 +143,9 @@ def _check_content_encoding(headers: Sequence[tuple[bytes, bytes]]) -> None:
 
 
 def _is_readable(sock: socket.socket) -> bool:
-    if not hasattr(select, "poll"):  # Windows, where `select` accepts any descriptor
+    if sys.platform == "win32" or not hasattr(
+        select, "poll"
+    ):  # Windows, where `select` accepts any descriptor
         return bool(select.select([sock], [], [], 0)[0])
     looking = select.poll()
     looking.register(sock, select.POLLIN)

@@ -10,6 +10,7 @@ import contextlib
 import errno
 import logging
 import os
+import sys
 from pathlib import Path
 from typing import Protocol
 
@@ -103,6 +104,7 @@ class SystemDisk:
         path.unlink(missing_ok=True)
 
     def sync_directory(self, directory: Path) -> None:
+        assert sys.platform != "win32"
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             sync_file(descriptor)
@@ -191,7 +193,8 @@ class DirectoryLock:
 
     def __init__(self, directory: Path) -> None:
         """Lock `directory`, creating it if necessary. Raise DataError if it is in use."""
-        import fcntl  # Windows does not have it, and commands that run there import this module.
+        assert sys.platform != "win32"  # Commands that run there only import this module.
+        import fcntl
 
         path = directory / LOCK_NAME
         try:

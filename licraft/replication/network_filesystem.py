@@ -8,6 +8,7 @@ observe those writes.
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -35,6 +36,8 @@ def mount_source(directory: Path) -> str:
 
 def _iter_mounts(directory: Path) -> Iterator[tuple[str, str]]:
     """Yield the file system type and the source of each mount of a directory's device."""
+    if sys.platform == "win32":
+        return
     try:
         device = os.stat(directory).st_dev
         lines = Path("/proc/self/mountinfo").read_text("utf-8", "replace").splitlines()

@@ -52,7 +52,7 @@ def load_certificate_and_key(context: ssl.SSLContext, source: str, cert: Path, k
     try:
         with os.fdopen(os.dup(file), "wb") as writer:
             writer.write(text.encode())
-        if os.path.exists(by_number):
+        if os.name == "posix" and os.path.exists(by_number):
             context.load_cert_chain(by_number, password=passphrase)
         else:
             context.load_cert_chain(cert, key, passphrase)

@@ -7,6 +7,7 @@ Users can change the wall clock, so it is used only for messages and for the poo
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
 from datetime import datetime, timezone
@@ -36,7 +37,9 @@ class SystemClock:
 
     # Every request reads the clock, and this is `boottime` without the cost of a Python call.
     now: Callable[[], float] = staticmethod(
-        boottime if CLOCK_ID is None else partial(time.clock_gettime, CLOCK_ID)
+        boottime
+        if sys.platform == "win32" or CLOCK_ID is None
+        else partial(time.clock_gettime, CLOCK_ID)
     )
     wall = staticmethod(time.time)
 

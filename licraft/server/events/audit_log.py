@@ -132,7 +132,7 @@ class AuditLog:
             whole = 0
         new = not self._path.exists()
         data = "".join(f"{line}\n" for line in lines).encode("ascii")
-        file = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
             os.ftruncate(file, whole)
             os.lseek(file, whole, os.SEEK_SET)

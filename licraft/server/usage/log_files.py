@@ -15,6 +15,7 @@ import gzip
 import os
 import re
 import shutil
+import sys
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -88,6 +89,7 @@ class UsageFiles:
             self._start_new_file(lines[0])
         assert self._newest is not None
         data = b"".join([part for line in lines for part in (line, b"\n")])
+        assert sys.platform != "win32"  # Reports there only read the log.
         file = os.open(self._newest, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.ftruncate(file, self._complete_bytes)
