@@ -39,6 +39,8 @@ Work = Callable[[AsyncClient], Coroutine[Any, Any, T]]
 Undo = Optional[Callable[[AsyncClient, T], Coroutine[Any, Any, object]]]
 """A function that rolls back the result of an interrupted call, which the caller never receives."""
 
+_INTERRUPT_POLL_S = 0.2
+
 # Bypass the application's event loop policy, which may create a GUI event loop.
 if sys.platform == "win32":
     _PlatformLoop = asyncio.ProactorEventLoop
@@ -84,7 +86,12 @@ class SubmittedCall(Generic[T]):
 
     def wait(self) -> None:
         """Block until the call has completed."""
-        self._pending_lock.acquire()
+        if sys.platform == "win32":
+            # There, Python handles Ctrl-C only between waits.
+            while not self._pending_lock.acquire(timeout=_INTERRUPT_POLL_S):
+                pass
+        else:
+            self._pending_lock.acquire()
 
     def result(self) -> T:
         """Return the result of the call, or raise its exception."""

@@ -31,7 +31,10 @@ _STATES_WITH_QUORUM = ("serving", "draining", "recovering", "removing", "witness
 
 def with_machine_token(pool_options: PoolOptions) -> PoolOptions:
     """Return the options with the machine-wide access token filled in if no token was given."""
-    for path in MACHINE_TOKEN_FILES if not (pool_options.token or pool_options.known) else ():
+    # On Windows, any user could create these paths.
+    if pool_options.token or pool_options.known or os.name != "posix":
+        return pool_options
+    for path in MACHINE_TOKEN_FILES:
         if os.access(path, os.R_OK):
             return PoolOptions(
                 pool_options.urls, pool_options.as_json, pool_options.ca, read_token(path)
@@ -46,6 +49,8 @@ def describe_error(error: Exception) -> str:
     """
     if not isinstance(error, NotAuthorized):
         return str(error)
+    if os.name != "posix":
+        return f"{error}; provide a token with --token-file FILE or LICRAFT_TOKEN"
     where = f"machine-wide in {MACHINE_TOKEN_FILES[0]}, readable by this user"
     hint = f"provide a token with --token-file FILE or LICRAFT_TOKEN, or {where}"
     for path in MACHINE_TOKEN_FILES:

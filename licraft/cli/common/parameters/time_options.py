@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from dataclasses import dataclass
 from datetime import date, datetime, time
 from typing import Any
@@ -17,7 +18,8 @@ _TIME = re.compile(
     r" ?([A-Z]{1,5}|[+-][0-9]{2}(?::?[0-9]{2})?)?"
 )
 _EXAMPLES = "14:05, 2026-11-21 or '2026-11-21 14:05'"
-_YEARS = range(2000, 9000)
+_YEARS = range(2000, 3000 if sys.platform == "win32" else 9000)
+"""Windows cannot convert later local times."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +36,9 @@ class PartialDateTime:
         """
         given = datetime.combine(self.day or today, self.time_of_day or time())
         if given.year not in _YEARS:
-            raise click.UsageError(f"{option} {given.date()}: expected a year from 2000 to 8999")
+            raise click.UsageError(
+                f"{option} {given.date()}: expected a year from 2000 to {_YEARS[-1]}"
+            )
         moment = given.astimezone()
         if given.tzinfo is None and moment != (other := given.replace(fold=1).astimezone()):
             exists = moment.replace(tzinfo=None) == given
