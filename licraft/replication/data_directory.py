@@ -104,7 +104,8 @@ class SystemDisk:
         path.unlink(missing_ok=True)
 
     def sync_directory(self, directory: Path) -> None:
-        assert sys.platform != "win32"
+        if sys.platform == "win32":
+            raise NotImplementedError("a server does not run on Windows")
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             sync_file(descriptor)
@@ -193,7 +194,8 @@ class DirectoryLock:
 
     def __init__(self, directory: Path) -> None:
         """Lock `directory`, creating it if necessary. Raise DataError if it is in use."""
-        assert sys.platform != "win32"  # Commands that run there only import this module.
+        if sys.platform == "win32":  # Commands that run there only import this module.
+            raise NotImplementedError("a server does not run on Windows")
         import fcntl
 
         path = directory / LOCK_NAME

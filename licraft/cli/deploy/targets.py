@@ -135,7 +135,8 @@ class LocalTarget(DeployTarget):
         """Signal the server to reload or restart. A local server needs no files copied."""
         if action is DeployAction.COPY:
             return
-        assert sys.platform != "win32"  # Only Linux finds a running local server.
+        if sys.platform == "win32":  # Only Linux finds a running local server.
+            raise NotImplementedError("Windows has no local servers")
         if action is DeployAction.RESTART and not _has_signal_handler(self._pid, signal.SIGUSR2):
             raise DeployError(f"{self.server.name} cannot restart itself: restart it manually")
         try:
@@ -149,7 +150,8 @@ class LocalTarget(DeployTarget):
 
     def _restart_in_place(self) -> None:
         """Send SIGUSR2 and wait until the restarted server has rewritten its lock file."""
-        assert sys.platform != "win32"
+        if sys.platform == "win32":
+            raise NotImplementedError("Windows has no local servers")
         before_ns, deadline_s = self._start_time_ns(), time.monotonic() + _RESTART_TIMEOUT_S
         os.kill(self._pid, signal.SIGUSR2)
         while self._start_time_ns() == before_ns and self.poll_state() is ProcessState.RUNNING:

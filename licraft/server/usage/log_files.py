@@ -89,7 +89,8 @@ class UsageFiles:
             self._start_new_file(lines[0])
         assert self._newest is not None
         data = b"".join([part for line in lines for part in (line, b"\n")])
-        assert sys.platform != "win32"  # Reports there only read the log.
+        if sys.platform == "win32":  # Reports there only read the log.
+            raise NotImplementedError("a server does not run on Windows")
         file = os.open(self._newest, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.ftruncate(file, self._complete_bytes)
