@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -63,6 +64,9 @@ class OldTokenReport:
     doubts: list[str] = field(default_factory=list)
 
 
+_FIRST_LINE = "the first line of" if sys.platform == "win32" else "head -n 1"
+
+
 @click.group()
 def token() -> None:
     """Rotate and revoke the pool's access tokens."""
@@ -91,7 +95,7 @@ def new(role: str, directory: Path, ca: Path | None) -> None:
         f"{' --admin' * (role == 'admin')}`"
     )
     click.echo(
-        f"Give {'clients' if role == 'client' else 'administrators'} the new token: head -n 1 "
+        f"Give {'clients' if role == 'client' else 'administrators'} the new token: {_FIRST_LINE} "
         f"{quote_path(file.parent, file.name)}\n`licraft token users` shows who still uses the old "
         f"token, and `licraft token forget {role}` revokes it.\nBack up the pool again with "
         "`licraft pool save`: older backups do not contain the new token."

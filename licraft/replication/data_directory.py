@@ -192,6 +192,8 @@ class DirectoryInUse(DataError):
 class DirectoryLock:
     """An exclusive lock on a data directory, held until `release` or until the process exits."""
 
+    _file: int
+
     def __init__(self, directory: Path) -> None:
         """Lock `directory`, creating it if necessary. Raise DataError if it is in use."""
         if sys.platform == "win32":  # Commands that run there only import this module.

@@ -36,11 +36,9 @@ class SystemClock:
     """The `Clock` implementation that reads the machine's real clocks."""
 
     # Every request reads the clock, and this is `boottime` without the cost of a Python call.
-    now: Callable[[], float] = staticmethod(
-        boottime
-        if sys.platform == "win32" or CLOCK_ID is None
-        else partial(time.clock_gettime, CLOCK_ID)
-    )
+    now: Callable[[], float] = staticmethod(boottime)
+    if sys.platform != "win32" and CLOCK_ID is not None:
+        now = staticmethod(partial(time.clock_gettime, CLOCK_ID))
     wall = staticmethod(time.time)
 
 
