@@ -67,7 +67,7 @@ build/compiled.stamp: .venv/dev.stamp $(BUILD_FILES) $(shell find licraft tests 
 check: .venv/dev.stamp docs
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
-	$(BIN)/mypy licraft benchmarks
+	$(BIN)/python .ci/typecheck
 	npx --yes @biomejs/biome@2.6.11 lint --error-on-warnings
 	$(BIN)/python -m pytest -q -m "not (gate or soak)" tests/architecture
 
