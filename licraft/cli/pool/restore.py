@@ -252,10 +252,10 @@ def _manual_restore_steps(backup: DirectoryBackup, directory: Path) -> Iterator[
 
 def _format_copy_step(copy: Path, to: Path) -> str:
     """Return the command that puts a file in place. That of GNU exists only on Linux."""
-    if sys.platform == "linux":
-        mode = f"{copy.stat().st_mode & 0o777:o}"
-        return join_command(["install", "-D", "-m", mode, str(copy), str(to)])
-    return f"copy {copy} to {to if to.drive else to.as_posix()}"
+    if sys.platform != "linux":
+        return f"copy {copy} to {to if to.drive else to.as_posix()}"
+    mode = f"{copy.stat().st_mode & 0o777:o}"
+    return join_command(["install", "-D", "-m", mode, str(copy), str(to)])
 
 
 if TYPE_CHECKING:

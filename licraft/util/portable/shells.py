@@ -16,8 +16,10 @@ MOVE_COMMAND = "move" if sys.platform == "win32" else "mv"
 
 def quote_argument(word: str) -> str:
     """Quote a word of a command that is printed for the user to paste."""
-    if sys.platform != "win32":
-        return shlex.quote(word)
+    return _quote_for_windows(word) if sys.platform == "win32" else shlex.quote(word)
+
+
+def _quote_for_windows(word: str) -> str:
     # cmd knows only double quotes, and a backslash before one would escape it.
     if re.fullmatch(r"[\w.:\\/+=~-]+", word):
         return word
