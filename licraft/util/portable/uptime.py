@@ -39,10 +39,12 @@ else:
 def boot_id() -> str:
     """Return an ID that no other boot of this machine has, or "" if the system reveals none."""
     if sys.platform == "win32":
-        return _read_windows_boot_id()
-    if sys.platform == "darwin":
-        return _read_macos_boot_id()
-    return read_boot_id()
+        found = _read_windows_boot_id()
+    elif sys.platform == "darwin":
+        found = _read_macos_boot_id()
+    else:
+        found = read_boot_id()
+    return found
 
 
 def read_boot_id() -> str:
@@ -61,8 +63,10 @@ def read_boot_session() -> str:
     waking from hibernation as a boot, and a token may be deleted.
     """
     if sys.platform == "linux":
-        return "" if read_boot_id() else _read_boot_token()
-    return boot_id()
+        session = "" if read_boot_id() else _read_boot_token()
+    else:
+        session = boot_id()
+    return session
 
 
 if sys.platform == "win32":
