@@ -103,7 +103,7 @@ def read_early(program, method, *arguments):
 
 def test_saving_the_time_does_not_undo_a_renewal(one, two, monkeypatch):
     saved, blocked_or_done = one.files.read(asyncio.run(one.take())), threading.Event()
-    try_lock, save = saved_seats._try_lock_file, one.files.save
+    try_lock, save = saved_seats._try_lock, one.files.save
 
     def renew():
         try:
@@ -118,7 +118,7 @@ def test_saving_the_time_does_not_undo_a_renewal(one, two, monkeypatch):
 
     renewal, one.files.save = threading.Thread(target=renew), save_late
     monkeypatch.setattr(
-        saved_seats, "_try_lock_file", lambda path: try_lock(path) or blocked_or_done.set()
+        saved_seats, "_try_lock", lambda file: try_lock(file) or blocked_or_done.set()
     )
     one._save_current_time(saved)
     renewal.join()
