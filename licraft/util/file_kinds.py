@@ -200,9 +200,9 @@ class FileKind(Enum):
         r"^\d\d? \S+ \S+ (?:LONG|SHORT) \w+ (?:NETWORK|STANDALONE)|^\*?[0-9A-Z]{40,}[ \t]*#",
     )
     FLEXNET_LOG = (
-        "a FlexNet debug or report log",
+        "a FlexNet debug log",
         _OLD_LOG,
-        r"^ ?\d\d?:\d\d:\d\d \([\w.-]+\) |^# (?i:FLEXlm|FlexNet)[\w ]{0,20} Report Log,",
+        r"^ ?\d\d?:\d\d:\d\d \([\w.-]+\) ",
     )
     RLM_LOG = (
         "an RLM debug or report log",

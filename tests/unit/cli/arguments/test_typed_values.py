@@ -23,7 +23,7 @@ def value(command, name, text):
     ("words", "said"),
     [
         (["booking", "make", "Job 1", "cad"], "'Job 1': expected a name of at most 64 letters"),
-        (["booking", "make", "4711[3]", "cad"], "'4711[3]': expected a name of at most 64 letters"),
+        (["booking", "make", "4711/3", "cad"], "'4711/3': expected a name of at most 64 letters"),
         (["booking", "make", "j", "cad=2,sim=1"], "a space between features, as in cad=2 sim=1"),
         (["policy", "import", "x.opt", "--package", "s=cad sim"], "with its features: s=a,b"),
         (["policy", "import", "x.opt", "--package", "s=cad;sim"], "with its features: s=a,b"),
