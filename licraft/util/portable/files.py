@@ -96,19 +96,18 @@ def ignore_broken_pipe() -> Iterator[None]:
 
 def wait_for_pipe(descriptor: int, timeout_s: float) -> bool:
     """Wait until a pipe has data or is closed. Return False after `timeout_s`."""
-    if sys.platform != "win32":
-        return bool(select.select([descriptor], [], [], timeout_s)[0])
-    # On Windows, select() takes only sockets.
-    import _winapi
-    import msvcrt
+    if sys.platform == "win32":  # There, select() takes only sockets.
+        import _winapi
+        import msvcrt
 
-    deadline_s = time.monotonic() + timeout_s
-    with suppress(BrokenPipeError):
-        while not _winapi.PeekNamedPipe(msvcrt.get_osfhandle(descriptor))[0]:
-            if time.monotonic() > deadline_s:
-                return False
-            time.sleep(_POLL_S)
-    return True
+        deadline_s = time.monotonic() + timeout_s
+        with suppress(BrokenPipeError):
+            while not _winapi.PeekNamedPipe(msvcrt.get_osfhandle(descriptor))[0]:
+                if time.monotonic() > deadline_s:
+                    return False
+                time.sleep(_POLL_S)
+        return True
+    return bool(select.select([descriptor], [], [], timeout_s)[0])
 
 
 if sys.platform == "win32":

@@ -87,10 +87,10 @@ def test_administration_from_windows_and_restore_on_linux(windows, ssh_environ, 
     licraft("pool save acme.tgz")
 
     assert "sent" in licraft("notify")
-    licraft("token new client")
+    assert "Zoë" in licraft("token new client")  # The directory's name, in UTF-8
     licraft("renew")
     licraft("admin add zoe --role reads")
-    assert "Łódź" in licraft("why cad --user", "Łódź", "--json")
+    assert json.loads(licraft("why cad --json"))["granted"]
     assert "Users of cad" in windows.run("lmutil.exe", "lmstat", "-a").stdout.decode()
     assert "\r\r" not in licraft("report --csv")
     licraft("audit show")
