@@ -52,9 +52,13 @@ def wait_for_signal(numbers: Collection[int], timeout_s: float) -> ReceivedSigna
     Call this from the main thread. On macOS, which has neither sigtimedwait(2) nor a parent-death
     signal, it polls, and also returns None as soon as the parent process exits.
     """
-    if sys.platform == "linux":
-        info = signal.sigtimedwait(numbers, max(0.0, timeout_s))
-        return None if info is None else ReceivedSignal(info.si_signo, info.si_pid)
+    if sys.platform != "linux":
+        return _poll_for_signal(numbers, timeout_s)
+    info = signal.sigtimedwait(numbers, max(0.0, timeout_s))
+    return None if info is None else ReceivedSignal(info.si_signo, info.si_pid)
+
+
+def _poll_for_signal(numbers: Collection[int], timeout_s: float) -> ReceivedSignal | None:
     parent = os.getppid()
     until = time.monotonic() + timeout_s
     while not (pending := signal.sigpending().intersection(numbers)):
