@@ -70,6 +70,9 @@ license_file: /etc/licraft/acme.lic
 # The public keys of the vendors whose license codes are trusted, reread when they change.
 vendor_keys: [/etc/licraft/vendor.pub]
 
+# Whether to fetch renewals and added seats from the vendors whose key files name an address.
+license_updates: false
+
 # Access token files, with one token per line. `admin` tokens can change the pool, and `client`
 # tokens are for applications. `tokens: none` gives every local program full access, and is allowed
 # only if `api.listen` is a loopback address.

@@ -55,6 +55,12 @@ from licraft.schema.fields import (
 )
 from licraft.schema.ldap_groups import LdapGroupList, LdapGroupView
 from licraft.schema.license_proofs import Proof, proof_text
+from licraft.schema.license_updates import (
+    HeldUpdate,
+    LicenseUpdateList,
+    UpdateResult,
+    VendorUpdates,
+)
 from licraft.schema.licenses import (
     CodeRequest,
     CodeView,
@@ -161,12 +167,14 @@ __all__ = [
     "HeartbeatAnswer",
     "HeartbeatRequest",
     "HeartbeatResult",
+    "HeldUpdate",
     "Installed",
     "LdapGroupList",
     "LdapGroupView",
     "LeaderAnswer",
     "LeaderRequest",
     "LicenseDocument",
+    "LicenseUpdateList",
     "LicenseView",
     "Name",
     "NamedUserChange",
@@ -219,7 +227,9 @@ __all__ = [
     "Token",
     "TransferView",
     "UnreachedSite",
+    "UpdateResult",
     "UsageStatement",
+    "VendorUpdates",
     "VersionView",
     "Waited",
     "WaitingFor",

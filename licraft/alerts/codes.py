@@ -460,6 +460,24 @@ CODES: dict[str, AlertType] = {
         description="The file in the server's `license_file` setting was rejected, for the reason "
         "given in the alert. Fix or remove the file, and reload.",
     ),
+    "license_update_held": AlertType(
+        "licenses",
+        "warning",
+        "licraft license refresh --accept",
+        ("codes",),
+        messages=("a license update from ... is held",),
+        description="A code that the vendor has published would take something away, or the pool "
+        "rejects it. Review it as described in :ref:`held-updates`.",
+    ),
+    "license_updates_failing": AlertType(
+        "licenses",
+        "warning",
+        "licraft license refresh",
+        messages=("license updates from ... have failed since",),
+        description="No server has been able to fetch a vendor's :ref:`updates <license-updates>` "
+        "for three days, so a renewal may be missed. The alert quotes the last error. Installed "
+        "licenses are not affected.",
+    ),
     "vendor_key_missing": AlertType(
         "files",
         "critical",

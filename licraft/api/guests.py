@@ -145,6 +145,7 @@ def _redact_pool_view(pool: PoolView) -> PoolView:
         concerns=[],
         next_steps=msgspec.UNSET,
         last_backup=msgspec.UNSET,
+        license_updates=msgspec.UNSET,
         backup_interval=msgspec.UNSET,
         health=judge_pool(pool, name_sites=False),
     )

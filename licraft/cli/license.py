@@ -39,6 +39,7 @@ from licraft.cli.common.terminal.output import (
 )
 from licraft.cli.common.views.license_codes import format_pool_binding
 from licraft.cli.common.views.setup_steps import print_setup_steps
+from licraft.cli.license_refresh import refresh
 from licraft.cli.seats import validate_distribution
 from licraft.errors import ClientError, Denied, InvalidRequest, LicenseError, PoolUnavailable
 from licraft.schema.licenses import CodeView, Installed, LicensePreview
@@ -71,7 +72,7 @@ _COLUMNS: Columns[CodeView] = {
 _OPTIONAL_COLUMNS = ("VENDOR", "REPLACES", "VERSION", "STARTS", "POOL")
 
 
-@click.group()
+@click.group(commands=[refresh])
 def license() -> None:
     """Request, install, show and verify license files.
 

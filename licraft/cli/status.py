@@ -40,6 +40,7 @@ from licraft.cli.server.listing import SERVER_COLUMNS as SERVERS
 from licraft.errors import ClientError, NotAuthorized
 from licraft.schema.failovers import FailoverList, FailoverRecord
 from licraft.schema.features import FeatureList, FeatureView
+from licraft.schema.license_updates import VendorUpdates
 from licraft.schema.pool import PoolView
 from licraft.schema.servers import ServerView
 from licraft.schema.site_status import ParentView, SiteList, SiteView
@@ -114,6 +115,8 @@ def print_status(pool_options: PoolOptions) -> None:
         click.echo(wrap_to_terminal(f"{'!' if needs_attention(alert) else '*'} {alert.text}"))
     if failover is not None:
         click.echo(wrap_to_terminal(f"last failover: {describe_failover(failover, None)}"))
+    for updates in seen.license_updates or ():
+        click.echo(wrap_to_terminal(_describe_license_updates(updates)))
     if isinstance(seen.last_backup, str):
         age = f"{format_age(seen.last_backup)} ago" if seen.last_backup else "none recorded"
         click.echo(f"last backup: {age}")
@@ -131,6 +134,13 @@ def print_status(pool_options: PoolOptions) -> None:
     if seen.state == "starting" and seen.leader is None:
         print_message(QUORUM_HINT)
     print_setup_steps(seen)
+
+
+def _describe_license_updates(updates: VendorUpdates) -> str:
+    age = f"checked {format_age(updates.checked_at)} ago" if updates.checked_at else "never fetched"
+    remark = f"the last attempt failed: {updates.error}" if updates.error else updates.note
+    source = updates.url.rpartition("/")[0]
+    return f"license updates from {source}: {'; '.join(filter(None, (age, remark)))}"
 
 
 def _fetch_status(pool_options: PoolOptions) -> tuple[PoolView, list[FeatureView]]:

@@ -1,11 +1,13 @@
-"""The `AsyncClient` and `Client` methods for failovers, the leader priority and backups."""
+"""The `AsyncClient` and `Client` methods for failovers, license updates, priority and backups."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from licraft.client._api_paths import build_path, with_query
 from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
 from licraft.schema.failovers import FailoverList, FailoverRecord, TransferList, TransferView
+from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
 from licraft.schema.servers import PriorityAnswer, PriorityRequest
 
 
@@ -29,6 +31,25 @@ class AsyncMaintenanceMethods(AsyncAdminMethods):
         request = PriorityRequest([servers] if isinstance(servers, str) else list(servers))
         return await self._send_mutating_request("PUT", "/v1/priority", PriorityAnswer, request)
 
+    async def license_updates(self) -> LicenseUpdateList:
+        """List the vendors' addresses for license updates, and the latest checks."""
+        return await self._send_request("GET", "/v1/license/updates", LicenseUpdateList)
+
+    async def apply_license_update(
+        self, vendor: str, text: str, *, accept: bool = False
+    ) -> UpdateResult:
+        """Install the codes in a vendor's published file, like `licraft license refresh`.
+
+        `vendor` is a fingerprint from `license_updates`, and `text` is the file at its `url`. Codes
+        that would take something away are held, unless you `accept` them. Idempotent. Raises
+        LicenseError if the file is not this vendor's file for this pool.
+        """
+        path = build_path("license", "updates", vendor)
+        path = with_query(path, accept="true" if accept else None)
+        return await self._send_request(
+            "POST", path, UpdateResult, text.encode(), changes=True, content_type="text/plain"
+        )
+
     async def record_backup(self) -> None:
         """Record that a complete backup has just been written, as `licraft pool save` does."""
         await self._send_mutating_request("POST", "/v1/saved/completed", type(None))
@@ -40,4 +61,6 @@ class MaintenanceMethods(AdminMethods):
     failovers = make_blocking(AsyncMaintenanceMethods.failovers)
     transfers = make_blocking(AsyncMaintenanceMethods.transfers)
     set_leader_priority = make_blocking(AsyncMaintenanceMethods.set_leader_priority)
+    license_updates = make_blocking(AsyncMaintenanceMethods.license_updates)
+    apply_license_update = make_blocking(AsyncMaintenanceMethods.apply_license_update)
     record_backup = make_blocking(AsyncMaintenanceMethods.record_backup)

@@ -21,7 +21,7 @@ MAX_CONFIG_BYTES = 256 * 1024
 
 _POOL_WIDE_KEYS = (
     *("lease", "ttl", "drift", "borrowing.threshold", "leader_handback", "expiry_grace"),
-    *("log.format", "log.level", "usage_keep", "usage_names", "public_url"),
+    *("log.format", "log.level", "usage_keep", "usage_names", "public_url", "license_updates"),
 )
 _PER_SERVER_KEYS = (
     *("pool", "server", "data_dir", "api.listen", "api.tls.cert", "api.tls.key", "peer_listen"),
@@ -30,7 +30,7 @@ _PER_SERVER_KEYS = (
     *("join", "generation", "witness"),
 )
 _YAML_VALUED_KEYS = (
-    *("drift", "borrowing.threshold", "leader_handback", "usage_names"),
+    *("drift", "borrowing.threshold", "leader_handback", "usage_names", "license_updates"),
     *("join", "generation", "witness"),
 )
 """Numeric and boolean keys, whose environment variables are parsed as YAML."""

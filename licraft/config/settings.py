@@ -478,6 +478,10 @@ class Settings(ConfigSection):
     these vendors signed it. If a file is missing, the server reports that and starts anyway. A site
     also gets its parent's keys.
     """
+    license_updates: bool = False
+    """Whether this server fetches renewals and added seats every six hours, from each vendor whose
+    public key file names an address. It sends nothing but the request for its pool's file.
+    """
     tokens: Annotated[TokenFiles | None, BeforeValidator(_validate_tokens_section)]
     """The access token files, each with one token per line and nothing else. The server accepts
     every token in a file. The value `none` gives full access to all programs on this machine, and

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from itertools import chain, repeat
 from pathlib import Path
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -21,7 +23,7 @@ from licraft.errors import LicenseError, TextError
 from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import create_descriptor
-from licraft.util.text_input import read_pem
+from licraft.util.text_input import decode_text, extract_pem, read_bytes
 
 PRIVATE_NAME = "vendor.key"
 PUBLIC_NAME = "vendor.pub"
@@ -32,6 +34,9 @@ MAX_PASSPHRASE_CHARS = 1024
 
 _ENCRYPTED_PEM_HEADER = "-----BEGIN ENCRYPTED PRIVATE KEY-----"
 _PUBLIC_BEGIN = "-----BEGIN PUBLIC KEY-----"
+_UPDATES_OR_END = re.compile(
+    r"^[>#\s]*Updates:\s*<?(?P<url>[^\s<>]+)|END\s+PUBLIC\s+KEY", re.IGNORECASE | re.MULTILINE
+)
 _PRIVATE_NOTE = """\
 licraft vendor key {fingerprint}: PRIVATE{locked}.
 This key signs licenses. Keep it secret, back it up, and never copy it to a
@@ -52,6 +57,8 @@ class VendorPublicKey:
 
     fingerprint: str
     key: Ed25519PublicKey = field(repr=False, compare=False)
+    updates_url: str = field(default="", repr=False, compare=False)
+    """Where the vendor publishes license updates, from the key file's `Updates:` line."""
 
     def verifies(self, signature: bytes, message: bytes) -> bool:
         """Return whether `signature` (64 bytes) is this vendor's signature of `message`."""
@@ -139,7 +146,8 @@ def public_text(key: VendorPublicKey) -> str:
     pem = key.key.public_bytes(
         serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
     )
-    return _PUBLIC_NOTE.format(fingerprint=key.fingerprint) + pem.decode("ascii")
+    updates = f"Updates: {key.updates_url}\n" if key.updates_url else ""
+    return _PUBLIC_NOTE.format(fingerprint=key.fingerprint) + updates + pem.decode("ascii")
 
 
 def public_key_from_hex(text: str) -> VendorPublicKey:
@@ -210,7 +218,17 @@ def load_public_keys(path: Path) -> list[VendorPublicKey]:
                 f"{path} is not an Ed25519 key, so it cannot be a vendor's public key"
             )
         found.append(_wrap_public_key(key))
-    return found
+    urls = chain(_read_update_urls(path), repeat(""))
+    return [replace(key, updates_url=url) for key, url in zip(found, urls, strict=False)]
+
+
+def _read_update_urls(path: Path) -> Iterator[str]:
+    """Yield, for each key in a file, the address in the `Updates:` line before it, or ""."""
+    url = ""
+    for match in _UPDATES_OR_END.finditer(_read_whole_key_file(path, FileKind.VENDOR_PUBLIC_KEY)):
+        if not match["url"]:
+            yield url
+        url = match["url"] or ""
 
 
 def load_trusted_keys(
@@ -227,7 +245,9 @@ def load_trusted_keys(
     missing = []
     for path in paths:
         if path.exists():
-            present |= {key.fingerprint: key for key in load_public_keys(path)}
+            for key in load_public_keys(path):
+                if key.updates_url or key.fingerprint not in present:
+                    present[key.fingerprint] = key
         else:
             missing.append(path)
     return tuple(present.values()), tuple(missing)
@@ -264,8 +284,14 @@ def _wrap_public_key(key: Ed25519PublicKey) -> VendorPublicKey:
 
 def _read_key_file(path: Path, expected: FileKind) -> str:
     """Read a key file as PEM text. Raise LicenseError if it is unreadable."""
+    return extract_pem(_read_whole_key_file(path, expected))
+
+
+def _read_whole_key_file(path: Path, expected: FileKind) -> str:
     try:
-        return read_pem(path, MAX_KEY_FILE_BYTES)
+        return decode_text(
+            read_bytes(path, MAX_KEY_FILE_BYTES), str(path), MAX_KEY_FILE_BYTES, "replace"
+        )
     except TextError as error:
         raise _wrong_file_error(path, expected, str(error)) from error.__cause__
 

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from licraft.schema.license_updates import VendorUpdates
 from licraft.schema.licenses import LicenseView
 from licraft.schema.servers import ServerView
 
@@ -220,6 +221,10 @@ class PoolView(Struct):
     """
     backup_interval: float | UnsetType = UNSET
     """The seconds between scheduled backups, or 0; omitted if never set, and for guests."""
+    license_updates: list[VendorUpdates] | UnsetType = UNSET
+    """The latest check of each vendor that has been asked for updates; omitted if there is none,
+    and for guests.
+    """
 
 
 class ConnectionFile(Struct):

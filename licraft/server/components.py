@@ -17,6 +17,7 @@ from licraft.schema.sites import SiteMessage, SiteReply
 from licraft.server.admin.changes.administrators import AdministratorRegistry
 from licraft.server.admin.changes.backups import BackupHandler
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
+from licraft.server.admin.changes.license_updates import LicenseUpdateHandlers
 from licraft.server.admin.changes.named_user_lists import NamedUserHandlers
 from licraft.server.admin.changes.policy_preview import PolicyPreviewer
 from licraft.server.admin.changes.release_own_checkouts import OwnCheckoutsHandler
@@ -82,6 +83,7 @@ from licraft.server.license.code_selection import CodeSelector
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.license.updates import LicenseUpdater
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
@@ -479,6 +481,7 @@ class AdminComponents:
             context.name, context.replicated, grants, activity.denials, context.clock, seat_counter
         )
         self.failovers = FailoverTracker(context, lease, seats.peer_checkouts)
+        self.license_updater = LicenseUpdater(context, license_manager)
         self.health_checks = HealthChecks(
             context,
             lease,
@@ -494,6 +497,7 @@ class AdminComponents:
             leased_seats,
             clients.proof_issuer.failures,
             self.failovers,
+            self.license_updater,
         )
         self.setup_progress = SetupProgress(
             context, grants.ledger, clients.proof_issuer, self.health_checks
@@ -569,6 +573,9 @@ class AdminComponents:
         )
         self.ldap = change_handlers.ldap
         self.policy_preview = PolicyPreviewer(context, views, change_handlers.ldap)
+        self.license_updates = LicenseUpdateHandlers(
+            context, self.license_updater, self.health_checks, change_handlers
+        )
         self.backups = BackupHandler(context, change_handlers)
         self.settings_restorer = SettingsRestorer(context, change_handlers)
         self.relay = RequestRelay(context)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -9,6 +10,9 @@ from licraft.core.log.commands import Member
 from licraft.licensing.keys import VendorPublicKey
 from licraft.system.ldap.messages import Directory
 from licraft.system.notifications import NotificationChannel
+
+UpdateSource = Callable[[str], Awaitable[str | None]]
+"""Downloads the text at a URL. Returns None if there is no such file, or raises LicenseError."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +68,8 @@ class ServerConfig:
     directory: Directory | None = None
     """The source of the policy's LDAP groups."""
     public_url: str = ""
+    update_source: UpdateSource | None = None
+    """How the server fetches the vendors' license updates, if it does."""
 
 
 @dataclass(slots=True)

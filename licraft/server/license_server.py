@@ -337,6 +337,7 @@ class LicenseServer:
         self._lease_renewer.tick(status)
         has_lease, may_grant = self.lease.is_valid(), self.lease.may_grant()
         self.license_manager.tick(has_lease=has_lease)
+        self.admin.license_updater.tick(has_lease=has_lease)
         if may_grant:
             self.grants.maintain_ledger_file()
         elif not has_lease:

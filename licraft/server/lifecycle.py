@@ -15,6 +15,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from licraft.alerts.alerts import make_alert
@@ -22,6 +23,7 @@ from licraft.config.settings import Settings
 from licraft.core.log.commands import Member
 from licraft.errors import DataError, DiskError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
+from licraft.licensing.update_files import MAX_UPDATE_BYTES
 from licraft.replication.data_directory import (
     DirectoryInUse,
     data_error_from_os_error,
@@ -44,9 +46,11 @@ from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.health.channels import build_usable_channels
 from licraft.server.ldap_settings import build_usable_directory
 from licraft.server.license_server import LicenseServer
+from licraft.system.daemon_thread import run_in_daemon_thread
 from licraft.system.startup_retry import INTERACTIVE_TIMEOUT_S, NotYetAvailableError
 from licraft.system.task_error_logging import log_task_failure
 from licraft.system.timer_coalescing import seconds_until_next_period
+from licraft.system.update_download import download_update
 from licraft.util.text_input import read_text
 
 log = logging.getLogger(__name__)
@@ -152,6 +156,9 @@ async def start_server(
         notify_after_s=settings.notify.after_s,
         notify_advice=settings.notify.advice,
         witness=settings.witness,
+        update_source=partial(_fetch_update, settings.notify.ca_file)
+        if settings.license_updates
+        else None,
     )
     tls = settings.peer_tls
     engine_config = EngineConfig(
@@ -196,6 +203,10 @@ async def start_server(
     with suppress(OSError):  # A full disk does not matter here.
         copied = detect_copied_directory(settings.data_dir)
     return RunningServer(server, engine, copied=copied)
+
+
+async def _fetch_update(ca_file: Path | None, url: str) -> str | None:
+    return await run_in_daemon_thread(download_update, url, MAX_UPDATE_BYTES, ca_file)
 
 
 def _call_once_formed(replicated: ReplicatedState, on_formed: Callable[[], None]) -> None:

@@ -34,7 +34,7 @@ from licraft.schema.checkouts import (
     HeartbeatResult,
 )
 from licraft.schema.problems import Problem
-from licraft.server.config import ServerConfig
+from licraft.server.config import ServerConfig, UpdateSource
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license_server import LicenseServer
 from licraft.server.sites.uplink.parent_client import ParentError, ParentTransport
@@ -148,6 +148,8 @@ class InProcessPool:
         """The source of LDAP groups for each server that has one. Set it before they start."""
         self.parent_link: ParentTransport | None = None
         """How the servers reach their parent, if the pool is a site (see `SiteLink`)."""
+        self.update_source: UpdateSource | None = None
+        """How the servers fetch license updates, if they do. Set it before they start."""
         self._secret = secret
         self._strangers = frozenset(strangers)
         self._leader_handback = leader_handback
@@ -458,6 +460,7 @@ class InProcessPool:
             notify_after_s=self._notify_after_s,
             generation=self._generations.get(name, 1),
             witness=name in self.witnesses,
+            update_source=self.update_source,
         )
         config.data_dir.mkdir(mode=0o700, exist_ok=True)
         machine = ReplicatedState()

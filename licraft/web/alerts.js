@@ -41,6 +41,7 @@ function notificationsLink() {
 }
 
 function licenseAction({ code, params }) {
+  if (code === "license_update_held" || code === "license_updates_failing") return null;
   if (code === "restore_pending" || (code === "no_usable_seats" && params.causes !== "unlicensed")) return null;
   const needsRequest = code === "proof_failed" || params?.status === "other_pool";
   if (needsRequest && canAudit() && !pool.value.site) return html`<button onClick=${openRequestDialog}>Get the request</button>`;

@@ -6,6 +6,7 @@ import { eventText } from "./audit-text.js";
 import { ClientName, isLingering } from "./client-name.js";
 import { formatCount, formatDatesIn, formatNumber, formatQuotesIn, formatTime } from "./format.js";
 import { canSeeLastBackup, LastBackup } from "./last-backup.js";
+import { LicenseUpdates } from "./license-updates.js";
 import { html } from "./library.js";
 import { openLicenseDialog, openRollbackDialog } from "./license-dialog.js";
 import { describeSeats, requested, unitsSuffix } from "./products.js";
@@ -28,6 +29,7 @@ export function ServersPanel() {
     <${Borrows} />
     ${sitesLabel() && html`<${site ? ParentSummary : SitesSummary} />`}
     ${!site && html`<${LicenseSummary} sequence=${license.sequence} />`}
+    <${LicenseUpdates} />
     ${canSeeLastBackup() && html`<h3>Backup</h3><ul class="lines"><li><${LastBackup} /></li></ul>`}
   </section>`;
 }

@@ -54,6 +54,7 @@ EXAMPLES = {
     **seat_release.EXAMPLES,
     **events.EXAMPLES,
     **features.EXAMPLES,
+    **license.EXAMPLES,
     **named_users.EXAMPLES,
     **policy.EXAMPLES,
     **pool.EXAMPLES,

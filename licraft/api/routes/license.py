@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Mapping
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
@@ -20,6 +20,8 @@ from licraft.api.routes.common import (
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import LicenseError
 from licraft.licensing.pasted_text import find_mailed_license
+from licraft.schema.fields import Name
+from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
 from licraft.schema.licenses import (
     CodeRequest,
     Installed,
@@ -62,6 +64,12 @@ _TO_PARAMETER = Parameter(
     Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,15}$(?!\n)")],
     "The file's sequence number; by default, that of the previous file",
     "7",
+)
+_VENDOR_PARAMETER = Parameter(
+    "vendor", "path", Name, "The fingerprint of the vendor's key", "91d617912ded6c03"
+)
+_ACCEPT_PARAMETER = Parameter(
+    "accept", "query", Literal["true"], "Also install the codes that would be held", "true"
 )
 _INSTALL_ERRORS = {
     409: (DenialCode.STALE_SEQUENCE,),
@@ -173,6 +181,31 @@ ROUTES: tuple[Route, ...] = (
         responses={200: Installed},
         problems=_INSTALL_ERRORS,
     ),
+    Route(
+        name="license_updates",
+        method="GET",
+        path="/v1/license/updates",
+        access=AccessLevel.ADMIN,
+        summary="List the vendors' addresses for license updates, and the latest checks",
+        handler=lambda server, *_: server.admin.license_updates.list_vendors(),
+        responses={200: LicenseUpdateList},
+        problems={},
+    ),
+    RouteWithBody(
+        name="apply_license_update",
+        method="POST",
+        path="/v1/license/updates/{vendor}",
+        access=AccessLevel.ADMIN,
+        summary="Install the codes in a file that a vendor has published; idempotent",
+        details="The body is the file at the vendor's `url`.",
+        handler=lambda server, text, parameters: server.admin.license_updates.apply_file(
+            parameters["vendor"], text, "accept" in parameters
+        ),
+        request=str,
+        responses={200: UpdateResult},
+        problems=_INSTALL_ERRORS,
+        parameters=(_VENDOR_PARAMETER, _ACCEPT_PARAMETER),
+    ),
     RouteWithBody(
         name="add_code",
         method="POST",
@@ -185,3 +218,17 @@ ROUTES: tuple[Route, ...] = (
         problems=_INSTALL_ERRORS,
     ),
 )
+
+EXAMPLES: dict[str, Any] = {
+    "LicenseUpdateList": {
+        "automatic": True,
+        "vendors": [
+            {
+                "vendor": "91d617912ded6c03",
+                "url": f"https://vendor.example/updates/{'4f0c' * 8}.update",
+                "checked_at": "2026-11-21T12:00:00Z",
+            }
+        ],
+    },
+    "UpdateResult": {"added": ["4711:2027"], "held": [], "note": "", "sequence": 8, "index": 1207},
+}

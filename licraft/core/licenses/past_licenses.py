@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass, field
 from datetime import date
 
-from licraft.core.licenses.license import LicenseFile
+from licraft.core.licenses.license import LicenseCode, LicenseFile
 from licraft.core.licenses.license_ends import MAX_GRACE_DAYS, LicenseEnds, find_license_ends
 
 SINCE = 6
 """The first state version that remembers past licenses."""
 _MAX_FILES = 10
+_MAX_REMOVED_CODES = 5_000
 _MAX_TOTAL_CHARS = 256 * 1024
 """Every snapshot contains the files. The latest one is kept whatever its size."""
 
@@ -27,6 +29,15 @@ class PastLicenses:
     Grace periods count from this day. Some file really licensed it, so no series of installations
     extends the grace period of a license that has expired.
     """
+    removed: dict[str, date] = field(default_factory=dict)
+    """The digest and the last day of each unexpired, bound code that a new file has removed.
+
+    A license update does not install such a code again by itself.
+    """
+
+    def was_removed(self, code: LicenseCode) -> bool:
+        """Return whether the pool once had an unexpired code, and a later file removed it."""
+        return bool(self.removed) and _digest(code) in self.removed
 
     def record_replacement(
         self, old: LicenseFile, new: LicenseFile, pool: str, today: date, pool_key: str
@@ -45,7 +56,23 @@ class PastLicenses:
             _find_shortened(self.ends.seats, before.seats, after.seats, today),
             _find_shortened(self.ends.prices, before.prices, after.prices, today),
         )
-        return PastLicenses(texts, ends)
+        return PastLicenses(texts, ends, self._list_removed(old, new, today))
+
+    def _list_removed(self, old: LicenseFile, new: LicenseFile, today: date) -> dict[str, date]:
+        kept = {code.code for code in new.codes}
+        removed = self.removed | {
+            _digest(code): code.expires or date.max
+            for code in old.codes
+            if code.pool_key and code.code not in kept
+        }
+        for code in new.codes if self.removed else ():
+            removed.pop(_digest(code), None)
+        current = [(digest, day) for digest, day in removed.items() if day >= today]
+        return dict(current[-_MAX_REMOVED_CODES:])
+
+
+def _digest(code: LicenseCode) -> str:
+    return hashlib.sha256(code.code.encode()).hexdigest()[:16]
 
 
 def _find_shortened(

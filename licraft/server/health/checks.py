@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from licraft import __version__
 from licraft.alerts.alerts import Value, deduplicate_alerts, make_alert
 from licraft.core.rules.pool_clock import can_set_clock_back
+from licraft.schema.license_updates import VendorUpdates
 from licraft.schema.pool import Concern
 from licraft.server.checkout import proof_failures
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
@@ -30,10 +31,12 @@ from licraft.server.health.notifier import Notifier
 from licraft.server.health.outage_alerts import outage_alerts
 from licraft.server.health.server_alerts import ServerAlerts
 from licraft.server.health.site_alerts import ParentAlerts, site_alerts
+from licraft.server.health.update_alerts import merge_statuses, update_alerts
 from licraft.server.license.expiry import format_truncated_list
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.license.updates import LicenseUpdater
 from licraft.server.usage.usage_log import UsageLog
 from licraft.util.blake2 import blake2b
 from licraft.util.clock import format_timestamp
@@ -65,7 +68,9 @@ class HealthChecks:
         leased_seats: LeasedSeats,
         failures: proof_failures.ProofFailures,
         failovers: FailoverTracker,
+        updater: LicenseUpdater,
     ) -> None:
+        self._updater = updater
         self.failovers = failovers
         self._proof_failures = failures
         self._context = context
@@ -136,6 +141,11 @@ class HealthChecks:
             and alert.params.get("sequence") == self._context.state.license.sequence
         ]
 
+    def list_license_updates(self) -> list[VendorUpdates]:
+        """Return the latest check for each vendor's license updates, by any server."""
+        gossiped = (each for _, report in self.gossip.peer_reports() for each in report.updates)
+        return merge_statuses([*self._updater.list_statuses(), *gossiped])
+
     def current_alerts(self) -> list[Concern]:
         """Return all of the pool's alerts, including those about planned work.
 
@@ -158,6 +168,7 @@ class HealthChecks:
             *self._peer_certificate_alerts(),
             *self._old_ca_alerts(),
             *backup_alerts(self._context.state),
+            *update_alerts(self.list_license_updates(), self._context.clock.wall()),
             *(alert for _, report in self.gossip.peer_reports() for alert in report.alerts or ()),
         ]
         if self._lease.is_valid():  # Otherwise, this server's copy of the state may be stale.
@@ -209,6 +220,7 @@ class HealthChecks:
             state_alert=self._servers.local_alert(),
             version=__version__,
             may_grant=self._lease.may_grant(),
+            updates=self._updater.list_statuses(),
         )
 
     def _license_alerts(self) -> Iterator[Concern]:

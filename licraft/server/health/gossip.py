@@ -16,6 +16,7 @@ from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import MAX_CHARS
 from licraft.errors import PeerUnreachable
 from licraft.replication.engine import EngineStatus
+from licraft.schema.license_updates import VendorUpdates
 from licraft.schema.pool import Concern
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
@@ -52,6 +53,8 @@ class HealthReport(msgspec.Struct, array_like=True):
     """The server's licraft version."""
     may_grant: bool = False
     """Whether the server grants seats, which it may do even while it is recovering."""
+    updates: list[VendorUpdates] = []
+    """The server's last check for each vendor's license updates."""
 
 
 ALERTS_RPC = Rpc(b"trouble:", msgpack_codec(HealthReport), EMPTY, since=3)

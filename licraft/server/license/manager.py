@@ -51,7 +51,7 @@ from licraft.server.license.expiry import ExpiryMonitor, format_truncated_list
 from licraft.server.license.merge import (
     FileComparison,
     UpgradeNeededError,
-    append_license_code,
+    append_license_codes,
     compare_with_installed,
     explain_unusable_file,
     merge_file,
@@ -225,7 +225,7 @@ class LicenseManager:
                 raise unusable_file_error(reason)
             return merged
 
-        return await self._update_installed_file(merge)
+        return await self.update_installed_file(merge)
 
     async def add_codes(self, text: str) -> int:
         """Add all license codes in `text` in one change. Otherwise this is like `add_code`."""
@@ -234,11 +234,11 @@ class LicenseManager:
                 explain_wrong_license(text)
                 or f"expected license codes, which begin with `{PREFIX}.`"
             )
-        return await self._update_installed_file(partial(self._merge_codes_text, text=text))
+        return await self.update_installed_file(partial(self._merge_codes_text, text=text))
 
     async def roll_back(self, to: int) -> int:
         """Install the codes of the pool's earlier file `to`, and return the new sequence number."""
-        return await self._update_installed_file(partial(self._restore_earlier_file, to=to))
+        return await self.update_installed_file(partial(self._restore_earlier_file, to=to))
 
     def _restore_earlier_file(self, installed: LicenseFile, to: int) -> LicenseFile:
         texts = self.state.past_licenses.texts
@@ -269,7 +269,7 @@ class LicenseManager:
 
         Nothing changes if the file already contains the code. Raise the same errors as `install`.
         """
-        self._reject_if_site()
+        self.reject_if_site()
         code = replace(
             self._parse_and_validate_license_code(text),
             distribution=distribution,
@@ -278,21 +278,19 @@ class LicenseManager:
         if (code.price or code.is_uncounted) and (distribution or threshold):
             setting = "distribution" if distribution else "borrowing threshold"
             raise LicenseError(explain_refused_seat_setting(code, setting))
-        return await self._update_installed_file(
-            lambda pools: self._add_license_code_if_new(pools, code)
-        )
+        return await self.update_installed_file(partial(self._add_new_codes, codes=[code]))
 
     async def plan_install(self, text: str, alone: bool = False) -> PlannedLicense:
         """Return the result of installing a license file or license codes, and change nothing.
 
         Raise `LicenseError` if the installation would be rejected even with `force`.
         """
-        self._reject_if_site()
+        self.reject_if_site()
         return await self._check_plan(await asyncio.to_thread(self._merge_text, text, alone))
 
     async def plan_rollback(self, to: int) -> PlannedLicense:
         """Return the result of `roll_back`, and change nothing."""
-        self._reject_if_site()
+        self.reject_if_site()
         file = await asyncio.to_thread(self._restore_earlier_file, self.state.license, to)
         return await self._check_plan(PlannedLicense(file))
 
@@ -316,7 +314,8 @@ class LicenseManager:
         used = seats_in_use(self.state, use)
         return await asyncio.to_thread(preview_license_change, self.state, plan, used, self._keys)
 
-    def _reject_if_site(self) -> None:
+    def reject_if_site(self) -> None:
+        """Raise `LicenseError` if this pool is a site, which has no license file."""
         if (uplink := self.state.uplink) is not None:
             raise LicenseError(
                 f"this pool is the site {uplink.connection.site}, which leases its seats: install "
@@ -343,31 +342,32 @@ class LicenseManager:
 
     def _merge_codes_text(self, installed: LicenseFile, text: str) -> LicenseFile:
         """Parse the license codes in `text`, and return the pool's file with them added."""
-        for code in split_codes(text):
-            installed = self._add_license_code_if_new(
-                installed, self._parse_and_validate_license_code(code)
-            )
-        return installed
+        codes = [self._parse_and_validate_license_code(code) for code in split_codes(text)]
+        return self._add_new_codes(installed, codes)
 
-    def _add_license_code_if_new(self, installed: LicenseFile, code: LicenseCode) -> LicenseFile:
-        """Return the pool's license file with `code` added, or unchanged if it has the code."""
-        own = (code.vendor, code.id)
-        known = next((known for known in installed.codes if (known.vendor, known.id) == own), None)
-        if known is None:
-            return append_license_code(installed, code, self.state.pool, self._keys)
-        if known.code == code.code:
-            return installed
-        raise LicenseError(
-            f"another code has the id {code.id} already ({describe_code(known)}): "
-            "ask the vendor for a code with an id of its own"
+    def _add_new_codes(self, installed: LicenseFile, codes: Sequence[LicenseCode]) -> LicenseFile:
+        """Return the pool's license file with `codes` added, or unchanged if it has them all."""
+        by_id = {(known.vendor, known.id): known for known in installed.codes}
+        new = []
+        for code in codes:
+            known = by_id.setdefault((code.vendor, code.id), code)
+            if known is code:
+                new.append(code)
+            elif known.code != code.code:
+                raise LicenseError(
+                    f"another code has the id {code.id} already ({describe_code(known)}): "
+                    "ask the vendor for a code with an id of its own"
+                )
+        return (
+            append_license_codes(installed, new, self.state.pool, self._keys) if new else installed
         )
 
-    async def _update_installed_file(self, update: Callable[[LicenseFile], LicenseFile]) -> int:
+    async def update_installed_file(self, update: Callable[[LicenseFile], LicenseFile]) -> int:
         """Apply `update` to the pool's license file, and return the new sequence number.
 
         The commit is a compare-and-set, and is retried if the pool's file changed in the meantime.
         """
-        self._reject_if_site()
+        self.reject_if_site()
         async with self._install_lock:
             for _ in range(_MAX_INSTALL_ATTEMPTS):
                 installed = self.state.license

@@ -9,7 +9,7 @@ pool's file.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from enum import IntEnum
@@ -106,23 +106,33 @@ def merge_file(
     )
 
 
-def append_license_code(
-    installed: LicenseFile, code: LicenseCode, pool: str, keys: Sequence[VendorPublicKey]
+def append_license_codes(
+    installed: LicenseFile,
+    codes: Sequence[LicenseCode],
+    pool: str,
+    keys: Sequence[VendorPublicKey],
+    dropped: Collection[LicenseCode] = (),
 ) -> LicenseFile:
-    """Return the pool's next license file with `code` added.
+    """Return the pool's next license file, with `codes` added and without the `dropped` ones.
 
     Raise `LicenseError` if the result is invalid.
 
-    This also increments the sequence number of the code's vendor.
+    This also increments the sequence number of each code's vendor.
     """
-    vendor, parts = vendor_of(code, keys), _split_by_vendor(installed, keys)
-    number = parts.get(vendor, _VendorSection()).number + 1
+    parts = _split_by_vendor(installed, keys)
+    numbers = {
+        vendor: parts.get(vendor, _VendorSection()).number + 1
+        for vendor in {vendor_of(code, keys) for code in codes}
+    }
+    gone = {code.code for code in dropped}
     rows = [
-        (known, number if vendor_of(known, keys) == vendor else its)
+        (known, numbers.get(vendor_of(known, keys), its))
         for known, its in zip(installed.codes, file_numbers(installed), strict=True)
+        if known.code not in gone
     ]
+    rows += ((code, numbers[vendor_of(code, keys)]) for code in codes)
     named = installed.pool if installed.sequence else pool
-    return _build_license_file(named, installed.sequence + 1, [*rows, (code, number)])
+    return _build_license_file(named, installed.sequence + 1, rows)
 
 
 def renumber_earlier_file(

@@ -149,17 +149,17 @@ class AdminChangeHandlers:
         With `alone`, only this file is installed. Otherwise other vendors' licenses are kept.
         A file without a usable code needs `force`.
         """
-        return await self._run_license_install(
+        return await self.run_license_install(
             lambda: self._license_manager.install(text, alone, force)
         )
 
     async def add_license_codes(self, text: str) -> Installed | Problem:
         """Add several license codes to the installed file, all or none."""
-        return await self._run_license_install(lambda: self._license_manager.add_codes(text))
+        return await self.run_license_install(lambda: self._license_manager.add_codes(text))
 
     async def roll_back_license(self, request: RollbackRequest) -> Installed | Problem:
         """Install the codes of an earlier license file again."""
-        return await self._run_license_install(lambda: self._license_manager.roll_back(request.to))
+        return await self.run_license_install(lambda: self._license_manager.roll_back(request.to))
 
     async def preview_license(
         self, text: str, alone: bool = False, list_holders: HolderLister | None = None
@@ -209,7 +209,7 @@ class AdminChangeHandlers:
         if unknown is not None:
             detail = f"no server {unknown} in this pool"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="distribution")
-        return await self._run_license_install(
+        return await self.run_license_install(
             lambda: self._license_manager.add_code(request.code, targets or None, request.threshold)
         )
 
@@ -301,9 +301,10 @@ class AdminChangeHandlers:
         )
         return ClockAnswer(format_timestamp(state.time_s), state.index, outcome.count, ahead_s)
 
-    async def _run_license_install(
+    async def run_license_install(
         self, install: Callable[[], Awaitable[int]]
     ) -> Installed | Problem:
+        """Run a change of the license, and turn its result or its failure into a response."""
         refusal = await self._check_can_commit()
         if refusal is not None:
             return refusal

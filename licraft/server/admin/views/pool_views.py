@@ -177,6 +177,12 @@ class PoolViews:
             parent=state.uplink.connection.parent if state.uplink else UNSET,
             next_steps=self._setup_progress.list_next_steps() or UNSET,
             leader_priority=state.configured_priority,
+            license_updates=[
+                each
+                for each in self._health_checks.list_license_updates()
+                if each.checked_at or each.error
+            ]
+            or UNSET,
             last_backup=(format_known_time(state.last_backup_s) or "")
             if state.version >= RecordBackup.SINCE
             else UNSET,

@@ -1,0 +1,47 @@
+"""Handlers for the license updates that an administrator fetches with `licraft license refresh`."""
+
+from __future__ import annotations
+
+from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
+from licraft.schema.problems import Problem
+from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
+from licraft.server.context import ServerContext
+from licraft.server.health.checks import HealthChecks
+from licraft.server.license.update_plan import UpdatePlan
+from licraft.server.license.updates import LicenseUpdater
+
+
+class LicenseUpdateHandlers:
+    """Lists the vendors' addresses for updates, and installs a file that was fetched from one."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        updater: LicenseUpdater,
+        health_checks: HealthChecks,
+        changes: AdminChangeHandlers,
+    ) -> None:
+        self._context = context
+        self._updater = updater
+        self._health_checks = health_checks
+        self._changes = changes
+
+    def list_vendors(self) -> LicenseUpdateList:
+        """Return the address and the latest check of each vendor that publishes updates."""
+        is_automatic = self._context.config.update_source is not None
+        return LicenseUpdateList(is_automatic, self._health_checks.list_license_updates())
+
+    async def apply_file(self, vendor: str, text: str, accept: bool) -> UpdateResult | Problem:
+        """Install the codes in a vendor's published file. Harmful ones need `accept`."""
+        plan = UpdatePlan()
+
+        async def install() -> int:
+            nonlocal plan
+            plan = await self._updater.apply_file(vendor, text, accept=accept)
+            return self._context.state.license.sequence
+
+        installed = await self._changes.run_license_install(install)
+        if isinstance(installed, Problem):
+            return installed
+        added = [code.id for code in plan.added]
+        return UpdateResult(added, plan.held, plan.note, installed.sequence, installed.index)
