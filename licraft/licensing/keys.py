@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from licraft.errors import LicenseError, TextError
+from licraft.util.atomic_files import write_atomically
 from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import create_descriptor
@@ -37,6 +38,8 @@ _PUBLIC_BEGIN = "-----BEGIN PUBLIC KEY-----"
 _UPDATES_OR_END = re.compile(
     r"^[>#\s]*Updates:\s*<?(?P<url>[^\s<>]+)|END\s+PUBLIC\s+KEY", re.IGNORECASE | re.MULTILINE
 )
+_UPDATES_LINE = re.compile(r"(?im)^[>#\t ]*Updates:.*\n?")
+_BEGIN_LINE = re.compile(r"(?m)^(?=[^\w\n]*BEGIN\s+PUBLIC\s+KEY)")
 _PRIVATE_NOTE = """\
 licraft vendor key {fingerprint}: PRIVATE{locked}.
 This key signs licenses. Keep it secret, back it up, and never copy it to a
@@ -91,7 +94,9 @@ def generate() -> VendorPrivateKey:
     return _wrap_private_key(Ed25519PrivateKey.generate())
 
 
-def write_keys(directory: Path, passphrase: str | None = None) -> VendorPrivateKey:
+def write_keys(
+    directory: Path, passphrase: str | None = None, *, updates_url: str = ""
+) -> VendorPrivateKey:
     """Generate a key pair and write `vendor.key` (mode 0600) and `vendor.pub` into `directory`.
 
     The directory is created if needed. With a `passphrase`, the private key is encrypted. Raises
@@ -101,7 +106,7 @@ def write_keys(directory: Path, passphrase: str | None = None) -> VendorPrivateK
     key = generate()
     texts = {
         directory / PRIVATE_NAME: (private_text(key, passphrase), 0o600),
-        directory / PUBLIC_NAME: (public_text(key.public), 0o644),
+        directory / PUBLIC_NAME: (public_text(replace(key.public, updates_url=updates_url)), 0o644),
     }
     made: list[Path] = []
     try:
@@ -231,6 +236,28 @@ def _read_update_urls(path: Path) -> Iterator[str]:
         url = match["url"] or ""
 
 
+def write_updates_url(path: Path, url: str) -> None:
+    """Set the `Updates:` line of every key in a public key file. Raises LicenseError."""
+    keys = [replace(key, updates_url=url) for key in load_public_keys(path)]
+    parts = _BEGIN_LINE.split(_UPDATES_LINE.sub("", _read_whole_key_file(path)))
+    text = f"Updates: {url}\n".join(parts)
+    if len(parts) != len(keys) + 1:  # The file has lost its line breaks.
+        text = "\n".join(map(public_text, keys))
+    try:
+        write_atomically(path.resolve(), text.encode(), 0o644)
+    except OSError as error:
+        raise LicenseError(f"{path} cannot be written: {error.strerror}") from error
+
+
+def merge_keys(keys: Iterable[VendorPublicKey]) -> tuple[VendorPublicKey, ...]:
+    """Return each key once, with the last address that any of its copies has."""
+    merged: dict[str, VendorPublicKey] = {}
+    for key in keys:
+        if key.updates_url or key.fingerprint not in merged:
+            merged[key.fingerprint] = key
+    return tuple(merged.values())
+
+
 def load_trusted_keys(
     paths: Iterable[Path],
 ) -> tuple[tuple[VendorPublicKey, ...], tuple[Path, ...]]:
@@ -241,16 +268,14 @@ def load_trusted_keys(
     A missing file is not an error, because a pool may start before its vendor's key has arrived.
     Raises LicenseError for a file that is unreadable or is not a public key.
     """
-    present: dict[str, VendorPublicKey] = {}
+    present: list[VendorPublicKey] = []
     missing = []
     for path in paths:
         if path.exists():
-            for key in load_public_keys(path):
-                if key.updates_url or key.fingerprint not in present:
-                    present[key.fingerprint] = key
+            present += load_public_keys(path)
         else:
             missing.append(path)
-    return tuple(present.values()), tuple(missing)
+    return merge_keys(present), tuple(missing)
 
 
 def _read_private_pem(path: Path) -> str:

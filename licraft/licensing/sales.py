@@ -147,6 +147,10 @@ class SalesHistory:
             raise LicenseError(f"the register has no customer {shown(customer)}{hint}")
         return list(self._by_customer[name])
 
+    def list_customers(self) -> list[str]:
+        """Return the customers' names, as they are spelled in their first sales."""
+        return [sales[0].customer for sales in self._by_customer.values()]
+
     def get_customer_name(self, customer: str) -> str:
         """Return a known customer's name as it is spelled in their first sale."""
         return self._by_customer[make_customer_key(customer)][0].customer
