@@ -122,6 +122,7 @@ TRIED: dict[str, list[str]] = {
     ],
     "usage_keep": [f"usage_keep: {value}" for value in ("400d", "1d", "23h")],
     "usage_names": ["usage_names: true", "usage_names: false"],
+    "license_updates": ["license_updates: true", "license_updates: false"],
     "vendor_keys": ["vendor_keys: [a.pub, /b.pub]", "vendor_keys: []"],
 }
 """Key -> YAML snippets that set it, up to its bounds and beyond them."""

@@ -81,6 +81,7 @@ def test_minimal_configuration_has_the_documented_defaults():
         "expiry_grace_s": 604_800.0,
         "usage_keep_s": None,
         "usage_names": True,
+        "license_updates": False,
         "notify": {
             "after_s": 120.0,
             "advice": True,
@@ -121,6 +122,7 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         expiry_grace="2d",
         usage_keep="400d",
         usage_names=False,
+        license_updates=True,
         notify={
             "after": "5m",
             "mail": {"to": ["ann@example.com"], "from": "pool@example.com", "server": "mx:587"},
@@ -165,6 +167,7 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         "expiry_grace_s": 172_800.0,
         "usage_keep_s": 34_560_000.0,
         "usage_names": False,
+        "license_updates": True,
         "notify": {
             "after_s": 300.0,
             "advice": True,
