@@ -10,7 +10,7 @@ import pwd
 import shlex
 import tempfile
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -43,7 +43,8 @@ from licraft.cli.setup.services import (
 from licraft.cli.setup.takeover import MOVING_SUFFIX, take_over_pool
 from licraft.config.addresses import is_loopback
 from licraft.errors import LicenseError
-from licraft.licensing.keys import VendorPublicKey, load_public_keys
+from licraft.licensing.keys import VendorPublicKey, load_public_keys, merge_keys
+from licraft.licensing.quoting import one_line
 from licraft.provisioning.archive import list_vendor_keys
 from licraft.provisioning.pool_directory import INSTALL_DIR
 from licraft.provisioning.pool_files import DEFAULT_API_PORT, PEER_PORT_OFFSET, PlannedServer
@@ -62,6 +63,7 @@ class _Options:
     port: int | None
     pool: str | None
     vendor_keys: tuple[Path, ...]
+    license_updates: bool | None
     ttl_s: float | None
     backup_dir: Path | None
     keep_days: int | None
@@ -93,6 +95,12 @@ class _Options:
     multiple=True,
     type=click.Path(path_type=Path, dir_okay=False),
     help="A vendor's public key to add to those in the archive; repeat for more.",
+)
+@click.option(
+    "--license-updates/--no-license-updates",
+    default=None,
+    help="Fetch licenses and renewals from the vendors whose keys name an address; default: ask, "
+    "or else no.",
 )
 @click.option(
     "--ttl",
@@ -209,8 +217,8 @@ def _validate_options(options: _Options, layout: Layout) -> None:
 
 
 def _set_up(layout: Layout, options: _Options) -> None:
-    files = (*list_vendor_keys(), *options.vendor_keys)
-    keys = [key for file in files for key in load_public_keys(file)]
+    bundled = [key for file in list_vendor_keys() for key in load_public_keys(file)]
+    keys = [*bundled, *(key for file in options.vendor_keys for key in load_public_keys(file))]
     if options.backup_dir:
         options.backup_dir.mkdir(0o700, parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=options.backup_dir).close()
@@ -221,7 +229,8 @@ def _set_up(layout: Layout, options: _Options) -> None:
         if is_interactive() and not options.yes:
             _ask_questions(layout, options, keys)
         _create_pool(layout, options)
-    remaining = _apply_options(layout, options, keys)
+    remaining = _apply_options(layout, options)
+    _add_vendors(layout, options, bundled, keys[len(bundled) :])
     if isinstance(service, SystemService):
         move_data_to_system(read_own_server(layout.pool))
     # A server with an expired certificate could not be reached after it starts.
@@ -317,7 +326,7 @@ def _create_pool(layout: Layout, options: _Options) -> None:
     click.echo(f"created the pool `{name}` in {layout.pool}")
 
 
-def _apply_options(layout: Layout, options: _Options, keys: list[VendorPublicKey]) -> list[str]:
+def _apply_options(layout: Layout, options: _Options) -> list[str]:
     """Update the pool directory, and return what the administrator has to do as a result."""
     server = read_own_server(layout.pool)
     if options.pool not in (None, server.settings.pool):
@@ -332,7 +341,6 @@ def _apply_options(layout: Layout, options: _Options, keys: list[VendorPublicKey
     remaining = network.advise_on_address(host)
     if pool_contents.move_server(server, host, options.port):
         remaining.append("The address has changed. Give every desktop the new connection file.")
-    pool_contents.add_vendor_keys(server, keys)
     record = read_record(layout.pool)
     if options.backup_dir:
         record.backup_dir = os.path.abspath(options.backup_dir)
@@ -342,6 +350,33 @@ def _apply_options(layout: Layout, options: _Options, keys: list[VendorPublicKey
         record.opened_port = 0
     record.save(layout.pool)
     return remaining
+
+
+def _add_vendors(
+    layout: Layout, options: _Options, bundled: list[VendorPublicKey], given: list[VendorPublicKey]
+) -> None:
+    """Add the archive's and the given vendor keys, and turn license updates on or off."""
+    server = read_own_server(layout.pool)
+    record = read_record(layout.pool)
+    seen = record.archive_update_urls
+    known = pool_contents.read_vendor_keys(server)
+    keys = [
+        replace(k, updates_url="") if k in known and k.updates_url in seen else k for k in bundled
+    ]
+    keys += given
+    urls = {key.updates_url for key in merge_keys([*known, *keys])} - {""}
+    has_new_url = bool(urls - {key.updates_url for key in known})
+    is_on = options.license_updates
+    may_ask = is_on is None and is_interactive() and not options.yes
+    if may_ask and has_new_url and not server.settings.license_updates:
+        places = " and ".join(map(one_line, sorted(urls)))
+        question = f"Fetch licenses and renewals automatically from {places}?"
+        is_on = click.confirm(question, False, err=True)
+    pool_contents.add_vendor_keys(server, keys)
+    if is_on is not None:
+        pool_contents.set_license_updates(layout.pool, is_on)
+    record.archive_update_urls = sorted({*seen, *(key.updates_url for key in bundled)} - {""})
+    record.save(layout.pool)
 
 
 def _open_firewall(layout: Layout) -> list[str]:

@@ -23,6 +23,7 @@ from licraft.cli.setup.pool_contents import read_vendor_keys
 from licraft.cli.setup.programs import capture_command, find_own_command
 from licraft.cli.setup.services import Service
 from licraft.errors import InvalidRequest
+from licraft.licensing.quoting import one_line
 from licraft.offline.connection_file import (
     SUFFIX,
     format_connection,
@@ -31,6 +32,7 @@ from licraft.offline.connection_file import (
 )
 from licraft.provisioning.directory_connection import read_directory_connection
 from licraft.provisioning.external_certificates import read_certificates
+from licraft.provisioning.pool_directory import ConfiguredServer
 from licraft.schema.pool import PoolView
 from licraft.util.atomic_files import write_atomically
 from licraft.util.value_parsing import format_duration
@@ -107,6 +109,7 @@ def print_summary(layout: Layout, service: Service, view: PoolView, output: Path
         f"  Service      {service.description}\n"
         f"  Backups      {record.backup_dir or layout.backups}, {schedule}\n"
         f"  Vendor keys  {keys or 'none'}\n"
+        f"{_describe_updates(server)}"
         f"  Outages      applications keep their seats for at least "
         f"{format_duration(round(_SAFE_PART_OF_TTL * view.ttl))} (ttl: {format_duration(view.ttl)})"
     )
@@ -119,7 +122,7 @@ def print_summary(layout: Layout, service: Service, view: PoolView, output: Path
     which = "For a new license, send" if view.license.sequence else "Send"
     steps += [
         (f"{which} {output / view.pool}{_REQUEST_SUFFIX} to your vendor. It has no secrets.", []),
-        ("Install the license that you get back:", [f"{licraft} license install FILE"]),
+        *_list_license_steps(server, licraft, setup),
         (
             f"Copy {output / view.pool}{SUFFIX} into this folder on each desktop:",
             [
@@ -138,6 +141,31 @@ def print_summary(layout: Layout, service: Service, view: PoolView, output: Path
             "Your browser will warn about the certificate. Continue if its SHA-256 fingerprint is:"
             f"\n     {fingerprint}"
         )
+
+
+def _describe_updates(server: ConfiguredServer) -> str:
+    """Return the summary's line about license updates, if they are on or could be."""
+    urls = ", ".join(sorted({one_line(key.updates_url) for key in read_vendor_keys(server)} - {""}))
+    if not server.settings.license_updates:
+        return "  Updates      off\n" if urls else ""
+    return (
+        f"  Updates      {f'from {urls}' if urls else 'on, but no vendor key names an address'}\n"
+    )
+
+
+def _list_license_steps(server: ConfiguredServer, licraft: str, setup: str) -> list[NextStep]:
+    """Return how the license gets from the vendors to the pool."""
+    has_url = [bool(key.updates_url) for key in read_vendor_keys(server)]
+    install = [f"{licraft} license install FILE"]
+    steps: list[NextStep] = [("Install the license that you get back:", install)]
+    if not any(has_url):
+        return steps
+    if not server.settings.license_updates:
+        later = "To have the server fetch licenses and renewals by itself, run:"
+        return [*steps, (later, [f"{setup} --license-updates"])]
+    fetched = "The server fetches the license once your vendor has published it. To check now:"
+    steps = [(fetched, [f"{licraft} license refresh"])]
+    return steps if all(has_url) else [*steps, ("Install other vendors' licenses:", install)]
 
 
 def print_remaining(tasks: Sequence[str]) -> None:

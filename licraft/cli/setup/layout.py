@@ -32,6 +32,9 @@ class SetupRecord(msgspec.Struct):
     firewall: bool = True
     opened_port: int = 0
     """Setup opens a port only once, because the administrator may narrow the rule afterward."""
+    archive_update_urls: list[str] = []
+    """The addresses that archives' vendor keys have had. Each is applied only once, so that an old
+    archive does not undo a later --vendor-key."""
     program: list[str] = []
     """The command that last started a server which is not a system service."""
     restoring: str = ""

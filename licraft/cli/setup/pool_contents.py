@@ -13,10 +13,10 @@ from licraft.cli.setup.layout import read_own_server
 from licraft.cli.setup.network import list_own_addresses, list_own_names, require_free_ports
 from licraft.config.addresses import parse_address
 from licraft.config.loading import parse_settings
-from licraft.licensing.keys import VendorPublicKey, load_trusted_keys, public_text
+from licraft.licensing.keys import VendorPublicKey, load_trusted_keys, merge_keys, public_text
 from licraft.provisioning.certificate_authority import issue_certificate, make_subject_alt_name
 from licraft.provisioning.external_certificates import has_external_certificate
-from licraft.provisioning.pool_directory import ConfiguredServer
+from licraft.provisioning.pool_directory import ConfiguredServer, read_servers
 from licraft.provisioning.pool_files import (
     PEER_PORT_OFFSET,
     PRIVATE_MODE,
@@ -92,12 +92,26 @@ def read_vendor_keys(server: ConfiguredServer) -> tuple[VendorPublicKey, ...]:
 
 
 def add_vendor_keys(server: ConfiguredServer, keys: Sequence[VendorPublicKey]) -> None:
-    """Append the new `keys` to the first key file, which the pool's servers share."""
+    """Append the new `keys` to the first key file, and give known keys their new addresses."""
     known = read_vendor_keys(server)
-    new = [key for key in dict.fromkeys(keys) if key not in known]
-    if not new:
-        return
-    path = server.referenced_files().get("vendor_keys.0")
-    if path is None:
+    new = [key for key in keys if key not in known]
+    files = server.referenced_files()
+    if new and "vendor_keys.0" not in files:
         raise CommandError(f"{server.config}: put vendor.pub first in `vendor_keys`")
-    replace_file(path, "\n".join(map(public_text, [*load_trusted_keys([path])[0], *new])))
+    for setting, path in files.items():
+        if setting.startswith("vendor_keys."):
+            old = load_trusted_keys([path])[0]
+            given = [key for key in keys if key in old or (key in new and setting.endswith(".0"))]
+            texts = list(map(public_text, merge_keys([*old, *given])))
+            if texts != list(map(public_text, old)):
+                replace_file(path, "\n".join(texts))
+
+
+def set_license_updates(directory: Path, is_on: bool) -> None:
+    """Set `license_updates` for all of the pool's servers."""
+    line = f"license_updates: {str(is_on).lower()}"
+    for server in read_servers(directory):
+        if server.settings.license_updates != is_on:
+            text, found = re.subn(r"(?m)^license_updates *:.*", line, read_text(server.config))
+            added = f"\n\n# Whether to fetch the codes that vendors publish.\n{line}\n"
+            _write_config(server, text if found else text.rstrip() + added)

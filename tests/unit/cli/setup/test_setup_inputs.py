@@ -4,17 +4,23 @@ import os
 import socket
 import stat
 import textwrap
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
+import click
 import pytest
 from click.testing import CliRunner
 from support.network.loopback import free_ports
 
 from licraft.cli.main import cli
-from licraft.cli.setup.layout import Layout
+from licraft.cli.setup import command
+from licraft.cli.setup.layout import Layout, read_own_server
+from licraft.cli.setup.pool_contents import create_pool, read_vendor_keys
 from licraft.cli.setup.services import is_newer
-from licraft.licensing.keys import write_keys
+from licraft.licensing.keys import generate, write_keys
 from licraft.provisioning import machine_directory
+from licraft.provisioning.pool_files import PlannedServer
 
 
 @pytest.fixture(autouse=True)
@@ -51,6 +57,44 @@ def test_bad_input_creates_no_pool(arguments, message, tmp_path, monkeypatch):
     assert result.exit_code
     assert message in result.output
     assert not Layout.in_home(tmp_path).pool.exists()
+
+
+@pytest.fixture
+def add_vendors(tmp_path):
+    """Return a function that applies vendor keys to a pool, and returns its setting and address."""
+    layout = Layout.in_home(tmp_path)
+    layout.pool.mkdir(parents=True)
+    server = PlannedServer("alpha", "127.0.0.1", *free_ports(2), https=True)
+    create_pool(layout.pool, "office", server, 600)
+    key = generate().public
+
+    def add(*, archive=None, given=None, flag=None, yes=False):
+        keys = [[] if url is None else [replace(key, updates_url=url)] for url in (archive, given)]
+        command._add_vendors(layout, SimpleNamespace(license_updates=flag, yes=yes), *keys)
+        server = read_own_server(layout.pool)
+        (known,) = read_vendor_keys(server)
+        return server.settings.license_updates, known.updates_url
+
+    return add
+
+
+def test_a_known_key_gets_its_latest_address(add_vendors):
+    assert add_vendors(archive="") == (False, "")
+    assert add_vendors(archive="https://a.example") == (False, "https://a.example")
+    assert add_vendors(given="https://b.example", flag=True) == (True, "https://b.example")
+    assert add_vendors(archive="https://a.example", given="") == (True, "https://b.example")
+    assert add_vendors(archive="https://c.example", flag=False) == (False, "https://c.example")
+
+
+def test_setup_asks_about_updates_once_for_each_new_address(add_vendors, monkeypatch):
+    answers = [False, True]
+    monkeypatch.setattr(command, "is_interactive", lambda: True)
+    monkeypatch.setattr(click, "confirm", lambda *_, **__: answers.pop(0))
+    assert not add_vendors(given="")[0]
+    assert not add_vendors(given="https://a.example", yes=True)[0]
+    for _ in range(2):
+        assert not add_vendors(given="https://b.example")[0]
+    assert add_vendors(given="https://c.example")[0]
 
 
 def test_versions_are_ordered():
