@@ -15,7 +15,7 @@ from msgspec.structs import asdict
 from licraft.core.licenses.license import OVERDRAFT, LicenseCode
 from licraft.errors import LicenseError, TextError
 from licraft.licensing.quoting import shown
-from licraft.offline.machine_id import parse_machine_id
+from licraft.offline.machine_id import is_one_machine, parse_machine_id
 from licraft.schema.licenses import CodeView
 from licraft.util.plurals import format_count
 from licraft.util.value_parsing import format_duration, parse_count, parse_duration
@@ -52,6 +52,12 @@ def build_model_fields(count: int | None, **given: Any) -> dict[str, Any]:
     fields = {name: value for name, value in given.items() if value is not None}
     if "machine" in fields:
         fields["machine"] = normalize_machine(fields["machine"])
+        if not is_one_machine(fields["machine"]):
+            raise LicenseError(
+                f"the machine ID {fields['machine']} has more identifiers of one kind than a "
+                "machine has, so it would license several machines: ask for the output of "
+                "`licraft machine-id` on each"
+            )
     if count is None and ("machine" in fields or "trial_days" in fields):
         fields.pop("uncounted", None)  # A local license without a count has no limit anyway.
     elif count is None and "named_users" in fields:

@@ -52,6 +52,8 @@ from licraft.licensing.price_checks import (
 )
 from licraft.licensing.prices import format_price, signed_count
 from licraft.licensing.quoting import first_of, shown
+from licraft.licensing.renewal_orders import has_terms, read_last_day
+from licraft.licensing.sale_mix_ups import MixUpDetector
 from licraft.licensing.term_changes import find_wider_terms
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
 from licraft.util.plurals import format_count
@@ -95,6 +97,11 @@ class SalesHistory:
         """The license requests that came with orders, each with its customer's name."""
         self.emails: dict[str, str] = {}
         """Each customer's latest email address, by `make_customer_key`."""
+        self.sale_emails: dict[str, str | None] = {}
+        """The address that each unsaved sale was made to, by `key_of`."""
+        self._warnings: list[str] = []
+        self._served_customers: dict[str, None] = {}
+        self._mix_ups = MixUpDetector()
         self._by_id: dict[str, Sale] = {}
         self._sale_dates: dict[str, Collection[date]] = {}
         self._successors: dict[str, list[Sale]] = {}
@@ -117,6 +124,7 @@ class SalesHistory:
         self._by_id[id], self._sale_dates[id] = sale, sold
         customer = make_customer_key(sale.customer)
         self._by_customer.setdefault(customer, []).append(sale)
+        self._mix_ups.add_sale(self._by_customer[customer][0].customer, sale.code)
         self._by_likeness.setdefault(_likeness(sale), []).append(sale)
         if sale.code.pool_key or (sale.code.machine and customer not in self._bound_codes):
             self._bound_codes[customer] = sale.code
@@ -125,6 +133,11 @@ class SalesHistory:
         for old in sale.code.replaces or ():
             self._successors.setdefault(old, []).append(sale)
         return True
+
+    def index_email(self, sale: Sale, email: str) -> None:
+        """Make the address that came with a known sale its customer's address."""
+        self.emails[make_customer_key(sale.customer)] = email
+        self._mix_ups.add_address(self.get_customer_name(sale.customer), email, sale.code.id)
 
     # -- queries ----------------------------------------------------------------------------
 
@@ -217,6 +230,16 @@ class SalesHistory:
             found |= zip((self.key_of(sale.code) for sale in sales), statuses, strict=True)
         return found
 
+    def review_orders(self) -> Iterator[str]:
+        """Yield the warnings about all orders since the register was read."""
+        yield from self._warnings
+        yield from self.review_addresses(self._served_customers)
+
+    def review_addresses(self, customers: Iterable[str]) -> Iterator[str]:
+        """Yield a warning for each customer whose codes were sold to different addresses."""
+        for name in dict.fromkeys(map(self.get_customer_name, customers)):
+            yield from self._mix_ups.review_addresses(name, self.get_email(name) or "")
+
     def review_sale(self, sale: Sale, intended: Collection[str] | None = ()) -> Iterator[str]:
         """Yield warnings about a sale that only the customer's other sales reveal."""
         yield from self._review_replacement(sale, intended)
@@ -306,8 +329,26 @@ class SalesHistory:
         """Record the sale of a license code that was not created through this sales register."""
         if not code.trusted:
             raise LicenseError(f"the code {code.id} is not signed by your key")
-        if self.index_sale(sale := Sale(_validate_customer_name(customer), code)):
+        return self._record_sale(Sale(_validate_customer_name(customer), code))
+
+    def _record_sale(self, sale: Sale, email: str | None = None) -> Sale:
+        """Record a new or repeated sale, with the address in its order."""
+        code = sale.code
+        customer = make_customer_key(sale.customer)
+        name = self._by_customer.get(customer, [sale])[0].customer
+        review = list(self._mix_ups.review_order(name, code, email))
+        if self.index_sale(sale):
             self.unsaved[self.key_of(code)] = sale
+            self.sale_emails[self.key_of(code)] = email or self.get_email(name)
+            review += (
+                f"it replaces {old.code.id}, which was sold to {old.customer}, not to {name}"
+                for old in self._find_replaced_sales(sale)
+                if make_customer_key(old.customer) != customer
+            )
+            self._warnings += (f"{code.id}: {line}" for line in review)
+        if email:
+            self.index_email(sale, email)
+        self._served_customers[name] = None
         return self._by_id[self.key_of(code)]
 
     def sell(self, key: VendorPrivateKey, order: Mapping[str, Any], default_id: str = "") -> Sale:
@@ -315,7 +356,8 @@ class SalesHistory:
 
         `order` has the fields of `sign_order` plus `customer`, `email` and `pool_history`; its
         `renews` field may be the ID of an earlier code instead of that code's text. `default_id` is
-        used if the order has no ID.
+        used if the order has no ID. A renewal until a date continues from the latest replacement of
+        the code that it names, unless that covers the date.
         """
         terms = {field: value for field, value in order.items() if value is not None}
         customer = _validate_customer_name(terms.pop("customer")) if "customer" in terms else None
@@ -327,22 +369,83 @@ class SalesHistory:
             raise LicenseError(
                 f"`{REPLACES}` cannot be set as an option here: pass the ids with --replaces"
             )
+        before = None
         if "renews" in terms:
-            old.insert(0, self._find_sale_to_renew(key, terms["renews"], customer))
-            terms["renews"] = old[0].code.code
-        made = self._sign_replacement(key, terms, old, default_id)
+            renewed = self._find_sale_to_renew(key, terms["renews"], customer)
+            if not old:
+                renewed, before = self._follow_renewals(key, renewed, terms)
+            old.insert(0, renewed)
+            terms["renews"] = renewed.code.code
+        if before:
+            made = before.code
+            customer = customer or before.customer
+        else:
+            made = self._sign_replacement(key, terms, old, default_id)
         sale = Sale(_resolve_customer(made, customer, old), made)
-        if email:
-            self.emails[make_customer_key(sale.customer)] = email
         if history and made.pool_key:
             self.record_request(sale, PoolRequest(made.pool_key, history))
-        if before := self._find_repeated_order(key, terms, sale, old):
-            return before
+        if before := before or self._find_repeated_order(key, terms, sale, old):
+            if {"renews", "expires"} <= terms.keys() and not (
+                read_last_day(terms) or "id" in terms
+            ):
+                self._warn_of_repeated_renewal(old[0], before)
+            return self._record_sale(before, email)
         for each in old:
             self._reject_second_replacement(each, made)
         self._reject_price_chain(sale)
-        self.record_external_code(sale.customer, made)
-        return sale
+        return self._record_sale(sale, email)
+
+    def renew(self, key: VendorPrivateKey, id: str, terms: Mapping[str, Any]) -> list[Sale]:
+        """Renew a code like `sell`. With only a date, renew all parts that it was split into."""
+        last_day = read_last_day(terms)
+        changes_terms = any(value is not None for name, value in terms.items() if name != "expires")
+        parts = self._list_latest(self._by_id[id]) if id in self._by_id else []
+        if last_day is None or changes_terms or len(parts) < 2:
+            return [self.sell(key, {**terms, "renews": id})]
+        return [
+            self._record_sale(part)
+            if _expiry_date(part) >= last_day
+            else self.sell(key, {**terms, "renews": part.code.id})
+            for part in parts
+        ]
+
+    def _list_latest(self, sale: Sale) -> list[Sale]:
+        """Return the sales at the end of a code's chain of replacements."""
+        chain = _walk_replacement_chain([sale], self.find_replacement_sales)
+        return [each for each in chain if not self.find_replacement_sales(each)] or chain
+
+    def _follow_renewals(
+        self, key: VendorPrivateKey, named: Sale, terms: Mapping[str, Any]
+    ) -> tuple[Sale, Sale | None]:
+        """Return the sale that a renewal continues, and the sale that already fulfills it, if any.
+
+        Where the order's meaning is uncertain, the first is `named`, which is not replaced twice.
+        """
+        last_day = read_last_day(terms)
+        # Replacements that are made together split the seats, and do not follow each other.
+        if last_day is None or all(map(self.is_unsaved, self.find_replacement_sales(named))):
+            return named, None
+        parts = self._list_latest(named)
+        chain = _walk_replacement_chain([named], self.find_replacement_sales)
+        is_covered = min(map(_expiry_date, parts)) >= last_day
+        if is_covered or "id" in terms:
+            exact = [each for each in chain[1:] if each.code.expires == last_day]
+            for each in exact + (parts if is_covered else []):
+                if has_terms(each.code, terms) and vendor_of(each.code, [key.public]):
+                    return named, each
+        binding = {name: terms.get(name) for name in ("machine", "pool_key")}
+        is_temporary = _expiry_date(parts[0]) < max(map(_expiry_date, chain))
+        if is_covered or is_temporary or parts[1:] or not has_terms(parts[0].code, binding):
+            return named, None
+        return parts[0], None
+
+    def _warn_of_repeated_renewal(self, old: Sale, renewal: Sale) -> None:
+        latest = self._list_latest(renewal)[0].code
+        self._warnings.append(
+            f"nothing was renewed: {old.code.id} already has the renewal {renewal.code.id}, and a "
+            f"length counts from the code that you name. For another term, renew {latest.id}, or "
+            "give the new last day as a date"
+        )
 
     def renew_due(
         self,
@@ -667,11 +770,7 @@ class SalesHistory:
             for each in (old.code, code, *(sale.code for sale in others))
         )
         if others and not (together and sum(parts) <= had and _is_divisible(old.code)):
-            line = _walk_replacement_chain(others, self.find_replacement_sales)
-            ids = [
-                sale.code.id
-                for sale in [s for s in line if not self.find_replacement_sales(s)] or line
-            ]
+            ids = [sale.code.id for sale in self._list_latest(old)]
             effect = (
                 "be valid beside the first" if code.price or code.is_local else "add to its seats"
             )

@@ -76,7 +76,8 @@ class Register:
     def renew(self, key: VendorPrivateKey, old: str, expires: date | str, **terms: Any) -> Sale:
         """Renew the license code with the ID `old`.
 
-        `terms` override the terms inherited from that code.
+        `terms` override the terms inherited from that code. If `expires` is a date, `old` may have
+        been renewed before: its latest renewal is continued, or returned if it covers that date.
         """
         order = {**terms, "renews": old, "expires": expires}
         return self._record_new_sales(lambda sales: [sales.sell(key, order)], order)[0]
@@ -187,6 +188,8 @@ def update_register(path: Path, warn: WarningCallback) -> Iterator[SalesHistory]
                 )
             if sales.emails and "email" not in sheet.headings:
                 warn(f"{path} has no column `email`, so no address was saved: add that heading")
+        for warning in sales.review_orders():
+            warn(warning)
         if sales.requests:
             for warning in record_requests(file, sales.requests, sales.today):
                 warn(warning)
@@ -222,7 +225,7 @@ def _sale_to_row(sale: Sale, sales: SalesHistory) -> dict[str, object]:
     return {
         **{name: getattr(code, name) for name in same},
         **{"customer": sale.customer, "seats": shown_count(code), "sold": sales.today},
-        "email": sales.get_email(sale.customer),
+        "email": sales.sale_emails[sales.key_of(code)],
         **{"replaces": " ".join(code.replaces or ()), "options": " ".join(options)},
     }
 
@@ -263,7 +266,7 @@ def _parse_register(
         except LicenseError as error:
             raise LicenseError(f"row {number}: {error}") from None
         if row.get("email"):
-            sales.emails[make_customer_key(sale.customer)] = row["email"]
+            sales.index_email(sale, row["email"])
         notes += (f"row {number}: {note}" for note in _find_edited_cells(row, sale.code))
     for note in first_of(notes):
         warn(f"{path}: {note}")

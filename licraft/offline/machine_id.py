@@ -171,6 +171,23 @@ def find_weakness(id: str) -> str:
     return f"the machine ID depends on {weakness}, and get the ID again" if weakness else ""
 
 
+def is_one_machine(id: str) -> bool:
+    """Return whether a single machine can have all the entries of an ID in standard form.
+
+    One match per kind is enough, so an ID with surplus entries would license several machines.
+    """
+    body, _, extension = id.rpartition("-")[0].partition(f"-{_MARKER}")
+    legacy = [entry[0] for entry in body.split("-")[1:]]
+    deciding = [entry[0] for entry in _decode(id)[0]]
+    # Only Windows reports several boards, and it always has an installation ID.
+    limits = {DISK: 2, NETWORK_CARD: 2, "P": MAX_ENTRIES if SYSTEM in legacy else 1}
+    return (
+        all(legacy.count(kind) <= limits.get(kind, 1) for kind in legacy)
+        and extension.count("-") <= 1
+        and deciding.count(HOST_NAME) <= 1
+    )
+
+
 def parse_machine_id(text: str) -> str:
     """Return a typed or pasted machine ID in its standard form. Raises TextError.
 

@@ -84,7 +84,7 @@ def test_the_manuals_recipe_serves_200_customers(pool, monkeypatch):
     assert results[0] == results[1]
     assert len(list(Path("first").glob("*.lic"))) == 200
     rows = csv.reader(Path("renewed/license-files.csv").read_text("utf-8-sig").splitlines()[1:])
-    assert [email for _, email, _ in rows] == [f"it@{n}.example" for n in range(0, 200, 5)]
+    assert [email for _, email, *_ in rows] == [f"it@{n}.example" for n in range(0, 200, 5)]
 
     before = installed_ids(pool)
     run("license install first/firm-5.pool.lic")

@@ -85,7 +85,7 @@ def test_a_code_is_replaced_once_and_the_refusal_names_the_newest():
     with pytest.raises(
         LicenseError, match=r"o-1 has already been replaced.* specify o-1:2032-12-31 instead"
     ):
-        sales.sell(KEY, {"renews": "o-1", "expires": "2033-12-31"})
+        sales.sell(KEY, {"renews": "o-1", "expires": "3y"})
 
 
 def test_codes_that_are_made_together_may_share_the_old_seats_and_no_more():
