@@ -139,6 +139,7 @@ VARIABLES: dict[str, list[str]] = {
     "LICRAFT_LEADER_HANDBACK": ["false", "no"],
     "LICRAFT_LEASE": ["2s", "500ms"],
     "LICRAFT_LICENSE_FILE": ["x.lic"],
+    "LICRAFT_LICENSE_UPDATES": ["true"],
     "LICRAFT_LOG_FORMAT": ["text"],
     "LICRAFT_LOG_LEVEL": ["debug"],
     "LICRAFT_PEER_LISTEN": ["127.0.0.1:2"],
