@@ -239,7 +239,8 @@ def _read_update_urls(path: Path) -> Iterator[str]:
 def write_updates_url(path: Path, url: str) -> None:
     """Set the `Updates:` line of every key in a public key file. Raises LicenseError."""
     keys = [replace(key, updates_url=url) for key in load_public_keys(path)]
-    parts = _BEGIN_LINE.split(_UPDATES_LINE.sub("", _read_whole_key_file(path)))
+    text = _read_whole_key_file(path, FileKind.VENDOR_PUBLIC_KEY)
+    parts = _BEGIN_LINE.split(_UPDATES_LINE.sub("", text))
     text = f"Updates: {url}\n".join(parts)
     if len(parts) != len(keys) + 1:  # The file has lost its line breaks.
         text = "\n".join(map(public_text, keys))
