@@ -467,7 +467,7 @@ CODES: dict[str, AlertType] = {
         ("codes",),
         messages=("a license update from ... is held",),
         description="A code that the vendor has published would take something away, or the pool "
-        "rejects it. Review it as described in :ref:`held-updates`.",
+        "rejects it. Review it as described in :ref:`license-updates`.",
     ),
     "license_updates_failing": AlertType(
         "licenses",
