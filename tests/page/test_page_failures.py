@@ -42,6 +42,25 @@ def test_the_wall_display_opens_scrolled_to_the_headline(open_ui):
     expect(headline(page)).to_be_in_viewport()
 
 
+def test_held_and_failed_license_updates_are_shown_as_text(open_ui, pool):
+    view = pool.get("alpha", "/v1/pool").body
+    held = {"feature": "cad", "codes": ["two"], "reason": "<b>10</b> seats now", "rejected": False}
+    status = {"vendor": "0b3b", "url": "https://cad.example/up/a.update", "note": "", "error": ""}
+    view["license_updates"] = [
+        status | {"checked_at": "2026-01-01T09:00:00Z", "held": [held]},
+        status | {"vendor": "77", "checked_at": None, "held": [], "error": "HTTP status 500"},
+    ]
+    page = open_ui(before=lambda page: page.route("**/v1/pool", lambda to: to.fulfill(json=view)))
+    for text in (
+        "cad.example/up: checked",
+        "Held for cad: <b>10</b> seats now.",
+        "licraft license refresh --accept",
+        "cad.example/up: never fetched",
+        "The last attempt failed: HTTP status 500.",
+    ):
+        expect(page.locator("main")).to_contain_text(text)
+
+
 def test_witness_is_labeled_and_is_not_counted_as_granting_seats(open_ui, pool):
     view = pool.get("alpha", "/v1/pool").body
     alpha, beta, gamma = view["servers"]
