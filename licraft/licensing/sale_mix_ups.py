@@ -63,7 +63,8 @@ class MixUpDetector:
             return
         what = "pool key" if code.pool_key else "machine"
         owners = self._binding_owners.get(binding, [])
-        if other := next((name for name in owners if name != customer), None):
+        other = next((name for name in owners if name != customer), None)
+        if other and not (code.replaces and customer in owners):  # A renewal changes nothing.
             yield f"its {what} is also that of {other}: check that it belongs to {customer}"
         is_another = not (owners or code.replaces) and customer in self._bound_customers
         if is_another and bool(email) != bool(known):  # No two addresses confirm one buyer.
