@@ -151,7 +151,7 @@ class _ConnectionHandler(HTTPHandler, HTTPSHandler):
 class _RedirectHandler(HTTPRedirectHandler):
     """Follows redirects, but neither to plain HTTP nor from the network to this machine."""
 
-    def redirect_request(self, req: Request, fp: Any, *rest: Any) -> Request | None:  # type: ignore[override]  # It passes the other arguments on.
+    def redirect_request(self, req: Request, fp: Any, *rest: Any) -> Request | None:
         """Return the next request, or raise LicenseError."""
         fp.close()  # urllib would read the whole body, which has no limit.
         target = rest[-1]
