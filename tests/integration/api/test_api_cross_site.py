@@ -24,7 +24,7 @@ pytestmark = pytest.mark.real_time
 BODY = b'{"feature":"cad"}'
 CHECKOUT, DRAIN = "POST /v1/authorizations", "POST /v1/servers/beta/drain"
 CHANGES = [
-    f"{call.method} {call.path.format(name='cad', server='beta', id='x', user='ann')}"
+    f"{call.method} {call.path.format(name='cad', server='beta', id='x', user='ann', vendor='0b')}"
     for call in ROUTES
     if call.method != "GET"
 ]

@@ -122,7 +122,7 @@ def test_restored_directory_has_the_latest_membership(make_pool, tmp_path):
     done = run(pool, tmp_path, "pool", "restore", str(file), "--into", str(again), status=2)
     assert "nothing is overwritten" in done.stderr
     done = run(pool, tmp_path, "pool", "restore", str(folder / "ca.crt"), status=2)
-    assert "cannot be read" in done.stderr
+    assert "a certificate, not a backup" in done.stderr
 
 
 def test_the_restore_names_an_old_server_that_still_runs(make_pool, tmp_path):

@@ -146,7 +146,7 @@ def test_status_uses_the_first_server_that_responds(pool):
     beta.always.update(alpha.always)
     alpha.stop()
     assert licraft("status").exit_code == 0
-    assert [path for path, _ in beta.requests] == ["/v1/pool", "/v1/features"]
+    assert [path for path, _ in beta.requests] == ["/v1/pool", "/v1/features", "/v1/failovers"]
 
 
 def test_no_server_is_exit_status_3_and_says_what_to_do(pool):
