@@ -42,6 +42,7 @@ TESTED_ELSEWHERE = (
     *("is waiting for its data", "could form a new pool", "the unreadable end of its journal"),
     *("has never started in this pool", "under the rules of an older release"),
     *("for lack of a license proof", "a backup is expected every"),
+    *("a license update from", "license updates from"),
 )
 """Alerts that other files test."""
 

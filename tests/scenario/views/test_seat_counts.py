@@ -191,7 +191,7 @@ async def test_a_borrow_is_described_with_its_unit_and_source():
         await pool.advance(2)
         log = b"".join([batch async for batch in pool.server("beta").usage("", "")]).decode()
         for seats in ("seats of cad", "units of pts"):
-            assert re.search(rf"beta borrowed 15 {seats} from (the leader|another server)", log)
+            assert re.search(rf"beta borrowed 15 {seats} from alpha", log)
 
 
 @pytest.mark.parametrize(

@@ -92,6 +92,9 @@ class Client:
         ]
         return LicenseDocument(7, "", codes)
 
+    def failovers(self) -> list[object]:
+        return []
+
     def set_borrowing(self, name: str, server: str | None, **limits: object) -> FeatureView:
         self.borrowing.append({"server": server} | limits)
         return self.feature(name)
