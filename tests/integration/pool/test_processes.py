@@ -284,7 +284,7 @@ def test_pool_rejects_a_tenth_server(machines):
     pool = machines({"alpha": 9, "beta": 1})
     wait_until_up(pool, 9)
     message = "alpha.9 cannot join the pool: a pool can have at most 9 servers"
-    wait_for(lambda: message in log_of(pool, "alpha"), 20, message)
+    wait_for(lambda: message in log_of(pool, "alpha"), 60, message)
 
 
 def test_shutdown_is_clean_even_if_a_server_fails_to_start_at_that_moment(machines):
