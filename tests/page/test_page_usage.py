@@ -307,7 +307,9 @@ def test_a_parent_shows_its_sites_and_can_select_one(open_ui, tmp_path):
     try:
         usage = pool.directory / "data" / "alpha" / "usage"
         (usage / "sites").mkdir()
-        UsageFiles(usage / "sites" / "lyon").append(list(year(10)))
+        # On the parent's hosts, the site's denials would count as referred to the parent.
+        at_site = [line.replace(b'"host":"', b'"host":"lyon-') for line in year(10)]
+        UsageFiles(usage / "sites" / "lyon").append(at_site)
         status = {"progress": {"until_s": int(time.time()) - 1}}
         (usage / "sites" / "lyon" / "status.json").write_text(json.dumps(status))
         page = open_ui("#/use", at=pool)

@@ -88,6 +88,8 @@ def _annotate_field(own: str, text: str, schema: dict[str, Any], largest: int) -
     if own == "PoolEvent.kind":
         # A plain string, so that generated clients accept the event kinds of later releases.
         described = {"description": text, "type": "string"}
+    if described.get("default") == ():
+        described["default"] = []
     if "$ref" in described:
         described.pop("default", None)  # Generators turn it into invalid code.
     return described

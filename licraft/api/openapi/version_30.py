@@ -51,10 +51,12 @@ def _downgrade_schema(part: Any) -> Any:
     }
     if "properties" in found:
         _drop_nullable_from_required(found)
-    if found.get("type") == "integer" and found.get("maximum", _INT32) >= _INT32:
-        found["format"] = "int64"
     if "exclusiveMinimum" in found:
         found |= {"minimum": found["exclusiveMinimum"], "exclusiveMinimum": True}
+    if "exclusiveMaximum" in found:
+        found |= {"maximum": found["exclusiveMaximum"], "exclusiveMaximum": True}
+    if found.get("type") == "integer" and found.get("maximum", _INT32) >= _INT32:
+        found["format"] = "int64"
     if _NULL in (kinds := found.get("anyOf", ())):
         # Keep only the first type. A distribution can be a string or a map, and is a string here.
         found |= {"nullable": True, **next(kind for kind in kinds if kind != _NULL)}
