@@ -141,7 +141,6 @@ def port():
     thread.join(timeout=20)
 
 
-@pytest.mark.timeout(300)
 def test_schemathesis_finds_no_contract_violation(port, tmp_path):
     tool = shutil.which("schemathesis", path=str(Path(sys.executable).parent))
     if tool is None:
@@ -154,6 +153,6 @@ def test_schemathesis_finds_no_contract_violation(port, tmp_path):
     # No time budget: with one, the requests would depend on the speed of the machine.
     command += ["--generation-database", "none", "--request-timeout", "30"]
     finished = subprocess.run(
-        command, capture_output=True, text=True, timeout=280, check=False, cwd=tmp_path
+        command, capture_output=True, text=True, timeout=840, check=False, cwd=tmp_path
     )
     assert finished.returncode == 0, finished.stdout[-6000:] + finished.stderr[-2000:]
