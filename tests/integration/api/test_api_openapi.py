@@ -116,7 +116,7 @@ positive_data_acceptance.enabled = false
 not_a_server_error.expected-statuses = ["2xx", "3xx", "4xx", 503]
 
 [[operations]]
-include-path-regex = "^/v1/license(/preview)?$"
+include-path-regex = "^/v1/license(/preview|/updates/.*)?$"
 checks.negative_data_rejection.enabled = false
 """
 

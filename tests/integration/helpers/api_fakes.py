@@ -44,6 +44,7 @@ from licraft.schema.checkouts import (
 )
 from licraft.schema.config_reload import ReloadReport
 from licraft.schema.events import EventList, PoolEvent
+from licraft.schema.failovers import FailoverList, TransferList
 from licraft.schema.features import (
     AllocationsRequest,
     AllocationView,
@@ -56,6 +57,7 @@ from licraft.schema.features import (
 )
 from licraft.schema.history import History
 from licraft.schema.ldap_groups import LdapGroupList, LdapMemberList
+from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
 from licraft.schema.licenses import (
     CodeRequest,
     Installed,
@@ -89,6 +91,7 @@ from licraft.schema.release_requests import Ask, AskList
 from licraft.schema.servers import (
     ClockAnswer,
     LeaderAnswer,
+    PriorityAnswer,
     Readiness,
     ServerAnswer,
     ServerEntry,
@@ -176,6 +179,7 @@ class FakeLicenseServer:
         denials = MagicMock(list_recent=self.latest_denials)
         self.activity = SimpleNamespace(
             denials=denials,
+            transfers=stub_component(list_recent=TransferList),
             usage_log=SimpleNamespace(
                 read=self.usage,
                 read_summaries=lambda begin, _: self._events(begin),
@@ -197,6 +201,7 @@ class FakeLicenseServer:
                 end_as_owner=self.end_own_booking,
                 iter_bookings=self.booking_rows,
             ),
+            responses=MagicMock(),
             referrals=SimpleNamespace(apply_preference=lambda checkout, body, _: checkout(body)),
         )
         self.admin = admin = SimpleNamespace(
@@ -213,6 +218,8 @@ class FakeLicenseServer:
                 list_site_logs=lambda: self._events(""),
             ),
             backups=SimpleNamespace(create_backup=self.saved, restore=self.restore),
+            failovers=SimpleNamespace(records=stub_component(list_all=FailoverList)),
+            license_updates=stub_component(list_vendors=LicenseUpdateList, apply_file=UpdateResult),
             pool_held=MagicMock(),
             feature_changes=stub_component(changes_since=FeatureChanges),
             administrators=stub_component(
@@ -243,6 +250,8 @@ class FakeLicenseServer:
                 list_groups=LdapGroupList, list_members=LdapMemberList, sync_now=LdapGroupList
             ),
         )
+        self.set_leader_priority = stub_component(change=PriorityAnswer).change
+        admin.backups.record_backup = lambda: None
         admin.administrators.remove = lambda _: None
         admin.process_control.reload = lambda name: asyncio.sleep(0, ReloadReport(name, []))
         admin.process_control.send_action = lambda *_, anyway: None
