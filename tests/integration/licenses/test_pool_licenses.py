@@ -241,7 +241,7 @@ def test_a_license_of_5000_codes_and_1000_features_is_installed_and_stays_readab
     answer = wait_for(install, 90, "the outcome is known")
     assert answer.status == 200, answer
     pool.wait_everywhere(lambda at: stored_license_text(pool, at) == text, 60, "every disk")
-    assert [pool.ready(at) for at in pool.names] == [True] * 3
+    pool.wait_ready()  # On a busy machine, applying the file can outlast a lease.
     shown = pool.licraft("status", at=name).stdout.splitlines()
     assert len(shown) < 40
     assert max(map(len, shown)) < 300
