@@ -204,8 +204,12 @@ class InProcessPool:
         trace: TracebackType | None,
     ) -> None:
         """Kill all servers and delete any temporary files."""
-        for name in list(self._servers):
+        for name, server in list(self._servers.items()):
             self.crash(name)
+            # Otherwise their pending tasks are reported as faults when the pool is collected.
+            for task in server.proposer._tasks:
+                task.cancel()
+            server._context.tasks.cancel_all()
         if self._log_task is not None:
             self._log_task.cancel()
         if self._temporary is not None:
