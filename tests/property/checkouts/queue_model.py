@@ -129,7 +129,8 @@ class Model:
         if request.user == self.rules.closed_to:
             return {"hours"}
         is_kept = self.room(request) < request.count <= self.licensed - self.used()
-        found = {"limit"} if self.is_limited(request) or self.is_behind_at_limit(request) else set()
+        competing = [r for r in self.queue() if r.user != self.rules.closed_to]
+        found = {"limit"} if request in self.limited(competing) else set()
         if is_kept or not self.can_ever_fit(request):
             found.add("reservation")
         is_behind = self.queue()[0] is not request
@@ -189,10 +190,10 @@ class Model:
                 holding_up.add(request.user)
         return None
 
-    def limited(self) -> list[Request]:
+    def limited(self, queue=None) -> list[Request]:
         """The requests that a limit blocks, if all before them that it has room for are granted."""
         fitting, found = [], []
-        for request in self.queue():
+        for request in queue or self.queue():
             is_blocked = self.is_limited(request, fitting) or self.is_behind_at_limit(request)
             (found if is_blocked else fitting).append(request)
         return found

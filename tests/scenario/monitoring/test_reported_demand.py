@@ -102,6 +102,18 @@ async def test_a_full_pool_has_demand_only_up_to_the_limit(wait_s, rule):
         assert (await report(pool, 0.0, is_anonymous=True)).enough["100"] == 4
 
 
+async def test_queue_wants_only_the_seats_within_the_limit():
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        await install(pool, 2, LIMIT)
+
+        async def check():
+            view = pool.server("alpha").admin.views.get_feature("cad")
+            assert (view.wanted, view.waiting_for) == (2, {"limit": 3, "seats": 2})
+
+        jobs = (later(1.0, run_job(pool, "ann", n, 1.0)) for n in range(5))
+        await finish(pool, run_job(pool, "bob", 0, 4.0, count=2), *jobs, later(3.0, check()))
+
+
 @pytest.mark.gate
 @pytest.mark.parametrize("servers", [("alpha",), ("alpha", "beta", "gamma")])
 async def test_a_wait_of_several_long_polls_counts_once_from_its_start(servers):

@@ -260,7 +260,10 @@ class QuotaChecker:
                 # The earlier request may turn out to be blocked, so keep this request's position
                 # on its other quotas.
                 others = [each for each in part.quotas if each in awaited]
-                yield self._block(part, quota, WaitReason.SEATS, others)
+                is_limit = _wait_reason(quota) is WaitReason.LIMIT
+                yield self._block(
+                    part, quota, WaitReason.LIMIT if is_limit else WaitReason.SEATS, others
+                )
 
     def _may_lease_for_step(self, short: Sequence[Quota]) -> bool:
         """Return whether a step needs only a larger lease, as when a trade suspends its seats."""
