@@ -92,7 +92,7 @@ def test_administration_from_windows_and_restore_on_linux(windows, ssh_environ, 
     licraft("admin add zoe --role reads")
     assert json.loads(licraft("why cad --json"))["granted"]
     assert "Users of cad" in windows.run("lmutil.exe", "lmstat", "-a").stdout.decode()
-    assert "\r\r" not in licraft("report --csv")
+    assert "\r\r" not in licraft("report usage --csv")
     licraft("audit show")
     assert "does not run on Windows" in licraft("top", status=2)
     windows.run("python.exe", "-c", SHOW_ALL_HELP)
