@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 TESTS = """
 import contextlib, time, pytest
 from support.runner import hangs
@@ -20,6 +22,7 @@ def test_waits_for_a_processor(monkeypatch):
 """
 
 
+@pytest.mark.gate
 def test_a_hung_test_fails_and_a_delayed_one_does_not(tmp_path):
     (tmp_path / "test_inner.py").write_text(TESTS)
     environ = {"PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}

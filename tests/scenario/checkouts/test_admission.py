@@ -167,6 +167,7 @@ async def test_an_offline_seat_lasts_into_a_renewal_that_can_take_it_over(renewa
         assert office.count_lasting([await office.go_offline("ann")]) == lasting
 
 
+@pytest.mark.gate
 async def test_a_running_program_keeps_an_offline_seat_in_excess_from_being_extended():
     async with open_office() as office:
         await office.install(office.code(2))
@@ -180,6 +181,7 @@ async def test_a_running_program_keeps_an_offline_seat_in_excess_from_being_exte
 @pytest.mark.parametrize(
     "rule", ["limit: cad, together: 1", "offline: cad, time: 30d, together: 1"]
 )
+@pytest.mark.gate
 async def test_offline_seats_beyond_a_new_policy_are_not_extended(rule):
     async with open_office() as office:
         await office.install(office.code(4))
@@ -299,6 +301,7 @@ async def test_a_step_pays_the_price_of_the_version_that_it_runs(booked):
         assert steps[0].id.startswith("job@") == (booked >= 20)
 
 
+@pytest.mark.gate
 async def test_a_product_spends_booked_units_first_and_obeys_its_own_limits():
     async with open_office() as office:
         await office.install(office.code(64), office.price(16))
@@ -356,6 +359,7 @@ async def test_users_keep_their_places_as_far_as_the_codes_allow():
 
 
 @pytest.mark.parametrize("hold", [Office.ask, Office.go_offline])
+@pytest.mark.gate
 async def test_a_holder_keeps_its_kind_of_place_through_an_upgrade(hold, monkeypatch):
     monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 4)
     async with open_office() as office:

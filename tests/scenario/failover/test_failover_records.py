@@ -146,6 +146,7 @@ async def test_orderly_stop_is_not_called_a_failure():
         assert (record.planned, record.leader, record.expired) == (True, "beta", 0)
 
 
+@pytest.mark.gate
 async def test_numbers_are_unknown_after_lost_events_until_the_checkouts_are_fetched_again():
     async with make_failover_pool(5) as pool:
         await pool.install({"cad": 30})

@@ -156,6 +156,7 @@ async def install(pool, text):
     await pool.until(lambda: all(s.state.policy.number == 1 for s in servers), "all have it")
 
 
+@pytest.mark.gate
 async def test_a_seat_waits_for_the_next_command_of_its_user(pool):
     async with pool:
         await pool.install({"cad": 1})

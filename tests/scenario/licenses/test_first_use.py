@@ -103,6 +103,7 @@ async def test_restored_pool_has_no_steps():
 
 
 @pytest.mark.parametrize("case", ["unbound", "other_vendor", "terms", "first release", "units"])
+@pytest.mark.gate
 async def test_failed_proof_is_reported_everywhere_until_the_license_fits(case):
     sent = []
     async with InProcessPool(

@@ -94,6 +94,7 @@ async def a_customer(servers=1, *, opts_in=True):
         yield customer
 
 
+@pytest.mark.gate
 async def test_first_license_and_added_seats_arrive_once_and_are_audited():
     async with a_customer(3) as acme:
         await acme.pool.advance(15)
@@ -113,6 +114,7 @@ async def test_first_license_and_added_seats_arrive_once_and_are_audited():
         assert (acme.status().note, acme.alerts()) == ("", {})
 
 
+@pytest.mark.gate
 async def test_reduction_waits_for_the_administrator_but_a_smaller_renewal_does_not():
     async with a_customer(3) as acme:
         end = acme.today + timedelta(30)
@@ -257,6 +259,7 @@ async def test_nothing_is_installed_until_a_failed_servers_seats_are_reclaimed()
         assert acme.server.state.servers["alpha"].reclaimed
 
 
+@pytest.mark.gate
 async def test_renewal_keeps_the_files_distribution_and_old_codes_are_dropped_after_400_days():
     async with a_customer(3) as acme:
         first = acme.vendor.sell("first", expires=acme.today)

@@ -107,6 +107,7 @@ async def test_a_place_that_was_assigned_by_mistake_is_free_at_once(pool):
         await take(pool, "ann")
 
 
+@pytest.mark.gate
 async def test_a_place_is_reassigned_only_after_the_vendors_waiting_time(pool):
     async with pool:
         await install(pool, sign(pool, named_users=1, reassign_after=120))
@@ -178,6 +179,7 @@ async def test_named_units_restrict_their_products(pool):
         assert "no place is free for bob" in await denial(pool, "bob", feature="sim")
 
 
+@pytest.mark.gate
 async def test_offline_seats_keep_a_removed_users_place_taken(pool):
     async with pool:
         await install(pool, sign(pool, named_users=1, reassign_after=0))

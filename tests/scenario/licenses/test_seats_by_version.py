@@ -255,6 +255,7 @@ async def test_server_that_lost_its_ledger_releases_no_quota_claim(pool):
         assert isinstance(await request_seat(pool, pool.leader, "2026"), Problem)
 
 
+@pytest.mark.gate
 async def test_reacquired_checkout_of_the_newest_version_needs_a_seat_of_that_version(pool):
     async with pool:
         await install(pool, {"2025": 30, "2026": 1})

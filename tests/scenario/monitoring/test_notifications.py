@@ -59,6 +59,7 @@ async def test_alert_is_sent_once_when_raised_and_once_when_resolved(people):
         assert "\nDetails: gamma failed at 2026-" in people.got[-1].body
 
 
+@pytest.mark.gate
 async def test_all_clear_of_a_former_leader_has_the_record_that_only_its_peers_saw(people):
     async with a_pool(people, after_s=15.0) as pool:
         await pool.install({"cad": 6})
@@ -75,6 +76,7 @@ async def test_all_clear_of_a_former_leader_has_the_record_that_only_its_peers_s
             assert "; 0 of 1 checkout moved, and 1 expired; alpha came back at " in text
 
 
+@pytest.mark.gate
 async def test_short_lived_alert_is_not_sent(people):
     async with a_pool(people, after_s=60.0) as pool:
         await pool.install({"cad": 6})
@@ -85,6 +87,7 @@ async def test_short_lived_alert_is_not_sent(people):
         assert people.heard() == []
 
 
+@pytest.mark.gate
 async def test_new_leader_sends_an_alert_that_the_old_leader_had_only_committed(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
@@ -101,6 +104,7 @@ async def test_new_leader_sends_an_alert_that_the_old_leader_had_only_committed(
             assert people.heard().count(line) == 1
 
 
+@pytest.mark.gate
 async def test_leader_crash_after_sending_causes_a_duplicate_with_the_same_id(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
@@ -148,6 +152,7 @@ async def test_servers_whose_names_differ_in_a_digit_get_separate_alerts(people)
         ]
 
 
+@pytest.mark.gate
 async def test_alerts_are_emitted_as_events_even_without_channels():
     async with a_pool() as pool:
         await pool.install({"cad": 6})
@@ -192,6 +197,7 @@ async def test_feature_that_is_full_every_day_is_reported_once_a_week(people):
         assert [(line.text, line.topic) for line in seen.concerns] == [(*seen.advice, "full")]
 
 
+@pytest.mark.gate
 async def test_muted_topic_is_not_sent_until_it_is_unmuted(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
@@ -232,6 +238,7 @@ async def test_additional_mail_recipients_do_not_affect_other_channels(people, m
         assert pool.server("gamma").admin.notifier.list_notifications().mail_to == more
 
 
+@pytest.mark.gate
 async def test_alert_of_a_server_is_not_resolved_just_because_the_server_is_down(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
@@ -270,6 +277,7 @@ async def test_surviving_server_reports_the_loss_and_the_return_of_quorum(people
         assert len({message.id for message in quorum_messages(people)}) == 3
 
 
+@pytest.mark.gate
 async def test_next_server_of_a_minority_repeats_the_notification_with_the_same_id(people):
     async with InProcessPool(5, channels=[people], notify_after_s=10.0) as pool:
         await pool.install({"cad": 6})

@@ -98,6 +98,7 @@ async def test_no_server_may_borrow_from_the_free_pool():
         await assert_outage(pool, NO_SEATS, "may borrow")
 
 
+@pytest.mark.gate
 async def test_a_site_without_seats_is_healthy_only_while_it_can_lease_some():
     async with Company() as company:
         site = await company.add_site(lease=3600)

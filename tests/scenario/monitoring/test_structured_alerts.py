@@ -76,6 +76,7 @@ async def run_pool_with_many_alerts():
         }, view.trouble
 
 
+@pytest.mark.gate
 async def test_rewording_every_message_changes_nothing_else(monkeypatch):
     before, texts = await run_pool_with_many_alerts()
     monkeypatch.setattr(

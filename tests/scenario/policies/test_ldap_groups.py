@@ -251,6 +251,7 @@ async def test_another_server_synchronizes_if_the_leader_cannot(pool, directory,
         assert (await allowed(pool, "carl"), alerts(pool)) == ("carl", [])
 
 
+@pytest.mark.gate
 async def test_an_alert_is_raised_if_no_server_synchronizes(directory):
     pool = InProcessPool(["beta"], tick_s=0.5)
     pool.directories = {"beta": directory}
@@ -481,6 +482,7 @@ async def restart(pool, name):
     await pool.until(pool.serving)
 
 
+@pytest.mark.gate
 async def test_the_whole_pool_sends_a_wrong_password_only_once(pool, directory):
     async with pool:
         await install(pool, ONLY_DESIGN)

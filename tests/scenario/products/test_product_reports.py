@@ -67,6 +67,7 @@ async def list_holders(pool, at):
     return sorted((row.user, row.product, row.seats) for row in rows)
 
 
+@pytest.mark.gate
 async def test_a_group_is_counted_once_as_its_members_come_and_go():
     async with InProcessPool(ttl_s=600.0) as pool:
         await pool.install({"units": 90}, prices=LEVELED)
@@ -198,6 +199,7 @@ async def test_the_server_advises_buying_units_when_a_product_is_denied_for_hour
             assert [each.code for each in pool.server("gamma").admin.history.advice] == expected
 
 
+@pytest.mark.gate
 async def test_offline_use_counts_at_its_full_price_beside_its_group():
     async with InProcessPool(ttl_s=600.0) as pool:
         await pool.install({"units": 90}, prices=LEVELED)

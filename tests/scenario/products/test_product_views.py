@@ -272,6 +272,7 @@ STEPS = [
 ]
 
 
+@pytest.mark.gate
 async def test_a_dry_run_agrees_with_the_checkout_that_follows():
     async with InProcessPool(3) as pool:
         prices = [
@@ -373,6 +374,7 @@ def deadlock_alerts(pool, at):
     return [each for each in pool.server(at).pool().concerns if each.code == "deadlock"]
 
 
+@pytest.mark.gate
 async def test_groups_that_wait_for_each_other_are_reported_until_one_gives_way():
     async with InProcessPool(3) as pool:
         await pool.install({"units": 25}, prices=[VIEW, MESH])

@@ -192,6 +192,7 @@ async def test_a_grant_reviews_no_more_requests_in_a_long_queue_than_in_a_short_
     assert await reviews_for_five_grants(500) <= await reviews_for_five_grants(100) + 10
 
 
+@pytest.mark.gate
 async def test_a_checkin_is_noticed_at_once_among_many_users_with_limits_of_their_own():
     async with InProcessPool(1, ttl_s=600.0) as pool:
         await pool.install({"cad": 1000})

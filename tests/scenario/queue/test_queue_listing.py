@@ -91,6 +91,7 @@ async def test_prioritizing_an_unknown_request_is_rejected(pool):
         assert "run `licraft queue` to list the waiting requests" in problem.detail
 
 
+@pytest.mark.gate
 async def test_listing_reports_the_typical_recent_wait(pool):
     async with pool:
         crowd, taken = await fill_and_queue(pool)

@@ -115,6 +115,7 @@ async def test_seat_freed_between_two_polls_is_held_for_the_first_client_in_the_
         assert crowd.served == ["later", "last"]
 
 
+@pytest.mark.gate
 async def test_client_that_stops_polling_blocks_the_queue_only_briefly(pool):
     async with pool:
         taken = await checkout_every_seat(pool, 3)
@@ -146,6 +147,7 @@ async def test_the_loss_of_a_server_changes_nothing_in_the_order(pool, lost):
         assert crowd.served == list("abcdef")
 
 
+@pytest.mark.gate
 async def test_multi_feature_request_keeps_its_position_between_polls(pool):
     async with pool:
         await pool.install({"cad": 1, "sim": 1})

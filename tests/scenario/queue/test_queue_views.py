@@ -80,6 +80,7 @@ async def site_with(seats, rules):
             await asyncio.gather(*site.tasks, return_exceptions=True)
 
 
+@pytest.mark.gate
 async def test_every_server_counts_the_requests_that_the_queue_lists():
     async with site_with(4, LIMIT + CLOSED) as site:
         pool = site.pool
@@ -122,6 +123,7 @@ async def test_every_server_counts_the_requests_that_the_queue_lists():
         assert pool.server("alpha").admin.views.get_feature("cad").pool_waiting == 3
 
 
+@pytest.mark.gate
 async def test_a_request_that_waits_under_a_reservation_counts_as_waiting_for_seats():
     async with site_with(2, RESERVED) as site:
         await site.take("alpha", "eve")

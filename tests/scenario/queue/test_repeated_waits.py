@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
@@ -9,6 +10,7 @@ from licraft.schema.fields import SLICE_S
 from licraft.testing import InProcessPool
 
 
+@pytest.mark.gate
 async def test_queue_lists_a_client_once_while_its_previous_position_is_held():
     async with InProcessPool(3, ttl_s=600.0) as pool:
         await pool.install({"cad": 1})

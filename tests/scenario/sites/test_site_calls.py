@@ -29,6 +29,7 @@ def users(found):
     return [(row.client.user, row.site or "") for row in found.authorizations]
 
 
+@pytest.mark.gate
 async def test_every_server_lists_and_filters_the_holders_of_all_pools():
     async with Company(servers=3) as company:
         lyon, oslo = await company.add_site(servers=2), await company.add_site("oslo")
@@ -165,6 +166,7 @@ async def test_the_use_at_a_site_is_current_and_is_committed_only_if_it_has_chan
         assert server.state.sites["lyon"].serial == serial
 
 
+@pytest.mark.gate
 async def test_many_guests_shut_out_neither_administrators_nor_the_site():
     async with Company() as company:
         lyon, listings = await company.add_site(), []

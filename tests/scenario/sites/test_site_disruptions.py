@@ -84,6 +84,7 @@ async def test_a_clock_jump_does_not_end_the_protection_of_a_removed_price():
         assert company.leased() == 2
 
 
+@pytest.mark.gate
 async def test_requests_keep_their_places_when_the_sites_leader_dies():
     async with Company({"cad": 1}, 1) as company:
         lyon, parent = await company.add_site(servers=3), company.parent

@@ -18,6 +18,7 @@ async def check(pool, count=1, user="ann", version=""):
     return await pool.server("alpha").admin.dry_run.check("cad", count, version, user, "ws1")
 
 
+@pytest.mark.gate
 async def test_a_site_without_seats_predicts_what_the_parent_gives():
     async with Company() as company:
         site = await company.add_site()
@@ -39,6 +40,7 @@ async def test_a_prediction_respects_the_cap_and_the_floors_of_other_sites():
         assert [(await check(each)).unused for each in (lyon, rome)] == [5, 2]
 
 
+@pytest.mark.gate
 async def test_a_site_without_contact_counts_only_its_own_seats():
     async with Company() as company:
         site = await company.add_site(floor=2)

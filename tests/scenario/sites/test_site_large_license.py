@@ -2,6 +2,7 @@
 
 from copy import deepcopy
 
+import pytest
 from support.virtual.sites import Company
 
 from licraft.core.rules import licenses
@@ -31,6 +32,7 @@ async def test_a_lease_change_skips_other_features_and_has_the_effect_of_a_new_l
             assert server.license_manager.terms.groups(feature) == expected
 
 
+@pytest.mark.gate
 async def test_a_feature_that_rests_at_its_floor_is_reported_and_still_follows_demand():
     async with Company({"cad": 20}) as company:
         site = await company.add_site(floor=3)

@@ -182,6 +182,7 @@ async def test_a_site_that_reboots_without_its_link_counts_the_time_that_it_was_
             await company.hold(lyon)
 
 
+@pytest.mark.gate
 async def test_a_wall_clock_that_jumps_does_not_end_or_extend_a_lease():
     async with Company() as company:
         lyon = await company.add_site(floor=1)
@@ -209,6 +210,7 @@ async def test_the_site_moves_on_when_a_server_of_the_parent_fails():
         assert holder.is_valid
 
 
+@pytest.mark.gate
 async def test_a_smaller_license_reaches_the_site_and_nobody_loses_a_seat():
     async with Company() as company:
         lyon = await company.add_site(floor=8)

@@ -2,11 +2,13 @@
 
 import asyncio
 
+import pytest
 from support.virtual.sites import Company, ask
 
 from licraft.schema.checkouts import Authorization
 
 
+@pytest.mark.gate
 async def test_a_site_moves_on_from_a_slow_server():
     async with Company() as company:
         lyon = await company.add_site()

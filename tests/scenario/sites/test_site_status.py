@@ -4,6 +4,7 @@ import re
 from datetime import timedelta
 
 import msgspec
+import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
@@ -47,6 +48,7 @@ class Channel:
         self.lines += message.lines
 
 
+@pytest.mark.gate
 async def test_leased_seats_are_neither_offline_nor_licensed():
     async with Company() as company:
         site = await company.add_site(floor=4, cap=6)
@@ -83,6 +85,7 @@ async def test_the_docs_list_the_metrics_that_sites_add():
     assert added <= {metric.name for metric in load_generator().list_metrics()}
 
 
+@pytest.mark.gate
 async def test_both_ends_notify_of_an_outage_and_of_its_end():
     channels = Channel(), Channel()
     options = [{"channels": (each,), "notify_after_s": 2.0} for each in channels]
@@ -132,6 +135,7 @@ async def test_both_ends_notify_of_an_outage_and_of_its_end():
             assert "lease ended at" in channel.lines[2]
 
 
+@pytest.mark.gate
 async def test_a_revoked_site_says_so_and_a_write_off_is_an_alert_while_it_is_a_risk():
     async with Company() as company:
         site = await company.add_site(floor=3)
@@ -148,6 +152,7 @@ async def test_a_revoked_site_says_so_and_a_write_off_is_an_alert_while_it_is_a_
         assert company.admin.site_views.get_site("lyon").written_off == 0
 
 
+@pytest.mark.gate
 async def test_a_second_pool_with_the_same_file_is_reported_at_both_ends():
     async with Company() as company:
         first, second = await company.add_site(floor=3), await company.start_pool()
@@ -241,6 +246,7 @@ async def test_the_denial_of_a_product_names_the_site_that_has_the_units():
         assert "site lyon has 8 on lease" in (await ask(company.parent, feature="sim")).detail
 
 
+@pytest.mark.gate
 async def test_the_use_of_a_product_includes_sites_until_their_leases_end():
     async with Company({}) as company:
         await company.parent.install({"units": 20}, prices=[PriceCode("sim", "units", 4)])

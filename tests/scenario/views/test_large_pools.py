@@ -22,6 +22,7 @@ def names(count: int = FEATURES) -> list[str]:
 
 
 @pytest.mark.plain
+@pytest.mark.gate
 async def test_each_tick_processes_a_subset_of_the_features_and_soon_covers_all(monkeypatch):
     looked_at = []
     tick = Borrower._process_queue

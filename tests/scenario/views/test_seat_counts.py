@@ -72,6 +72,7 @@ async def test_a_denial_counts_the_same_for_any_request(count, pause_s, monkeypa
         assert check.help == f"{count - 10} more seats, or waiting for them"
 
 
+@pytest.mark.gate
 async def test_every_server_counts_each_kind_of_seat():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})

@@ -48,6 +48,7 @@ _checkout = st.fixed_dictionaries(
 
 
 @given(_checkout, st.booleans())
+@pytest.mark.gate
 def test_bodies_without_repeated_names_are_taken(body, escape):
     request = CHECKOUT.decode(json.dumps(body, ensure_ascii=escape).encode())
     assert request.feature == sanitize_name(body["feature"])
@@ -69,6 +70,7 @@ def test_a_time_may_be_written_as_in_a_configuration():
 
 
 @given(_checkout, st.data())
+@pytest.mark.gate
 def test_repeated_names_are_refused(body, data):
     name = data.draw(st.sampled_from(sorted(body)))
     members = [f"{json.dumps(key)}: {json.dumps(value)}" for key, value in body.items()]

@@ -129,6 +129,7 @@ def test_undoing_a_clock_jump_makes_the_license_valid_again(solo):
     assert decode_state(encode_state(solo.state)) == solo.state
 
 
+@pytest.mark.gate
 def test_time_during_which_the_pool_ran_cannot_be_undone(solo):
     works(solo, 1.0)
     worked_s = solo.state.time_s
@@ -140,6 +141,7 @@ def test_time_during_which_the_pool_ran_cannot_be_undone(solo):
     assert solo.now(SetClock(NOON_S)).outcomes == (NO_EFFECT,)
 
 
+@pytest.mark.gate
 def test_a_clock_jump_can_be_undone_in_parts_and_for_some_days(solo):
     solo.renew("solo", NOON_S + 10 * DAY_S)
     solo.renew("solo", NOON_S + 30 * DAY_S)

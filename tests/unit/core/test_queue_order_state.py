@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+import pytest
 from support.state.pools import ALPHA, licensed
 
 from licraft.core.apply import apply
@@ -22,6 +23,7 @@ def live(state: PoolState, seconds: int, index_each_s: int = 3):
         record_log_index_timestamp(state)
 
 
+@pytest.mark.gate
 def test_log_index_samples_are_dense_recently_and_reach_back_to_the_beginning():
     state = state_at()
     live(state, 20_000)

@@ -127,6 +127,7 @@ def test_one_altered_character_is_found(at):
     assert step == f"its character {at + 1} is {wrong[at]!r} but should be {ONE[at]!r}"
 
 
+@pytest.mark.gate
 def test_a_character_lost_added_or_swapped_is_found():
     assert ONE[57] != ONE[56]
     assert ONE[57] != ONE[58]

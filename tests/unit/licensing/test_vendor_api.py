@@ -4,6 +4,8 @@ import doctest
 import subprocess
 import sys
 
+import pytest
+
 import licraft.vendor
 
 
@@ -24,6 +26,7 @@ def test_everything_that_it_exports_is_there_and_documented():
         assert getattr(licraft.vendor, name).__doc__, name
 
 
+@pytest.mark.gate
 def test_import_loads_no_server_client_or_cli_modules():
     program = "import licraft.vendor, sys; print(*sys.modules)"
     done = subprocess.run(

@@ -49,6 +49,7 @@ def save(text, rng):
     return rng.choice((mail, forwarded)).as_bytes()
 
 
+@pytest.mark.gate
 def test_any_connection_survives_editors_and_email():
     for seed in range(100):
         rng = random.Random(seed)

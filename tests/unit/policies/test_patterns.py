@@ -88,6 +88,7 @@ def test_few_overdrafts_may_have_patterns():
 
 
 @pytest.mark.parametrize("line", ["INCLUDE f{} USER u", "MAX 1 f{} USER u", "MAX 1 cad USER u{}"])
+@pytest.mark.gate
 def test_an_options_file_is_read_line_by_line(line):
     """Each line was compared with all before it: a file of 2 MiB took minutes."""
 

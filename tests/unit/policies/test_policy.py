@@ -238,6 +238,7 @@ def test_the_effect_on_holders():
     assert found == [(7, "carl"), (11, "dora")]
 
 
+@pytest.mark.gate
 def test_each_group_is_indexed_once_and_a_decision_does_not_scan_the_rules():
     groups = "".join(
         f"  g{group}: {', '.join(f'u{group}x{n}' for n in range(1000))}\n" for group in range(200)

@@ -313,6 +313,7 @@ operations = st.lists(
 
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(steps=operations)
+@pytest.mark.gate
 def test_a_crash_leaves_what_was_synced_last(tmp_path_factory, steps):
     journal = filled(tmp_path_factory.mktemp("journal"), 2)
     synced, term = content(journal), 1

@@ -20,6 +20,7 @@ def append(directory, *indexes, compact=False):
     return journal.path
 
 
+@pytest.mark.gate
 def test_any_change_after_a_clean_shutdown_is_damage(tmp_path):
     path = append(tmp_path, 1, 2, 3)
     record_clean_shutdown(tmp_path)

@@ -80,6 +80,7 @@ class Origin:
 
 
 @given(st.data())
+@pytest.mark.gate
 def test_reader_that_switches_servers_gets_each_event_once(data):
     """Whatever the order in which the events of several servers have come to both."""
     origins = [Origin(name) for name in ("alpha", "beta.1", "gamma")]

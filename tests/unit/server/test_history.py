@@ -116,6 +116,7 @@ def test_after_a_pause_of_the_process_the_steps_are_still_minutes(seen):
     assert len(seen.history.recent_history(1).features[CAD].in_use) == 11
 
 
+@pytest.mark.gate
 async def test_each_server_knows_the_use_of_the_whole_pool():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})

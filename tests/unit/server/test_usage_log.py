@@ -138,6 +138,7 @@ async def test_a_quiet_pool_writes_nothing(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.gate
 async def test_full_disk_raises_one_alert_and_buffered_events_are_written_later(
     tmp_path, monkeypatch, caplog
 ):

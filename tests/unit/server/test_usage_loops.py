@@ -65,6 +65,7 @@ def report(*logs):
     return usage.build_report("user")
 
 
+@pytest.mark.gate
 def test_a_loop_takes_a_few_lines_every_ten_seconds():
     timed = list(events_of(loop(random.Random(1), "ann", 60, held_s=0.005)))
     log = logged(timed)
@@ -74,6 +75,7 @@ def test_a_loop_takes_a_few_lines_every_ten_seconds():
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.gate
 def test_reports_are_the_same_with_loops_that_overlap_and_with_other_users(seed):
     rng, checkouts = random.Random(seed), []
     for user in rng.choices(["ann", "bob"], k=3):

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import licraft
 from licraft.util import blake2
 
@@ -29,6 +31,7 @@ print(blake2b(b"ann", digest_size=6, key=bytes(16)).hexdigest())
 """
 
 
+@pytest.mark.gate
 def test_formats_are_unchanged_in_fips_mode():
     outputs = [
         subprocess.check_output([sys.executable, "-c", prefix + PRINT_HASHES])

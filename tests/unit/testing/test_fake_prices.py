@@ -64,6 +64,7 @@ USERS = [("ann", "ws1"), ("ACME\\ann", "ws1.acme.com"), ("ann", "ws2"), ("bob", 
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.gate
 async def test_random_requests_have_the_answers_of_a_real_pool(seed):
     rng, fake, held = random.Random(seed), FakeClient(SEATS, prices=PRICES), []
     async with InProcessPool(1, ttl_s=3600) as pool:

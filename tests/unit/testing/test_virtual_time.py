@@ -107,6 +107,7 @@ def test_a_pool_outside_virtual_time_says_what_to_do():
         asyncio.run(program())
 
 
+@pytest.mark.gate
 def test_the_example_of_the_pool_works():
     assert doctest.testmod(licraft.testing.pool).attempted > 0
     assert doctest.testmod(licraft.testing.pool).failed == 0

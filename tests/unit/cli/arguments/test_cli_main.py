@@ -56,6 +56,7 @@ def test_help_loads_no_command():
     }
 
 
+@pytest.mark.gate
 def test_exec_loads_no_server():
     loaded = modules_after("exec", "cad", "--server", "http://127.0.0.1:1", "--", "true")
     assert "licraft.client" in loaded

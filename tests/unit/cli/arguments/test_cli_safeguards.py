@@ -27,6 +27,7 @@ def test_run_check_validates_the_configuration_without_starting(tmp_path):
     assert "does not belong to cert" in str(fault)
 
 
+@pytest.mark.gate
 def test_declining_the_confirmation_prompt_changes_nothing():
     words = "server", "remove", "beta"
     with socket.create_server(("127.0.0.1", 0)) as pool:

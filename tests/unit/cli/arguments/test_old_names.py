@@ -111,6 +111,7 @@ def test_an_old_name_in_a_text_is_found(text, found):
     assert recommended(text) == found
 
 
+@pytest.mark.gate
 def test_no_message_or_page_recommends_an_old_name():
     files = [ROOT / "README.rst", *(ROOT / "docs").rglob("*.rst"), *(ROOT / "config").rglob("*")]
     files += [file for kind in ("py", "js") for file in (ROOT / "licraft").rglob(f"*.{kind}")]

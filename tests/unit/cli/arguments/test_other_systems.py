@@ -45,6 +45,7 @@ import licraft.server.usage.log_parts, licraft.server.usage.site_replay
 """
 
 
+@pytest.mark.gate
 def test_commands_for_windows_load_without_unix_modules_and_functions():
     names = COMMANDS.keys() - UNAVAILABLE_COMMANDS["win32"]
     command = [sys.executable, "-c", LOAD_WITHOUT_UNIX, *names]

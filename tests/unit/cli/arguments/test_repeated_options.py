@@ -1,6 +1,7 @@
 """No command silently drops a value of a repeated option."""
 
 import click
+import pytest
 from click.testing import CliRunner
 
 from licraft.cli.common.parameters.repeated_options import NOT_OVERRIDABLE
@@ -17,6 +18,7 @@ def iter_single_options(command, path=()):
             yield from iter_single_options(command.get_command(None, name), (*path, name))
 
 
+@pytest.mark.gate
 def test_every_option_refuses_a_second_value_or_says_that_it_applies(monkeypatch):
     monkeypatch.setattr(click.Command, "invoke", lambda *_: 1)
     options = list(iter_single_options(cli))

@@ -286,6 +286,7 @@ def test_due_takes_the_lengths_that_expires_takes():
     assert "such as 30d, 6mo or 1y" in sign(f"{HEAD}c,C,cad,1,one year\n", status=2).stderr
 
 
+@pytest.mark.gate
 def test_a_file_name_that_the_locale_cannot_encode_is_explained(key):
     Register("sales.csv").sell(key, "J\u00f6rg", feature="cad", count=1)
     command = [sys.executable, "-m", "licraft", "vendor", *DELIVER.split()]

@@ -116,6 +116,7 @@ async def served(config: Path) -> tuple[RunningServer, ApiServer]:
 
 
 @pytest.mark.real_time
+@pytest.mark.gate
 async def test_clients_are_served_only_after_the_policy_is_loaded(tmp_path, monkeypatch):
     address = free_addresses(["alpha"])["alpha"]
     write_new_pool_files(

@@ -148,6 +148,7 @@ def test_narrow_terminal_truncates_no_number_and_reports_omissions(show, columns
     assert ("too narrow" in shown.stderr) == bool(left_out)
 
 
+@pytest.mark.gate
 def test_the_codes_of_a_large_license_fit_on_a_terminal(show):
     shown = show("license", "show", columns=80)
     lines = click.unstyle(shown.stdout).splitlines()

@@ -342,6 +342,7 @@ def test_a_slow_response_is_still_awaited_after_a_retried_server_refuses():
     play(course)
 
 
+@pytest.mark.gate
 def test_server_that_dropped_a_request_is_retried_in_time():
     """No server answers the first requests; then all work again."""
 

@@ -329,6 +329,7 @@ async def test_a_running_program_is_warned_and_stops_unless_a_license_arrives(ma
             assert (seat.valid, heard) == (False, ["warned", "lost"])
 
 
+@pytest.mark.gate
 async def test_a_running_program_moves_to_an_extension_and_an_upgrade_without_a_warning(machine):
     heard = []
     async with client(license=trial(trial_days=1)) as program:
