@@ -70,6 +70,9 @@ POOL: Body = {
 LICENSE: Body = {"sequence": 7, "text": "pool: acme\n", "codes": []}
 HOLDERS: Body = {"authorizations": [HOLDER], "truncated": True, "as_of": {"beta": None}}
 
+# `exec` forks before it starts a thread, but here it shares a process with the fake servers.
+pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+
 
 @pytest.fixture
 def pool(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakePool]:
