@@ -108,7 +108,8 @@ class CheckoutKind:
 
 
 def _proxy_kinds(proxy: str, name: str) -> dict[str, CheckoutKind]:
-    plain, behind = f"plain-{proxy}", partial(CheckoutKind, proxy=proxy)
+    plain = f"plain-{proxy}"
+    behind = partial(CheckoutKind, proxy=proxy)
     return {
         plain: behind(f"plain behind {name}", _unlimited(pattern="machines"), "bare", baseline=""),
         f"limit-{proxy}": behind(
@@ -154,7 +155,9 @@ class _Testbed:
         archive: Path | None = None,
     ) -> None:
         self._archive = archive
-        self._running, self._https, self._against = running, https, against
+        self._running = running
+        self._https = https
+        self._against = against
         self._endpoints: dict[tuple[str, bool, bool], Endpoint] = {}
         self._used_at: dict[Endpoint, float] = {}
 
@@ -167,7 +170,8 @@ class _Testbed:
 
     def prepare(self, kind: CheckoutKind, seconds: float) -> Callable[[], LoadResult]:
         """Start what a kind of checkout needs, and return a function that measures one run."""
-        start, served = self._running.enter_context, self._start_pool(kind)
+        start = self._running.enter_context
+        served = self._start_pool(kind)
         if not kind.proxy:
             return partial(self._run, kind, served, seconds)
         proxy = start(run_proxy(kind.proxy, served))
@@ -192,7 +196,8 @@ class _Testbed:
         self, kind: CheckoutKind, served: Endpoint, seconds: float, start: Barrier | None = None
     ) -> LoadResult:
         if kind.is_cold:
-            seconds, used_at = 2 * seconds, self._used_at.get(served, -math.inf)
+            seconds = 2 * seconds
+            used_at = self._used_at.get(served, -math.inf)
             # A cold run must find no cached claims from an earlier run.
             time.sleep(max(0.0, used_at + _COOL_DOWN_S - time.monotonic()))
         load = run_load(
@@ -248,7 +253,8 @@ def plan_trials(names: Sequence[str]) -> dict[str, CheckoutKind]:
 
 def plan_build_comparison(name: str) -> dict[str, CheckoutKind]:
     """Return the trials that run at the same time: this build, the other one, and its control."""
-    kind, baseline = KINDS[name], f"{name}, other build"
+    kind = KINDS[name]
+    baseline = f"{name}, other build"
     kind = replace(kind, workload=replace(kind.workload, users=_USERS // 3))
     other = replace(kind, is_other_build=True)
     label = f"{kind.label}, against the other build"
@@ -296,14 +302,16 @@ def format_rows(results: Mapping[str, Sequence[LoadResult]]) -> list[list[str]]:
     results = {name: loads for name, loads in results.items() if not any(x.errors for x in loads)}
     rates = {name: [load.per_s for load in loads] for name, loads in results.items()}
     per_cpu = {name: [1 / load.server_us for load in loads] for name, loads in results.items()}
-    kinds, rows = list(KINDS.items()), []
+    kinds = list(KINDS.items())
+    rows = []
     for name in _COMPARED_WITH_OTHER_BUILD:
         kinds += (
             each for each in plan_build_comparison(name).items() if not each[1].is_other_build
         )
     for name, kind in kinds:
         if name in results:
-            load, ratios = median_load(results[name]), []
+            load = median_load(results[name])
+            ratios = []
             if {kind.baseline, control_name(kind.baseline)} <= results.keys():
                 ratios = [compare(samples, name, kind.baseline) for samples in (rates, per_cpu)]
             rows.append(

@@ -56,7 +56,8 @@ def measure(runs: int) -> dict[str, list[tuple[float, float]]]:
 
 
 def _time_ms(command: list[str], environ: dict[str, str]) -> tuple[float, float]:
-    began, used = time.perf_counter(), _children_cpu_s()
+    began = time.perf_counter()
+    used = _children_cpu_s()
     subprocess.run(command, env=environ, check=True)
     return (time.perf_counter() - began) * 1e3, (_children_cpu_s() - used) * 1e3
 

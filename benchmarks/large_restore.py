@@ -49,7 +49,8 @@ class CommandResult:
 def _with_offline_seats(saved: SavedPool, count: int) -> SavedPool:
     """Add offline seats to a saved state; real checkouts would take much longer."""
     state = decode_backup(saved.state)
-    now_s, until_s = state.time_s, state.time_s + 7 * 86_400
+    now_s = state.time_s
+    until_s = state.time_s + 7 * 86_400
     for number in range(count):
         id = f"{number:032x}"
         client = ClientIdentity(id, f"user{number}", f"laptop{number}.example.com", 10_000, "cad")
@@ -101,7 +102,8 @@ def _sum_incarnations(admin: Client) -> int:
 
 def _measure(pool: Cluster, admin: Client, *words: object) -> CommandResult:
     """Run `licraft pool` with these arguments, and watch the servers."""
-    before, done = _sum_incarnations(admin), threading.Event()
+    before = _sum_incarnations(admin)
+    done = threading.Event()
     with ThreadPoolExecutor(len(pool.urls)) as threads:
         stalls = [threads.submit(_longest_stall_ms, url, done) for url in pool.urls.values()]
         try:
@@ -126,7 +128,8 @@ def measure(offline: int, runs: int) -> tuple[int, dict[str, list[CommandResult]
         run_licraft_pool(3, seats) as pool,
         Client([pool.urls["alpha"]], pool.admin_token) as admin,
     ):
-        saved, license_text = _with_offline_seats(admin.saved(), offline), admin.license().text
+        saved = _with_offline_seats(admin.saved(), offline)
+        license_text = admin.license().text
         _restart_empty(pool)
         admin.restore(saved)
         admin.install_license(license_text)

@@ -145,7 +145,8 @@ class SimulatedSite:
 
     async def restart(self, name: str) -> None:
         """Stop a server gracefully, start it again, and wait until it is ready."""
-        node, url = self._pool.nodes[name], self._pool.urls[name]
+        node = self._pool.nodes[name]
+        url = self._pool.urls[name]
         await asyncio.to_thread(node.terminate)
         node.start()
         await self._poll_until(f"{url}/readyz", lambda found: found.is_success)
@@ -191,7 +192,8 @@ class SimulatedSite:
     ) -> httpx.Response:
         asked = self._pool.nodes if kind == "counted" else (name,)
         pids = [os.getpid(), *(self._pool.nodes[each].pid for each in asked)]
-        began_s, before_ms = time.monotonic(), [_run_queue_wait_ms(pid) for pid in pids]
+        began_s = time.monotonic()
+        before_ms = [_run_queue_wait_ms(pid) for pid in pids]
         answer = await client.post(_PATHS[kind], json=body)
         took_ms = (time.monotonic() - began_s) * 1e3
         # Use the maximum, not the sum, because the processes' waits may overlap.

@@ -204,7 +204,8 @@ async def _wait_until_healthy(ledger: KillTarget, names: set[str] | None = None)
 
 async def _count_lost_numbers(ledger: KillTarget, load: BackgroundLoad) -> int:
     """Count the numbers acknowledged since the last check that a running server is missing."""
-    numbers, load.acknowledged = load.acknowledged, []
+    numbers = load.acknowledged
+    load.acknowledged = []
     deadline = time.monotonic() + _KEPT_WITHIN_S
     while True:
         lacking = [await ledger.count_missing(name, numbers) for name in sorted(load.running)]

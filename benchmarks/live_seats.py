@@ -97,7 +97,9 @@ class SimulatedHolders:
         """Send `per_s` heartbeats per second, in bursts of at most `most`. Return the CPU
         seconds.
         """
-        began_s, used_s, sent = time.perf_counter(), time.thread_time(), 0
+        began_s = time.perf_counter()
+        used_s = time.thread_time()
+        sent = 0
         while sent < len(bodies):
             due = min(int((time.perf_counter() - began_s) * per_s), len(bodies)) - sent
             for body in bodies[sent : sent + min(due, most)]:
@@ -179,7 +181,8 @@ async def _measure_in_process(config: Path, live: int) -> None:
 
     async def write_anew() -> None:
         """Compact the ledger file under load, as happens when most of its entries are obsolete."""
-        record_log, grants = server.seats.ledger_file, server.grants
+        record_log = server.seats.ledger_file
+        grants = server.grants
         record_log.start_or_rewrite(
             grants.incarnation, grants.ledger.iter_batches(), grants.moved_index
         )
@@ -214,7 +217,8 @@ async def _serve_renewals(config: Path, live: int, seconds: float) -> None:
         # Build the requests in advance, because that is the clients' work.
         firsts = range(0, renewed, at_once)
         bodies = [_heartbeat_body(tokens[first : first + at_once]) for first in firsts]
-        rate, most = len(bodies) / seconds, max(1, _AT_ONCE // at_once)
+        rate = len(bodies) / seconds
+        most = max(1, _AT_ONCE // at_once)
         used_s = await holders.renew_at_rate(bodies, rate, most)
         _print_metric("busy", round(used_s / seconds, 2))
         probe.clear()

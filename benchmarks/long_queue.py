@@ -51,7 +51,8 @@ async def _run_queued_client(url: str, token: str, path: str, bodies: bool, numb
     """Long-poll for a seat repeatedly, or poll for the queue position if `bodies` is false."""
     host, _, port = url.partition("://")[2].partition(":")
     reader, writer = await asyncio.open_connection(host, int(port))
-    began_s, client = time.monotonic(), {"id": f"task{number}", "user": f"user{number}"}
+    began_s = time.monotonic()
+    client = {"id": f"task{number}", "user": f"user{number}"}
     try:
         while True:
             waited_s = round(time.monotonic() - began_s)
@@ -61,7 +62,8 @@ async def _run_queued_client(url: str, token: str, path: str, bodies: bool, numb
             head += f"Authorization: Bearer {token}\r\nContent-Length: {len(body)}\r\n\r\n"
             writer.write((head + body).encode())
             fields = (await reader.readuntil(b"\r\n\r\n")).lower()
-            status, length = int(fields.split()[1]), fields.split(b"content-length:")[1].split()[0]
+            status = int(fields.split()[1])
+            length = fields.split(b"content-length:")[1].split()[0]
             answer = await reader.readexactly(int(length))
             if status not in ((403, 409) if bodies else (200,)):
                 raise RuntimeError(answer.decode())
@@ -74,7 +76,9 @@ async def _run_queued_client(url: str, token: str, path: str, bodies: bool, numb
 def _time_other_checkouts(url: str, token: str, seconds: float) -> list[float]:
     """Check out the other feature repeatedly for `seconds`, and return each latency in ms."""
     connection = HTTPConnection(url.partition("://")[2], timeout=30)
-    headers, until_s, times = {"Authorization": f"Bearer {token}"}, time.monotonic() + seconds, []
+    headers = {"Authorization": f"Bearer {token}"}
+    until_s = time.monotonic() + seconds
+    times = []
     while time.monotonic() < until_s:
         began_s = time.perf_counter()
         connection.request("POST", "/v1/authorizations", json.dumps({"feature": _OTHER}), headers)
@@ -89,7 +93,9 @@ def _time_other_checkouts(url: str, token: str, seconds: float) -> list[float]:
 async def _run_queue_load(
     pool: Cluster, admin: Client, waiting: int, seconds: float
 ) -> QueueResult:
-    url, token, pid = pool.urls["alpha"], pool.client_token, pool.nodes["alpha"].pid
+    url = pool.urls["alpha"]
+    token = pool.client_token
+    pid = pool.nodes["alpha"].pid
     tasks: list[asyncio.Task[None]] = []
 
     async def add(count: int) -> float:

@@ -40,7 +40,9 @@ from licraft.server.checkout.acquisition.site_demand import count_shortage_hold_
 LIMIT = 0.25
 _RECALL_S = 5.0
 _SEATS_PER_SITE = SEATS_IN_USE * 135 // 100
-NORMAL, LICENSE_CHANGE, SHORTAGE = "normal", "license change", "shortage"
+NORMAL = "normal"
+LICENSE_CHANGE = "license change"
+SHORTAGE = "shortage"
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +62,8 @@ class Phase:
 
 async def _measure_phase(pool: Cluster, counts: Counter[str], work: Awaitable[None]) -> Phase:
     pids = [node.pid for node in pool.nodes.values()]
-    before, began_s = [sum(user_and_system_cpu_s([pid])) for pid in pids], time.monotonic()
+    before = [sum(user_and_system_cpu_s([pid])) for pid in pids]
+    began_s = time.monotonic()
     counts.clear()
     await work
     after = [sum(user_and_system_cpu_s([pid])) for pid in pids]
@@ -77,7 +80,8 @@ async def _wait_until(condition: Callable[[], bool]) -> None:
 async def _change_license(pool: Cluster, sites: list[SimulatedSite], seats: dict[str, int]) -> None:
     """Install a new license file, and wait until every site has received it."""
     assert pool.vendor is not None
-    before, body = sites[0].catalog, write_license(pool.vendor, 2, seats)
+    before = sites[0].catalog
+    body = write_license(pool.vendor, 2, seats)
     with pool.open_http_client(pool.admin_token) as client:
         url = f"{next(iter(pool.urls.values()))}/v1/license"
         response = await asyncio.to_thread(client.put, url, content=body, timeout=READY_WITHIN_S)
@@ -89,7 +93,9 @@ async def _play(
     pool: Cluster, files: list[SiteFile], seats: dict[str, int], seconds: float, shortage_s: float
 ) -> dict[str, Phase]:
     assert pool.ca is not None
-    counts, phases, ca = Counter[str](), {}, pool.ca.read_text()
+    counts = Counter[str]()
+    phases = {}
+    ca = pool.ca.read_text()
     sites = [SimulatedSite(file, ca, seed, counts) for seed, file in enumerate(files)]
     async with asyncio.TaskGroup() as group:
         tasks = []
@@ -115,7 +121,8 @@ def measure(
     """Run a parent with `features` features, of which the sites use one, through all phases."""
     seats = {FEATURE: sites * _SEATS_PER_SITE} | {f"other{n}": 10 for n in range(1, features)}
     with run_licraft_pool(servers, seats, setup=PoolSetup(https=True)) as pool:
-        files, url = [], next(iter(pool.urls.values()))
+        files = []
+        url = next(iter(pool.urls.values()))
         with pool.open_http_client(pool.admin_token) as client:
             for number in range(sites):
                 added = client.post(f"{url}/v1/sites/site{number}", json={}, timeout=30)

@@ -81,7 +81,8 @@ class FailoverResult:
 
 def measure(options: argparse.Namespace) -> FailoverResult:
     """Start a pool and its clients, kill their server, and watch the failover."""
-    feature, clients = LIMITED_FEATURE if options.limit else FEATURE, options.clients
+    feature = LIMITED_FEATURE if options.limit else FEATURE
+    clients = options.clients
     in_go = clients - _PYTHON_CLIENTS
     start_s = 0.0 if options.mass_start else max(options.ttl / 3, clients / 1000)
     setup = PoolSetup(https=True, proofs=True, user_limit=int(options.limit))
@@ -114,7 +115,8 @@ def measure(options: argparse.Namespace) -> FailoverResult:
             victim_bytes = sum(map(resident_bytes, pids[victim]))
             with _watch_survivors(pool, others, feature) as log:
                 began_cpu_s = [cpu_time_s([pool.nodes[name].pid]) for name in survivors]
-                before, killed_at = go.report(reset=True), time.monotonic()
+                before = go.report(reset=True)
+                killed_at = time.monotonic()
                 for pid in {pool.nodes[victim].pid, *pids[victim]}:
                     os.kill(pid, signal.SIGSTOP if options.silent else signal.SIGKILL)
                 try:
@@ -221,7 +223,8 @@ def _count_seats_in_use(pool: Cluster, servers: list[Any]) -> int:
 @contextmanager
 def _watch_survivors(pool: Cluster, servers: list[Any], feature: str) -> Iterator[SurvivorLog]:
     """Poll each server's status, and request a seat there, until the block exits."""
-    log, stop = SurvivorLog(), threading.Event()
+    log = SurvivorLog()
+    stop = threading.Event()
     incarnations = {server["name"]: server["incarnation"] for server in servers}
     newcomer = {"feature": feature, "client": {"user": "newcomer"}}
 
@@ -236,7 +239,8 @@ def _watch_survivors(pool: Cluster, servers: list[Any], feature: str) -> Iterato
                     if status["state"] != "serving":
                         log.without_lease.add(status["server"])
                     for server in status["servers"]:
-                        name, incarnation = server["name"], server["incarnation"]
+                        name = server["name"]
+                        incarnation = server["incarnation"]
                         if incarnations.get(name, incarnation) != incarnation:
                             log.without_lease.add(name)
                     response = client.post(f"{url}/v1/authorizations", json=newcomer, timeout=30)

@@ -51,7 +51,8 @@ _SETTLE_S = 10.0
 _RUN_S = 5.0
 _LONG_LEASE = {"LICRAFT_LEASE": "15s"}
 """The servers are overloaded on purpose, and must keep their leases on a busy machine too."""
-_MAX_MEMORY_GROWTH, _MAX_STATE_GROWTH = 10_000_000, 100_000
+_MAX_MEMORY_GROWTH = 10_000_000
+_MAX_STATE_GROWTH = 100_000
 _WORKLOAD = Workload(LIMITED_FEATURE, 2 * _CLIENTS, "new", "all")
 
 
@@ -66,7 +67,8 @@ class Sample:
 
 def measure(checkouts: int) -> list[Sample]:
     """Make at least `checkouts` checkouts, and return samples at regular intervals."""
-    samples, done = [], 0
+    samples = []
+    done = 0
     setup = PoolSetup(user_limit=USER_LIMIT)
     with run_licraft_pool(3, {LIMITED_FEATURE: SEATS}, _LONG_LEASE, setup=setup) as pool:
         served = pin_leader(pool)
@@ -84,7 +86,8 @@ def measure(checkouts: int) -> list[Sample]:
 def _take_sample(pool: Cluster, checkouts: int) -> Sample:
     # Idle servers return their cached claims, which would otherwise look like a leak.
     time.sleep(_SETTLE_S)
-    name, machine = next(iter(pool.nodes)), ReplicatedState()
+    name = next(iter(pool.nodes))
+    machine = ReplicatedState()
     with tempfile.TemporaryDirectory(prefix="licraft-bench-") as place:
         copy = Path(place) / name
         shutil.copytree(pool.folder / "data" / name, copy, ignore=shutil.ignore_patterns("usage*"))
@@ -96,7 +99,9 @@ def _take_sample(pool: Cluster, checkouts: int) -> Sample:
 
 def find_leaks(samples: Sequence[Sample]) -> list[str]:
     """Describe what grew too much: the memory in the last quarter, or the state in all."""
-    first, warm, last = samples[0], samples[len(samples) * 3 // 4 - 1], samples[-1]
+    first = samples[0]
+    warm = samples[len(samples) * 3 // 4 - 1]
+    last = samples[-1]
     leaks = [
         f"the peak memory of {server} grew from {before:,} to {last.memory_bytes[server]:,} bytes"
         for server, before in warm.memory_bytes.items()

@@ -72,7 +72,8 @@ def _time_large_license() -> Iterator[Timing]:
 
 def _time_bad_licenses() -> Iterator[Timing]:
     """Time the malformed codes and files of the test suite."""
-    codes, files = import_module("support.bad_codes"), import_module("support.bad_licenses")
+    codes = import_module("support.bad_codes")
+    files = import_module("support.bad_licenses")
     vendor = codes.Vendor(generate(), generate())
     keys = [vendor.key.public]
 

@@ -67,7 +67,8 @@ def main() -> None:
     parser.add_argument("--connections", type=int, nargs="+", default=[2, 8, 64, 512])
     parser.add_argument("--runs", type=int, default=5, help="number of 2 s runs")
     options = parser.parse_args()
-    rows, results = [], []
+    rows = []
+    results = []
     for at_once in options.connections:
         loads = measure(options.processes, at_once, options.runs)
         rates = {name: [load.per_s for load in found] for name, found in loads.items()}

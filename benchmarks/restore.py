@@ -34,7 +34,8 @@ def _time_restore() -> float:
         run_licraft_pool(3, {FEATURE: SEATS}) as pool,
         Client([*pool.urls.values()], pool.client_token) as program,
     ):
-        file, at = pool.folder.with_name("saved.tgz"), f"--server={pool.urls['alpha']}"
+        file = pool.folder.with_name("saved.tgz")
+        at = f"--server={pool.urls['alpha']}"
         program.checkout(FEATURE)
         run_pool_command("save", file, "--dir", pool.folder, at)
         for node in pool.nodes.values():

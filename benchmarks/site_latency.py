@@ -40,7 +40,8 @@ from tests.support.network.wan import ROUND_TRIP_S, Wan
 _SITES = "lyon", "pune"
 _OFFICES = "local", "hq", *_SITES
 _ORDINARY = "ordinary pool"
-_SEATS, _FLOOR = 100, 10
+_SEATS = 100
+_FLOOR = 10
 _REMOTE_CHECKOUTS = 20
 _SETTLE_S = 8.0
 """A site does not return seats that it has only just received, and reports their use late."""
@@ -53,7 +54,8 @@ def _run_pool(wan: Wan, office: str, servers: int) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory(prefix="licraft-bench-") as place, ExitStack() as running:
         folder = Path(place) / office
         write_new_pool_files(folder, PlannedPool(POOL, tuple(planned)), datetime.now(UTC))
-        seats, key = {} if office in _SITES else {FEATURE: _SEATS}, write_keys(folder)
+        seats = {} if office in _SITES else {FEATURE: _SEATS}
+        key = write_keys(folder)
         if seats:
             (folder / f"{planned[0].name}.lic").write_text(write_license(key, 1, seats))
         nodes = {

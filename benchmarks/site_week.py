@@ -42,11 +42,15 @@ from licraft.schema.sites import SiteLimitsBody
 from licraft.server.sites.usage_upload import UsageUploader
 from licraft.testing import InProcessPool, SiteLink, run_virtual
 
-TARGET, SAVING = 0.99, 0.25
+TARGET = 0.99
+SAVING = 0.25
 DELAY_S = 0.15
-_FEATURE, _SERVER = "cad", "alpha"
+_FEATURE = "cad"
+_SERVER = "alpha"
 _BUSY_TICK_S = 0.06
-_REVIEW_S, _QUIET_TICK_S, _SERVER_LEASE_S = 30.0, 400.0, 600.0
+_REVIEW_S = 30.0
+_QUIET_TICK_S = 400.0
+_SERVER_LEASE_S = 600.0
 _KEEPALIVE_TIMERS = (
     "licraft.core.site_records.sites._MAX_RENEW_S",
     "licraft.server.sites.parent.watches.WATCH_S",
@@ -112,7 +116,8 @@ async def _review_leases(offices: Sequence[_Office]) -> None:
 
 
 async def _use_seat(site: _Office, parent: _Office, session: Session, outcome: Outcome) -> None:
-    name, sent_s = f"user{session.user}", site.now()
+    name = f"user{session.user}"
+    sent_s = site.now()
     for office in (site, parent):
         office.requests += 1
         office.tick_soon()
@@ -151,7 +156,8 @@ async def _play(
             link = SiteLink(parent, DELAY_S, sent=count_request)
             await link.connect(site, f"site{number}", SiteLimitsBody(floor=floor))
         stack.callback(asyncio.create_task(_review_leases([parent, *sites.values()])).cancel)
-        began_s, compacted_s = parent.now(), 0.0
+        began_s = parent.now()
+        compacted_s = 0.0
         async with asyncio.TaskGroup() as users:
             for session in sessions:
                 await asyncio.sleep(began_s + session.start_s - parent.now())
@@ -193,7 +199,8 @@ def main() -> None:
     if not sessions:
         parser.error("there are no requests: raise --users or --days")
     allowed = math.floor(len(sessions) * (1 - TARGET))
-    fixed, single = size_best_fixed_split(sessions, allowed), size_single_pool(sessions, allowed)
+    fixed = size_best_fixed_split(sessions, allowed)
+    single = size_single_pool(sessions, allowed)
     seats = options.seats or math.floor(fixed * (1 - SAVING))
     outcome = simulate(sessions, seats, options.floor, default_timers=options.default_timers)
     latencies_s = sorted(outcome.latencies_s)

@@ -65,7 +65,8 @@ def measure_loaded_server(held: int, runs: int) -> Costs:
         ((name, node),) = pool.nodes.items()
         served = _endpoint_for(pool, name, name)
         run_load("licraft", served, _CLIENTS, _RUN_S)  # warm
-        memory, disk = resident_bytes(node.pid), _data_file_bytes(pool, "record.log")
+        memory = resident_bytes(node.pid)
+        disk = _data_file_bytes(pool, "record.log")
         preload_checkouts(served, held)
         costs["a seat: memory, bytes"] = (resident_bytes(node.pid) - memory) / held
         costs["a seat: record, bytes"] = (_data_file_bytes(pool, "record.log") - disk) / held
@@ -159,7 +160,8 @@ def _endpoint_for(pool: Cluster, asked: str, *measured: str) -> Endpoint:
     """
     pids = tuple(pool.nodes[name].pid for name in measured)
     assert pool.vendor is not None
-    address, vendor = pool.urls[asked].partition("://")[2], pool.vendor.public.fingerprint
+    address = pool.urls[asked].partition("://")[2]
+    vendor = pool.vendor.public.fingerprint
     return Endpoint(address, pids, pool.client_token, vendor=vendor)
 
 
@@ -199,10 +201,12 @@ def _measure_connection_cost(
 ) -> tuple[float, float]:
     """Open many connections, and return the server's CPU time (µs) and memory (bytes) for each."""
     with ExitStack() as all_:
-        before_s, memory = cpu_time_s([pid]), resident_bytes(pid)
+        before_s = cpu_time_s([pid])
+        memory = resident_bytes(pid)
         for _ in range(_CONNECTIONS):
             all_.enter_context(connect())
-        used_s, more = cpu_time_s([pid]) - before_s, resident_bytes(pid) - memory
+        used_s = cpu_time_s([pid]) - before_s
+        more = resident_bytes(pid) - memory
         return used_s / _CONNECTIONS * 1e6, more / _CONNECTIONS
 
 

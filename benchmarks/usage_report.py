@@ -67,7 +67,8 @@ def measure(pool: Cluster, work: Callable[[], float]) -> Cost:
         server_s = sum(map(int, stat[11:15])) / os.sysconf("SC_CLK_TCK")  # With its children.
         return server_s + os.times().children_user + os.times().children_system
 
-    begun_s, begun_cpu_s = time.monotonic(), cpu_s()
+    begun_s = time.monotonic()
+    begun_cpu_s = cpu_s()
     memory_mb = work()
     return Cost(time.monotonic() - begun_s, cpu_s() - begun_cpu_s, memory_mb)
 

@@ -72,12 +72,17 @@ from licraft.schema.sites import SiteLimitsBody, SiteSettings
 
 P99_GOAL_MS = 10.0
 _SETUP = PoolSetup(https=True, proofs=True)
-_AT_SITE, _SHARING, _OFFLINE = 0.10, 0.15, 0.01
+_AT_SITE = 0.10
+_SHARING = 0.15
+_OFFLINE = 0.01
 _JOBS = {LIMITED_FEATURE: 0.20, FIXED_PRICE_PRODUCT: 0.15, LEVELED_PRODUCT: 0.05}
 _JOB_S = 60.0
-_HEADROOM, _SPARE_SEATS = 1.25, 30
+_HEADROOM = 1.25
+_SPARE_SEATS = 30
 _RECLAIM_MARGIN_S = 10.0
-_ALL, _CONNECTED, _FAILOVER = "all", "all, without connecting", "during the failover"
+_ALL = "all"
+_CONNECTED = "all, without connecting"
+_FAILOVER = "during the failover"
 _KINDS = {
     FEATURE: "plain",
     SHARED_FEATURE: "shared",
@@ -134,9 +139,11 @@ def plan_demand(
     users: int, arrival_s: float, end_s: float, urls: Sequence[str], site_url: str
 ) -> Demand:
     """Return the seeded demand that the module's docstring describes."""
-    chance, demand = random.Random(1), Demand()
+    chance = random.Random(1)
+    demand = Demand()
     for number in range(users):
-        user, at_s = f"user{number}", chance.uniform(0, arrival_s)
+        user = f"user{number}"
+        at_s = chance.uniform(0, arrival_s)
         # Spreading the roles evenly gives pools of all sizes the same mix.
         role = number * 37 % 100 / 100
         if role < _AT_SITE:
@@ -155,14 +162,16 @@ def plan_demand(
 def _add_activity(
     demand: Demand, activity: str, first: App, end_s: float, chance: random.Random
 ) -> None:
-    at_s, change = first.start_s + chance.uniform(1, 5), msgspec.structs.replace
+    at_s = first.start_s + chance.uniform(1, 5)
+    change = msgspec.structs.replace
     if activity == "offline":
         demand.offline.append((at_s, first.user))
     elif activity == SHARED_FEATURE:
         demand.at_pool += [change(first, feature=activity, start_s=at_s + n) for n in (0, 2)]
     else:
         while at_s < end_s:
-            hold_s, verifies = _JOB_S * chance.uniform(0.5, 1.5), activity == LIMITED_FEATURE
+            hold_s = _JOB_S * chance.uniform(0.5, 1.5)
+            verifies = activity == LIMITED_FEATURE
             job = change(first, feature=activity, start_s=at_s, hold_s=hold_s, verifies=verifies)
             demand.at_pool.append(job)
             at_s += hold_s + _JOB_S * chance.uniform(0.5, 1.5)
@@ -190,7 +199,8 @@ def _join_site(pool: Cluster, site: Cluster) -> None:
 
 
 def _check_out_offline_seats(pool: Cluster, url: str, demand: Demand) -> list[str]:
-    began_s, ids = time.monotonic(), []
+    began_s = time.monotonic()
+    ids = []
     with pool.open_http_client() as client:
         for at_s, user in sorted(demand.offline):
             # Each user arrives at the planned time.
@@ -215,7 +225,8 @@ def _run_day(
     *,
     kills: bool,
 ) -> DayResult:
-    after_kill_s, (site_url,) = ttl_s + _RECLAIM_MARGIN_S if kills else 0.0, site.urls.values()
+    after_kill_s = ttl_s + _RECLAIM_MARGIN_S if kills else 0.0
+    (site_url,) = site.urls.values()
     urls = list(pool.urls.values())
     demand = plan_demand(users, arrival_s, arrival_s + after_kill_s, urls, site_url)
     install_everything(pool, demand.count_seats())
@@ -228,7 +239,8 @@ def _run_day(
         python = running.enter_context(hold_every_kind_of_seat(pool, victim_url))
         observed = running.enter_context(run_observers(pool, survivor_url, victim_url))
         ready.wait()
-        began_s, cpu_s = time.monotonic(), -cpu_time_s(pids)
+        began_s = time.monotonic()
+        cpu_s = -cpu_time_s(pids)
         at_pool = running.enter_context(
             run_go_holders(pool, demand.at_pool, timed=True, victim=victim)
         )
@@ -266,7 +278,8 @@ def summarize_day(
     took_ms: dict[str, list[float]] = {
         kind: [] for kind in (_ALL, _CONNECTED, *_KINDS.values(), "at the site", _FAILOVER)
     }
-    problems, failover_problems = Counter[str](), Counter[str]()
+    problems = Counter[str]()
+    failover_problems = Counter[str]()
 
     def add(checkout: TimedCheckout, kind: str) -> None:
         in_failover = was_killed and -checkout.took_ms / 1e3 <= checkout.at_s <= failover_s

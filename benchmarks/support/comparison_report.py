@@ -12,7 +12,10 @@ from benchmarks.support.controls import compare, control_name
 from benchmarks.support.reporting import format_table
 
 Document = dict[str, Any]
-_WIDTH, _LEFT, _RIGHT, _ROW = 860, 210, 110, 26
+_WIDTH = 860
+_LEFT = 210
+_RIGHT = 110
+_ROW = 26
 
 _FAIRNESS_HEADINGS = ["setup", "version", "servers", "a seat is", "advantages", "disadvantages"]
 

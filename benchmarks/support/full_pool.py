@@ -33,7 +33,9 @@ from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 
 SHARED_FEATURE = "viewer"
-_RULED, _NAMED, _UNCOUNTED = "mill", "cam", "docs"
+_RULED = "mill"
+_NAMED = "cam"
+_UNCOUNTED = "docs"
 _TRIES = 10
 _POLICY = f"""\
 number: 1
@@ -92,12 +94,15 @@ def hold_every_kind_of_seat(pool: Cluster, url: str) -> Iterator[PythonHolders]:
     with ExitStack() as running:
 
         def connect(user: str) -> Client:
-            vendor_key, token = pool.folder / "vendor.pub", pool.client_token
+            vendor_key = pool.folder / "vendor.pub"
+            token = pool.client_token
             return running.enter_context(
                 Client([url], token, user=user, verify=pool.ca, vendor_key=vendor_key)
             )
 
-        first, second, bob = connect("ann"), connect("ann"), connect("bob")
+        first = connect("ann")
+        second = connect("ann")
+        bob = connect("bob")
         seats = [first.checkout(name, wait=30) for name in (*features, *in_groups)]
         seats += [second.checkout(name, wait=30) for name in in_groups]
         bob.book("job", {_RULED: 1}, wait=30)

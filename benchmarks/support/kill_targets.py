@@ -207,7 +207,8 @@ class EtcdTarget:
 
     async def run_client_round(self, name: str, turn: int) -> bool:
         """Put a key and delete it."""
-        client, key = self._clients[name], _encode_etcd_key("work", turn)
+        client = self._clients[name]
+        key = _encode_etcd_key("work", turn)
         put = await _request_json(client, "POST", "/v3/kv/put", json={"key": key, "value": key})
         if put is None:
             return False

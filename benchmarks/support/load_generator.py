@@ -234,7 +234,8 @@ def build_go_program(name: str) -> Path:
     """Compile the Go program in the directory `benchmarks/support/NAME`, and return its path."""
     if shutil.which("go") is None:
         sys.exit("Go is needed for the clients (Debian: apt-get install golang-go)")
-    program, source = Path("build", name).resolve(), Path(__file__).resolve().parent / name
+    program = Path("build", name).resolve()
+    source = Path(__file__).resolve().parent / name
     with (source / "main.go").open() as lock:  # Not go.mod, which `go build` locks itself.
         # Parallel tests must not rewrite the program while one of them starts it.
         fcntl.flock(lock, fcntl.LOCK_EX)

@@ -35,7 +35,8 @@ class LagProbe:
         self.pauses: list[LoopPause] = []
         self._parts: dict[str, float] = {}
         self._loop = asyncio.get_running_loop()
-        self._wall_s, self._cpu_s = time.perf_counter(), time.thread_time()
+        self._wall_s = time.perf_counter()
+        self._cpu_s = time.thread_time()
         self._gc_s = 0.0
         self._timer = self._loop.call_later(BEAT_S, self._on_timer)
         gc.callbacks.append(self._on_gc_event)
@@ -59,12 +60,14 @@ class LagProbe:
         gc.callbacks.remove(self._on_gc_event)
 
     def _on_timer(self) -> None:
-        wall_s, cpu_s = time.perf_counter(), time.thread_time()
+        wall_s = time.perf_counter()
+        cpu_s = time.thread_time()
         late_s = wall_s - self._wall_s - BEAT_S
         if late_s > _MIN_PAUSE_S:
             self.pauses.append(LoopPause(late_s * 1e3, (cpu_s - self._cpu_s) * 1e3, self._parts))
         self._parts = {}
-        self._wall_s, self._cpu_s = wall_s, cpu_s
+        self._wall_s = wall_s
+        self._cpu_s = cpu_s
         self._timer = self._loop.call_later(BEAT_S, self._on_timer)
 
     def _on_gc_event(self, phase: str, info: Mapping[str, int]) -> None:

@@ -18,7 +18,9 @@ import httpx
 
 from benchmarks.support.systems import Cluster
 
-_CHANGES, _EVENTS, _METRICS = "/v1/feature-changes", "/v1/events", "/metrics"
+_CHANGES = "/v1/feature-changes"
+_EVENTS = "/v1/events"
+_METRICS = "/metrics"
 _WEB_UI_INTERVALS_S = {
     "/v1/pool": 1.0,
     _CHANGES: 1.0,
@@ -48,7 +50,8 @@ class Observations:
 @contextmanager
 def run_observers(pool: Cluster, web_ui_url: str, doomed_url: str) -> Iterator[Observations]:
     """Observe a pool until the block exits. Requests to `doomed_url` may fail."""
-    seen, stop = Observations(), threading.Event()
+    seen = Observations()
+    stop = threading.Event()
 
     def poll(url: str, path: str, interval_s: float) -> None:
         cursor = None

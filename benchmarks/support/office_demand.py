@@ -14,14 +14,20 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-HOUR_S, DAY_S = 3600, 86_400
+HOUR_S = 3600
+DAY_S = 86_400
 UTC_OFFSETS_H = (8, 1, -5)
 """Singapore, Paris and New York in winter. The sites are spread evenly over these time zones."""
 _WEEKDAYS = 5
-_ATTENDANCE, _AFTER_HOURS = 0.9, 0.05
-_ARRIVAL_S, _ARRIVAL_SPREAD_S = 8.5 * HOUR_S, 0.75 * HOUR_S
-_STAY_S, _STAY_SPREAD_S = 9 * HOUR_S, HOUR_S
-_MEAN_PAUSE_S, _MEAN_SESSION_S, _SESSION_SIGMA = 1.5 * HOUR_S, HOUR_S, 0.8
+_ATTENDANCE = 0.9
+_AFTER_HOURS = 0.05
+_ARRIVAL_S = 8.5 * HOUR_S
+_ARRIVAL_SPREAD_S = 0.75 * HOUR_S
+_STAY_S = 9 * HOUR_S
+_STAY_SPREAD_S = HOUR_S
+_MEAN_PAUSE_S = 1.5 * HOUR_S
+_MEAN_SESSION_S = HOUR_S
+_SESSION_SIGMA = 0.8
 _LONGEST_SESSION_S = 12 * HOUR_S
 
 
@@ -37,7 +43,8 @@ class Session:
 
 def generate_sessions(sites: int, users: int, days: int, seed: int) -> list[Session]:
     """Return the sessions of `users` users, in order, for `days` local days from Monday on."""
-    source, sessions = random.Random(seed), []
+    source = random.Random(seed)
+    sessions = []
     for user in range(users):
         site = user % sites
         behind_s = (max(UTC_OFFSETS_H) - UTC_OFFSETS_H[site % len(UTC_OFFSETS_H)]) * HOUR_S
@@ -93,7 +100,9 @@ def size_best_fixed_split(sessions: Sequence[Session], denials: int) -> int:
     """
     fewest = {0: 0}  # The fewest denials at the sites so far, by their total seats.
     for site in {session.site for session in sessions}:
-        own, before, fewest = [each for each in sessions if each.site == site], fewest, {}
+        own = [each for each in sessions if each.site == site]
+        before = fewest
+        fewest = {}
         for seats in range(size_single_pool(own, denials), size_single_pool(own, 0) + 1):
             denied = count_denials(own, seats)
             for total, others in before.items():

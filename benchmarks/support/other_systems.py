@@ -57,10 +57,14 @@ def run_redis(appendfsync: str, *, secure: bool = False) -> Iterator[Endpoint]:
     with _temporary_directory() as folder:
         command = ["redis-server", "--bind", "127.0.0.1", "--save", "", "--dir", str(folder)]
         command += ["--appendonly", "yes", "--appendfsync", appendfsync]
-        password, ca, reply = "", None, b"+PONG"
+        password = ""
+        ca = None
+        reply = b"+PONG"
         if secure:
             files = write_tls_files(folder)
-            password, ca, reply = secrets.token_hex(32), files.ca, b"-NOAUTH"
+            password = secrets.token_hex(32)
+            ca = files.ca
+            reply = b"-NOAUTH"
             command += ["--port", "0", "--tls-port", str(port), "--tls-auth-clients", "no"]
             command += ["--tls-cert-file", str(files.cert), "--tls-key-file", str(files.key)]
             command += ["--requirepass", password]
@@ -77,10 +81,8 @@ def run_postgresql() -> Iterator[Endpoint]:
     (port,) = _free_ports(1)
     with _temporary_directory() as folder:
         user = _drop_root_prefix(folder)
-        data, psql = (
-            str(folder / "data"),
-            [_find_postgresql_program("psql"), "-qX", "-h", "127.0.0.1"],
-        )
+        data = str(folder / "data")
+        psql = [_find_postgresql_program("psql"), "-qX", "-h", "127.0.0.1"]
         init = [
             _find_postgresql_program("initdb"),
             "-D",

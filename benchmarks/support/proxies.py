@@ -76,7 +76,8 @@ def _write_nginx_files(
 def _write_haproxy_files(
     folder: Path, port: int, tls: TlsFiles, servers: Mapping[str, str]
 ) -> list[str]:
-    pem, main = folder / "licenses.pem", folder / "haproxy.cfg"
+    pem = folder / "licenses.pem"
+    main = folder / "haproxy.cfg"
     pem.write_text(tls.cert.read_text() + tls.key.read_text())
     local = {"bind :443": f"bind 127.0.0.1:{port}", "/etc/haproxy/licenses.pem": str(pem)}
     main.write_text(_HAPROXY_MAIN.format(_localize("haproxy/licraft.cfg", {**servers, **local})))

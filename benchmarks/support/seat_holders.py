@@ -147,7 +147,8 @@ def run_go_holders(
         "Released": released,
     }
     # The clients share their cores with the servers, so they trade memory for CPU time.
-    environ, pipe = os.environ | {"GOMAXPROCS": "1", "GOGC": "400"}, subprocess.PIPE
+    environ = os.environ | {"GOMAXPROCS": "1", "GOGC": "400"}
+    pipe = subprocess.PIPE
     if timed:  # Their own garbage collection would count as latency.
         environ |= {"GOGC": "off", "GOMEMLIMIT": "1GiB"}
     with ExitStack() as running:
@@ -174,7 +175,8 @@ class PythonHolders:
         servers = [seat.server for seat in self.seats]
         while not stop.wait(_SAMPLE_S):
             self.least_valid_s = min(self.least_valid_s, *(seat.remaining for seat in self.seats))
-            before, servers = servers, [seat.server for seat in self.seats]
+            before = servers
+            servers = [seat.server for seat in self.seats]
             if servers != before:
                 self.last_move_at = time.monotonic()
 
@@ -205,7 +207,8 @@ def run_python_holders(
 @contextmanager
 def watch_python_seats(seats: list[Seat]) -> Iterator[PythonHolders]:
     """Sample the validity of real clients' seats until the block exits."""
-    holders, stop = PythonHolders(seats), threading.Event()
+    holders = PythonHolders(seats)
+    stop = threading.Event()
     watcher = threading.Thread(target=holders.watch, args=(stop,))
     watcher.start()
     try:

@@ -66,8 +66,11 @@ SURGE = 1.5
 _SESSION_S = 3600.0
 _THRESHOLD = 0.8
 _UPLOAD_S = 30.0
-_HOLD_S, _PROBE_AFTER_S = 2.5, 0.25
-_PAUSE_S, _RETRY_S, _TIMEOUT_S = 0.05, 1.0, 60.0
+_HOLD_S = 2.5
+_PROBE_AFTER_S = 0.25
+_PAUSE_S = 0.05
+_RETRY_S = 1.0
+_TIMEOUT_S = 60.0
 
 
 class SimulatedSite:
@@ -84,13 +87,16 @@ class SimulatedSite:
         )
         self._transport = HttpParentTransport(self._link)
         self._upload_transport = HttpParentTransport(self._link)
-        self._random, self._counts = random.Random(seed), counts
-        self._instance, self._parent_instance = secrets.token_hex(6), ""
+        self._random = random.Random(seed)
+        self._counts = counts
+        self._instance = secrets.token_hex(6)
+        self._parent_instance = ""
         self._serial = self._event_number = 0
         self.has_uploaded = False
         self._unsent: list[PoolEvent] = []
         self.catalog = self._class = self._delegation = ""
-        self.leased, self._in_use = 0, SEATS_IN_USE
+        self.leased = 0
+        self._in_use = SEATS_IN_USE
         self._checkouts_per_s = SEATS_IN_USE / _SESSION_S
         self._held: dict[str, float] = {}
         """For each request that has no seat yet, by ticket: when it will be denied."""
@@ -105,7 +111,8 @@ class SimulatedSite:
 
     def surge(self) -> None:
         """Use all leased seats, ask for many more at once, and go on at a higher rate."""
-        self._in_use, self._checkouts_per_s = self.leased, SURGE * SEATS_IN_USE / _SESSION_S
+        self._in_use = self.leased
+        self._checkouts_per_s = SURGE * SEATS_IN_USE / _SESSION_S
         for _ in range(SEATS_IN_USE // 5):
             self._add_request()
         self._changed.set()
@@ -184,7 +191,9 @@ class SimulatedSite:
 
     async def _renew(self, wanted: int) -> None:
         self._serial += 1
-        classes, before, sent_s = (self._class,), self.leased, time.monotonic()
+        classes = (self._class,)
+        before = self.leased
+        sent_s = time.monotonic()
         report = FeatureReport(
             holds={self._class: max(before, self._in_use)} if before else {},
             keeps={self._class: before} if before else {},
@@ -199,7 +208,8 @@ class SimulatedSite:
         ]
         reports = {FEATURE: report} if self._class else {}
         request = LeaseRequest(self._serial, self.catalog, reports)
-        request.state_version, request.delegation = LATEST_STATE_VERSION, self._delegation
+        request.state_version = LATEST_STATE_VERSION
+        request.delegation = self._delegation
         answer = await self._call("lease", request, LeaseAnswer)
         lease = answer.leases.get(FEATURE)
         self.leased = sum(lease.seats.values()) if lease else 0
@@ -207,7 +217,8 @@ class SimulatedSite:
         self._delegation, served = answer.delegation, answer.served.get(FEATURE, [])
         self._listed = [ticket for ticket in listed if ticket not in served]
         if report.first is not None and self.leased > before:
-            self._listed, served = [], list(self._held)
+            self._listed = []
+            served = list(self._held)
         self._grant(served)
         self._renew_at_s = sent_s + answer.renew_s
         self._ask_at_s = time.monotonic() + _RETRY_S if reports and self.leased < wanted else 0.0
@@ -218,7 +229,8 @@ class SimulatedSite:
             self.catalog = answer.catalog.digest
 
     def _note_shortage(self, answer: LeaseAnswer | WatchAnswer) -> None:
-        self._short, self._contested = answer.short, answer.contested
+        self._short = answer.short
+        self._contested = answer.contested
         self._heard_s = time.monotonic()
 
     async def _watch(self, serial: int) -> None:
@@ -241,7 +253,8 @@ class SimulatedSite:
 
     def _make_event(self, kind: EventKind) -> PoolEvent:
         self._event_number += 1
-        id, user = f"alpha.1.{self._event_number}", f"user{self._random.randrange(250)}"
+        id = f"alpha.1.{self._event_number}"
+        user = f"user{self._random.randrange(250)}"
         return PoolEvent(
             id,
             format_timestamp(time.time()),
@@ -265,7 +278,8 @@ class SimulatedSite:
         answer = None
         for number in itertools.count(1):
             await asyncio.sleep(_UPLOAD_S if answer else _RETRY_S)
-            events, self._unsent = self._unsent, []
+            events = self._unsent
+            self._unsent = []
             lines = b"".join(msgspec.json.encode(event) + b"\n" for event in events)
             position = LogPosition(self._instance, "usage", self._event_number)
             batch = LogBatch(zlib.compress(lines), position, int(time.time()), is_last=True)
@@ -281,8 +295,10 @@ class SimulatedSite:
                 answer = None
 
     async def _call(self, kind: str, request: SiteRequest, answer_type: type[AnswerT]) -> AnswerT:
-        link, self._counts[kind] = self._link, self._counts[kind] + 1
-        request.instance, request.parent_instance = self._instance, self._parent_instance
+        link = self._link
+        self._counts[kind] = self._counts[kind] + 1
+        request.instance = self._instance
+        request.parent_instance = self._parent_instance
         request.takes_calls = True
         body = msgspec.json.encode(request).decode()
         signature = self._key.sign(request_text(kind, link.parent_key, link.site, body))

@@ -41,8 +41,11 @@ from licraft.server.consensus.pool_key import PoolKey
 FEATURE = "cad"
 LIMITED_FEATURE = "sim"
 USER_LIMIT = 2
-UNITS, UNIT_COUNT, PRICE = "units", 100_000, 5
-FIXED_PRICE_PRODUCT, LEVELED_PRODUCT = "solve", "mesh"
+UNITS = "units"
+UNIT_COUNT = 100_000
+PRICE = 5
+FIXED_PRICE_PRODUCT = "solve"
+LEVELED_PRODUCT = "mesh"
 POOL = "bench"
 SEATS = 1000
 READY_WITHIN_S = 120.0

@@ -52,7 +52,8 @@ def _format_description(app: Sphinx, context: click.Context, lines: list[str]) -
 def _shorten_common_options(app: Sphinx, context: click.Context, lines: list[str]) -> None:
     """Name the common options that a command accepts, instead of describing them again."""
     result: list[str] = []
-    common, is_common = [], False
+    common = []
+    is_common = False
     for line in lines:
         if line.startswith(".. option::"):
             is_common = _COMMON_OPTIONS.match(line) is not None

@@ -29,7 +29,8 @@ def make_alert(code: str, text: str, about: str = "", /, **params: Value) -> Con
     The alert is critical if its `expired` parameter is set. All strings are reduced to one
     printable line, because they may contain user-supplied names.
     """
-    alert_type, about = CODES[code], _sanitize_text(about)
+    alert_type = CODES[code]
+    about = _sanitize_text(about)
     params = {k: _sanitize_text(v) if isinstance(v, str) else v for k, v in params.items()}
     arguments = {k: shlex.quote(str(v)) for k, v in {**params, "about": about}.items()}
     fix = alert_type.fix.format_map(defaultdict(lambda: "...", arguments))

@@ -277,7 +277,8 @@ def _match_template(template: str, line: str) -> dict[str, Any] | None:
 
 @cache
 def _compile_template(template: str) -> re.Pattern[str]:
-    pattern, seen = "", set()
+    pattern = ""
+    seen = set()
     for literal, name, _, _ in Formatter().parse(template):
         pattern += re.escape(literal)
         if name in seen:

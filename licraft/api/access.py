@@ -211,7 +211,8 @@ class AccessControl:
         )
         if refused is not None:
             return refused
-        name, role = "", ADMINISTERS
+        name = ""
+        role = ADMINISTERS
         if not self._allows_all:
             header = _normalize_header(authorization or b"")
             by_file = (

@@ -220,7 +220,8 @@ def _anonymize_queue(listing: QueueList) -> QueueList:
         )
         for w in listing.waiting
     ]
-    silent, unreached = list(filter(_hide_site, listing.silent)), _hide_unreached(listing.unreached)
+    silent = list(filter(_hide_site, listing.silent))
+    unreached = _hide_unreached(listing.unreached)
     return QueueList(
         waiting,
         listing.total,

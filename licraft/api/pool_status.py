@@ -19,7 +19,8 @@ def get_pool_status(server: LicenseServer, _: Mapping[str, str]) -> PoolView:
 
     Alerts about weak secrets are shown only to administrators, including read-only ones.
     """
-    caller, view = CURRENT_CALLER.get(), server.admin.views.pool_status()
+    caller = CURRENT_CALLER.get()
+    view = server.admin.views.pool_status()
     is_trusted = isinstance(caller, Me) and caller.role in (ADMINISTERS, READS)
     view = view if is_trusted else redact_admin_alerts(view)
     return replace(view, health=judge_pool(view))

@@ -227,7 +227,8 @@ class SharedConnectionState:
 
     def flush(self) -> None:
         """Write pending checkouts and checkins to disk, then send all queued responses."""
-        unsent, self._unsent = self._unsent, []
+        unsent = self._unsent
+        self._unsent = []
         self.bytes_this_iteration += self._unsent_bytes
         self._unsent_bytes = 0
         if unsent:
@@ -394,7 +395,8 @@ class HttpServerConnection:
 
     def _process_deferred_data(self) -> None:
         """Process the bytes that `data_received` deferred because the server was busy."""
-        data, self._delayed = self._delayed, b""
+        data = self._delayed
+        self._delayed = b""
         if len(data) > ALLOWANCE_BYTES:
             self._busy = True  # Only the sequential path resumes reading and updates the budget.
         if data:

@@ -204,7 +204,8 @@ class Router:
         peer: str,
         options: ResponseOptions,
     ) -> RoutedRequest | Response:
-        route, headers = endpoint.route, request.headers
+        route = endpoint.route
+        headers = request.headers
         authorization = headers.get(b"authorization")
         refused = endpoint.check_authorization(authorization)
         if refused is not None:

@@ -208,7 +208,8 @@ class ApiServer:
 
         The sockets stay open, so connections that arrive during the switch are queued.
         """
-        before, self._servers = self._servers, []
+        before = self._servers
+        self._servers = []
         for server in before:
             server.close()
         loop = asyncio.get_running_loop()
@@ -288,7 +289,8 @@ class ApiServer:
                 connection.check_timeouts(now)
 
     def _warn_of_evictions(self, now: float) -> None:
-        evictions, self._shared.evictions = self._shared.evictions, 0
+        evictions = self._shared.evictions
+        self._shared.evictions = 0
         if evictions and now >= self._next_eviction_warning_s:
             self._next_eviction_warning_s = now + _EVICTION_WARNING_S
             log.warning(
@@ -301,7 +303,8 @@ class ApiServer:
             )
 
     def _warn_of_full_buffers(self, now: float) -> None:
-        evictions, self._shared.budget.evictions = self._shared.budget.evictions, 0
+        evictions = self._shared.budget.evictions
+        self._shared.budget.evictions = 0
         if evictions and now >= self._next_buffer_warning_s:
             self._next_buffer_warning_s = now + _EVICTION_WARNING_S
             log.warning(

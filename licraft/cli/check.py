@@ -150,7 +150,8 @@ def _collect_server_alerts(
     """
     with pool_options.create_client() as client:
         seen = client.pool()
-    found, unreachable = collect_health_items(seen), []
+    found = collect_health_items(seen)
+    unreachable = []
     others = [server for server in seen.servers if server.state == "up"]
     with ThreadPoolExecutor(_MAX_PARALLEL_REQUESTS) as threads:
         views = list(

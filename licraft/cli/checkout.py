@@ -132,7 +132,8 @@ def _wait_until_lost(seats: Seats, lost: SimpleQueue[Seat]) -> Seat:
             return lost.get(timeout=SEAT_POLL_INTERVAL_S)
         states = {str(seat.state) for seat in online}
         if "suspended" in states and not was_suspended:
-            was_suspended, left_s = True, min(seat.remaining for seat in online)
+            was_suspended = True
+            left_s = min(seat.remaining for seat in online)
             print_message(
                 f"no license server is reachable: the seats remain valid for {left_s:.0f} s"
             )

@@ -106,7 +106,8 @@ def request(pool_options: PoolOptions) -> None:
         raise PoolUnavailable(
             f"server {seen.server} has not joined its pool yet", cause="no_quorum"
         )
-    name, key = sanitize_for_terminal(seen.pool), sanitize_for_terminal(seen.pool_key)
+    name = sanitize_for_terminal(seen.pool)
+    key = sanitize_for_terminal(seen.pool_key)
     history = format_history_lines(seen.instances).splitlines()
     pool_options.print_result(
         {"pool": seen.pool, "pool_key": seen.pool_key, "pool_history": seen.instances},
@@ -229,7 +230,8 @@ def verify(
         from licraft.cli.common.parameters.license_requests import read_pool_key
 
         pool_key = read_pool_key(pool_key).pool_key
-    text, today = read_license(file), datetime.now(UTC).date()
+    text = read_license(file)
+    today = datetime.now(UTC).date()
     with prefix_license_errors(file):
         name = pool_name if pool_name is not None else parse_license_file(text, trusted).pool
         read = read_license_file(text, trusted, name or "")

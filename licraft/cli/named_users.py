@@ -197,7 +197,8 @@ def _collect_users(
 
 
 def _read_user_file(path: str) -> list[str]:
-    data, source = read_bytes(path, MAX_LIST_BYTES), display_path(path)
+    data = read_bytes(path, MAX_LIST_BYTES)
+    source = display_path(path)
     reject_wrong_file(path, FileKind.USER_LIST)
     text = decode_legacy_text(data, source, MAX_LIST_BYTES)
     names = parse_user_list(text, source)

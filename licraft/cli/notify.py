@@ -38,7 +38,8 @@ from licraft.util.clock import format_timestamp
 from licraft.util.outgoing_tls import create_outgoing_context
 from licraft.util.text_input import parse_access_tokens, read_pem, read_text
 
-_CONNECT_S, _TEST_S = 10.0, 70.0
+_CONNECT_S = 10.0
+_TEST_S = 70.0
 _MAX_BYTES = 4 * 1024 * 1024
 _MAX_WAIT_S = 15.0
 
@@ -113,7 +114,8 @@ def _send_test_via_configured_server(config: Path, pool_options: PoolOptions) ->
             "one"
         )
     views = [ChannelView(channel_kind(each), describe_destination(each), "") for each in channels]
-    tls, peer_tls = settings.api.tls, settings.peer_tls
+    tls = settings.api.tls
+    peer_tls = settings.peer_tls
     trusted = [pool_options.ca, config.parent / CA_FILE, config.parent / COMBINED_CA_FILE]
     trusted += [tls.cert if tls else None, peer_tls.ca if peer_tls else None]
     urls = settings.list_urls_of(settings.server, settings.own_server_entry.api)
@@ -217,7 +219,8 @@ class _NotificationApiClient:
         http = PlainHttp(lambda: self._context, _CONNECT_S, timeout_s)
         try:
             with http.open(method, self._url, path, self._token) as response:
-                status, body = response.status, response.read(_MAX_BYTES)
+                status = response.status
+                body = response.read(_MAX_BYTES)
             if status == HTTPStatus.OK:
                 return msgspec.json.decode(body, type=NoticeList)
             return msgspec.json.decode(body, type=Problem)

@@ -228,7 +228,8 @@ def _return_all_seats(pool_options: PoolOptions) -> int:
     """Check in all offline seats on this machine that belong to the selected pools."""
     from licraft.client._parent_pool import list_pools
 
-    returned, failed = [], False
+    returned = []
+    failed = False
     for pool in pool_options.list_pools():
         with pool.create_client() as client:
             keys = [each.key for each in client._run_blocking(list_pools)]

@@ -349,7 +349,8 @@ def import_(
     """
     from licraft.policies import options_file, sentinel_reservations
 
-    text, reason = _read_import_file(file), ""
+    text = _read_import_file(file)
+    reason = ""
     if product == "sentinel" or (product is None and sentinel_reservations.is_lsreserv_file(text)):
         result = sentinel_reservations.read_lsreserv(text, features)
     else:

@@ -26,7 +26,8 @@ from licraft.cli.common.views.site_listings import (
 )
 from licraft.schema.queue import QueuedView, QueueList
 
-_USUAL, _FIRST = 100, 0
+_USUAL = 100
+_FIRST = 0
 
 _COLUMNS: Columns[QueuedView] = {
     "POSITION": lambda waits: waits.place,

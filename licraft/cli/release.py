@@ -141,12 +141,11 @@ def _select_checkouts(
     exactly one checkout on another machine.
     """
     if id:
-        found, where = [each for each in own_seats if each.checkout == id], f"with the ID {id}"
+        found = [each for each in own_seats if each.checkout == id]
+        where = f"with the ID {id}"
     elif host:
-        found, where = (
-            [each for each in own_seats if is_same_host(host, each.client.host)],
-            f"on {host}",
-        )
+        found = [each for each in own_seats if is_same_host(host, each.client.host)]
+        where = f"on {host}"
     else:
         found = [each for each in own_seats if not is_same_host(own_client.host, each.client.host)]
         where = "on another machine"
@@ -195,8 +194,10 @@ def _wait_until_seats_free(client: Client, feature: str, released: list[OwnSeat]
     A seat normally becomes free at its holder's next heartbeat. If several applications share the
     seat, the wait can last up to twice the checkout's time to live (TTL).
     """
-    ids, ttl_s = {each.checkout for each in released}, client.pool().ttl
-    deadline_s, has_said = time.monotonic() + 3 * ttl_s, False
+    ids = {each.checkout for each in released}
+    ttl_s = client.pool().ttl
+    deadline_s = time.monotonic() + 3 * ttl_s
+    has_said = False
     while any(each.checkout in ids for each in client.own_seats(feature)):
         if time.monotonic() > deadline_s:
             raise CommandError("the seat is released, but not free yet: see `licraft status`")

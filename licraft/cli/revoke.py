@@ -134,7 +134,8 @@ def _revoke_matching(
 ) -> AuthorizationList:
     """Revoke the selected checkouts and add them to `revoked`. Return the last list fetched."""
     while True:
-        listing, before = checkout_filter.fetch(client, "checkouts"), len(revoked)
+        listing = checkout_filter.fetch(client, "checkouts")
+        before = len(revoked)
         for each in listing.authorizations:
             if each.id not in revoked and _try_revoke(client, each, failed_sites):
                 revoked[each.id] = each

@@ -189,17 +189,16 @@ async def serve(config: Path, settings: Settings, sibling: WorkerProcess | None 
         loop.add_signal_handler(signal.SIGUSR2, lambda: spawn(restart()))
     if changed.is_set():
         spawn(files.reload())
-    state, report_status = running.server.status, notify_systemd
+    state = running.server.status
+    report_status = notify_systemd
     if sibling is not None:
         ready = asyncio.Event()
         taking_part = log_task_failure(
             loop.create_task(sibling.serve_shared_port(running.server, api, ready))
         )
         tasks.add(taking_part)
-        state, report_status = (
-            _make_startup_state_getter(ready, taking_part, state),
-            sibling.notify_supervisor,
-        )
+        state = _make_startup_state_getter(ready, taking_part, state)
+        report_status = sibling.notify_supervisor
     try:
         await wait_until_stopped(state, stop, running.raise_if_rejected_by_peers, report_status)
     finally:
@@ -273,10 +272,8 @@ async def start_server_and_api(
     running.server.sites.parent_client.connect = _connect_to_parent
     try:
         access.save_accepted_digests()
-        (host, port), tls = (
-            sibling.listen_address if sibling else settings.api.listen,
-            settings.api.tls,
-        )
+        host, port = sibling.listen_address if sibling else settings.api.listen
+        tls = settings.api.tls
         pair = (tls.cert, tls.key) if tls else None
         api = ApiServer(
             running.server,
@@ -316,7 +313,8 @@ async def wait_until_stopped(
     repeatedly. It should raise an error if startup can never succeed.
     """
     waiting = asyncio.ensure_future(stop.wait())
-    report_status, reported_state = report_status or notify_systemd, ""
+    report_status = report_status or notify_systemd
+    reported_state = ""
     alone_at = time.monotonic() + _NO_QUORUM_WARNING_S
     try:
         while not waiting.done():

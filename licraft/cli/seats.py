@@ -287,7 +287,8 @@ def _change_seats_in_service(
 
 def _describe_distribution_progress(view: FeatureView) -> str:
     """Describe how close a feature's allocations are to their target distribution."""
-    parts, unit = view.servers.values(), view.seat_counts.unit
+    parts = view.servers.values()
+    unit = view.seat_counts.unit
     if all(part.target is None for part in parts):
         return f"no distribution is set: {unit}s are where they were borrowed or put in service"
     if view.to_give:

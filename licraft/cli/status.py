@@ -87,7 +87,8 @@ def status(pool_options: PoolOptions) -> None:
 def print_status(pool_options: PoolOptions) -> None:
     """Fetch and print the pool's current status."""
     seen, features = _fetch_status(pool_options)
-    found, ends = collect_health_items(seen), _fetch_sites(pool_options, seen)
+    found = collect_health_items(seen)
+    ends = _fetch_sites(pool_options, seen)
     found += find_waiting_servers(pool_options, seen)
     failover = _fetch_recent_failover(pool_options, seen)
     if pool_options.as_json:

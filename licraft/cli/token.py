@@ -152,7 +152,8 @@ def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
         raise CommandError(f"there is no old {role} token: run `licraft token new {role}` first")
     deployment = Deployment(pool)
     deployment.inspect_machines()
-    found, now = _collect_old_token_uses(pool, (role,)), datetime.now(UTC)
+    found = _collect_old_token_uses(pool, (role,))
+    now = datetime.now(UTC)
     recent = [user for user in found.users if now - datetime.fromisoformat(user.time) < _RECENT]
     pool_ttl_s = max(pool.view.ttl, pool.view.former_ttl) if pool.view else 0.0
     ttl = timedelta(seconds=pool_ttl_s or pool.servers[0].settings.ttl_s)

@@ -261,7 +261,8 @@ def suggest_actions(
     check: Check, requester: ClientInfo, releasable: Sequence[OwnSeat] = ()
 ) -> Iterator[tuple[str, str]]:
     """Yield (label, instruction) pairs that suggest what the user or an administrator can do."""
-    feature, needed = quote_argument(check.feature), _needed_seats(check)
+    feature = quote_argument(check.feature)
+    needed = _needed_seats(check)
     yield from _describe_named_users(check, requester.user)
     match check.reason:
         case "no_seats" if check.cause == SEATS_MOVING:
@@ -333,7 +334,8 @@ def _format_held(check: Check, count: int) -> str:
 
 def _suggest_releasing_own_seats(releasable: Sequence[OwnSeat]) -> Iterator[tuple[str, str]]:
     if releasable:
-        host, product = releasable[0].client.host, releasable[0].product
+        host = releasable[0].client.host
+        product = releasable[0].product
         name = quote_argument(product.feature if product else releasable[0].feature)
         which = f"--host {quote_argument(host)}" if host else f"--id {releasable[0].checkout}"
         yield "Release yours", f"licraft release {name} {which}"

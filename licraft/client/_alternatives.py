@@ -55,7 +55,8 @@ class FeatureRotation:
         self._denials[self.feature] = denial
         untried = [name for name in self._features if name not in self._denials]
         if untried:
-            self.feature, self.wait_s = untried[0], 0.0
+            self.feature = untried[0]
+            self.wait_s = 0.0
             return
         busy = [
             name
@@ -65,5 +66,6 @@ class FeatureRotation:
         ]
         if not busy or not remaining_wait_s:
             raise choose_denial([self._denials[name] for name in self._features])
-        self.feature, self.wait_s = busy[0], min(remaining_wait_s, QUEUE_S)
+        self.feature = busy[0]
+        self.wait_s = min(remaining_wait_s, QUEUE_S)
         self._wait_ends_s = now + 0.9 * self.wait_s

@@ -207,7 +207,9 @@ def report_callback_error(error: BaseException) -> None:
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
-            kind, trace, thread = type(error), error.__traceback__, threading.current_thread()
+            kind = type(error)
+            trace = error.__traceback__
+            thread = threading.current_thread()
             threading.excepthook(threading.ExceptHookArgs((kind, error, trace, thread)))
         else:
             message = "an application callback raised an exception"

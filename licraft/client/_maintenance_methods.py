@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from licraft.client._api_paths import build_path, with_query
-from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
+from licraft.client._blocking import make_blocking
+from licraft.client.administration import AdminMethods, AsyncAdminMethods
 from licraft.schema.failovers import FailoverList, FailoverRecord, TransferList, TransferView
 from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
 from licraft.schema.servers import PriorityAnswer, PriorityRequest

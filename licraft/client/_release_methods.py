@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from licraft.client._api_paths import with_query
-from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
+from licraft.client._blocking import make_blocking
+from licraft.client.administration import AdminMethods, AsyncAdminMethods
 from licraft.schema.release_own_seats import OwnSeat, OwnSeatList, ReleaseRequest
 
 _PATH = "/v1/releases"

@@ -75,7 +75,8 @@ class SessionCache:
         now = self._clock()
         reverify_at = now + random.uniform(*REVERIFY_S)
         if offered is not None and tls.session_reused:
-            reverify_at, offered.failures = offered.reverify_at, 0
+            reverify_at = offered.reverify_at
+            offered.failures = 0
         return SavedSession(tls, tls.context.verify_flags, certificate, now, reverify_at)
 
     def save(self, url: str, session: SavedSession) -> None:

@@ -21,20 +21,17 @@ from collections.abc import (
 )
 from contextlib import suppress
 from datetime import datetime
-from functools import partial, update_wrapper
-from inspect import signature
-from types import FunctionType
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
 from licraft.client._api_paths import build_path, with_log_index, with_query
+from licraft.client._blocking import make_blocking
 from licraft.client._typing import (
     BookingView,
-    Concatenate,
     OfflineView,
-    P,
     ParentView,
     SiteChange,
     SiteFile,
@@ -179,7 +176,8 @@ class AsyncAdminMethods(ABC):
         are `unreached`.
         """
         filters = {"feature": feature, "user": user, "server": server, "search": search}
-        filters["from"], filters["sites"] = start, "true" if sites else None
+        filters["from"] = start
+        filters["sites"] = "true" if sites else None
         path = with_query("/v1/authorizations", limit=str(limit) if limit else None, **filters)
         return await self._send_request("GET", path, AuthorizationList)
 
@@ -373,14 +371,16 @@ class AsyncAdminMethods(ABC):
         Set `anyway` to install it despite warnings about likely mistakes. Raises InvalidRequest,
         which names the offending line.
         """
-        request, reads_ldap = PolicyRequest(text, anyway), bool(_LDAP_KEY.search(text))
+        request = PolicyRequest(text, anyway)
+        reads_ldap = bool(_LDAP_KEY.search(text))
         return await self._send_mutating_request(
             "PUT", "/v1/policy", PolicyInstalled, request, reads_ldap=reads_ldap
         )
 
     async def preview_policy(self, text: str) -> PolicyPreview:
         """Return a policy's likely mistakes, and the current holders that each rule would deny."""
-        request, reads_ldap = PolicyRequest(text), bool(_LDAP_KEY.search(text))
+        request = PolicyRequest(text)
+        reads_ldap = bool(_LDAP_KEY.search(text))
         return await self._send_mutating_request(
             "POST", "/v1/policy/preview", PolicyPreview, request, reads_ldap=reads_ldap
         )
@@ -859,23 +859,6 @@ class AsyncAdminMethods(ABC):
         return await self._send_request(
             method, path, body_type, content, changes=True, reads_ldap=reads_ldap
         )
-
-
-def make_blocking(
-    call: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate[AdminMethods, P], T]:
-    """Turn an `AsyncClient` method into a blocking `Client` method with the same signature."""
-
-    def run(self: AdminMethods, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._run_blocking(lambda client: call(client, *args, **kwargs))
-
-    # `typing.get_type_hints` looks up the names in `call`'s annotations in these globals.
-    called = FunctionType(run.__code__, call.__globals__, closure=run.__closure__)
-    update_wrapper(called, call)
-    called.__qualname__ = call.__qualname__.replace("Async", "")
-    # Drop `__wrapped__`: some frameworks await a function if it wraps a coroutine function.
-    vars(called)["__signature__"] = signature(vars(called).pop("__wrapped__"))
-    return called
 
 
 class AdminMethods(ABC):

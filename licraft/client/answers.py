@@ -175,8 +175,10 @@ def exception_for_problem(problem: Problem) -> LicraftError:
     )
     error.field = problem.field
     if isinstance(error, Denied):
-        error.in_use, error.deployed = problem.in_use, problem.deployed
-        error.waiting, error.opens = problem.waiting, problem.opens
+        error.in_use = problem.in_use
+        error.deployed = problem.deployed
+        error.waiting = problem.waiting
+        error.opens = problem.opens
         error.use_parent = problem.use_parent
     return error
 

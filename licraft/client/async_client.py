@@ -552,7 +552,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
             raise LimitReached(f"this client already holds {MAX_SEATS} seats", "limit_reached")
         # Use a separate task, so that closing the client can cancel it. Run it in a clean context,
         # because the connections that it opens are shared by all checkouts.
-        local, fall_back = self._local_licenses, self._check_out_offline_or_online
+        local = self._local_licenses
+        fall_back = self._check_out_offline_or_online
         granting = make_clean_context().run(
             asyncio.get_running_loop().create_task,
             fall_back(request) if local is None else local.check_out(request, fall_back),
@@ -594,10 +595,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
             reacquire = partial(self._reacquire_local_seats, weakref.proxy(checkout))
         else:
             reacquire = partial(self._router.reacquire, weakref.proxy(checkout))
-        checkout.reacquire, checkout.grace_s = (
-            partial(reacquire, reacquire_request),
-            reacquire_request.wait,
-        )
+        checkout.reacquire = partial(reacquire, reacquire_request)
+        checkout.grace_s = reacquire_request.wait
         manager.start_renewing(checkout)
         return checkout
 
@@ -918,7 +917,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
                 link.transport.reset_connections()
                 link.manager.restart_on_new_loop(self.info.id)
             self._sharing = SharedCheckouts(self._managers)
-            self._checkout_tasks, self._callback_tasks = set(), set()
+            self._checkout_tasks = set()
+            self._callback_tasks = set()
         self._loop, self._pid = loop, os.getpid()
         self._start_offline_recovery()
 

@@ -372,7 +372,8 @@ class CheckoutRequester:
     async def _try_servers_until_granted(self, pending: _PendingCheckout) -> list[HeldCheckout]:
         """Try the servers in turn until one grants the seats. Raise an error if none does."""
         loop = asyncio.get_running_loop()
-        servers, pause_s = 2 * MAX_SERVERS, FIRST_PAUSE_S
+        servers = 2 * MAX_SERVERS
+        pause_s = FIRST_PAUSE_S
         while self.already_sent_to:
             attempt = _CheckoutAttempt(
                 pending, iter([self.already_sent_to[-1]]), loop.create_future()
@@ -403,7 +404,8 @@ class CheckoutRequester:
                 raise _build_checkout_error(self._list_failures(pending), pending.referral)
             if returns_to_site:
                 pending.referral = None
-            servers, pause_s = 1, min(pause_s * 1.5, MAX_PAUSE_S)
+            servers = 1
+            pause_s = min(pause_s * 1.5, MAX_PAUSE_S)
 
     async def _run_round(
         self, pending: _PendingCheckout, servers: int
@@ -467,7 +469,8 @@ class CheckoutRequester:
                     if holds := task.result():
                         return holds
                 except TEMPORARY_DENIALS as error:
-                    denial, until = error, None
+                    denial = error
+                    until = None
             if until and until.done():
                 return None
         if denial:
@@ -526,7 +529,8 @@ class CheckoutRequester:
 
         If other servers should be tried first, schedule the repetition for later instead.
         """
-        pending, url = attempt.pending, failure.url
+        pending = attempt.pending
+        url = failure.url
         if (
             not failure.is_repeatable
             or self._server_selector.is_direct(url)
@@ -566,7 +570,8 @@ class CheckoutRequester:
                 pending.record_failure(_describe_missing_endpoint(url, pending.request))
                 return False
             if isinstance(pending.request, CheckoutRequest):
-                denial.feature, denial.count = pending.request.feature, pending.request.count
+                denial.feature = pending.request.feature
+                denial.count = pending.request.count
         if (should_retry := self._follow_referral(pending, url, denial)) is not None:
             return should_retry
         if url in pending.rotations:
@@ -594,10 +599,8 @@ class CheckoutRequester:
         if not denial.use_parent:
             denial.use_parent = pending.referral is not None
             return None
-        skipped_queue, pending.was_referred = (
-            pending.asked_for_referral and not pending.was_referred,
-            True,
-        )
+        skipped_queue = pending.asked_for_referral and not pending.was_referred
+        pending.was_referred = True
         if self._server_selector.may_list_parent:
             pending.referral = denial
             return False
@@ -642,7 +645,8 @@ class CheckoutRequester:
         A seat's time to live (TTL) starts when the request is sent, so a long wait uses up much of
         the TTL. After such a wait, the seats are renewed before they are returned.
         """
-        request, verifier = pending.request_for_server(url), self._verifier
+        request = pending.request_for_server(url)
+        verifier = self._verifier
         required = required_terms(pending.request)
         if verifier:
             verifier.discard_nonce(pending.nonce_cache_key(url))
@@ -665,7 +669,9 @@ class CheckoutRequester:
             for each in granted:
                 required.check_options(each.feature, each.options or {})
         except NotLicensed as denial:
-            denial.feature, denial.count, denial.server = each.feature, each.count, url
+            denial.feature = each.feature
+            denial.count = each.count
+            denial.server = url
             self._checkout_manager.check_in_in_background([each.token for each in granted], url)
             pending.unconfirmed_servers.pop(url, None)
             raise
@@ -706,7 +712,8 @@ class CheckoutRequester:
 
         If it hangs, the request stays open and the next server is tried in parallel.
         """
-        pending, wait_s = attempt.pending, attempt.pending.next_slice_s()
+        pending = attempt.pending
+        wait_s = attempt.pending.next_slice_s()
         asking = asyncio.create_task(self._send_one_slice(url, attempt, gate))
         try:
             # At a load balancer, a failed health check could put the request in a second queue.
@@ -752,7 +759,8 @@ class CheckoutRequester:
         def post(
             wait_s: float, is_retry: bool
         ) -> Coroutine[Any, Any, ReceivedResponse | NoResponse]:
-            waited, retry = pending.reported_wait_s(url), is_retry or UNSET
+            waited = pending.reported_wait_s(url)
+            retry = is_retry or UNSET
             sent_request = replace(pending.request_for_server(url), waited=waited, retry=retry)
             if url in pending.rotations:
                 wait_s = min(wait_s, pending.rotations[url].wait_s)
@@ -762,7 +770,8 @@ class CheckoutRequester:
                 and not pending.was_referred
                 and self._server_selector.may_list_other_pool(url)
             ):
-                prefer, pending.asked_for_referral = PREFER_REFERRAL, True
+                prefer = PREFER_REFERRAL
+                pending.asked_for_referral = True
             return self._post_checkout_request(url, sent_request, wait_s, gate, prefer)
 
         if self._server_selector.is_direct(url):
@@ -841,14 +850,16 @@ class CheckoutRequester:
 
         The server may be unreachable for a while, so retry with exponential backoff.
         """
-        pause_s, patience_s = ORPHAN_RETRY_S, HANG_S
+        pause_s = ORPHAN_RETRY_S
+        patience_s = HANG_S
         while (
             not await self._try_check_in_orphaned_grant(url, sent_request, patience_s)
             and pause_s <= MAX_ORPHAN_RETRY_S
         ):
             if not await self._checkout_manager.sleep_unless_closed(pause_s):
                 return
-            pause_s, patience_s = 3 * pause_s, 3 * patience_s
+            pause_s = 3 * pause_s
+            patience_s = 3 * patience_s
 
     async def _try_check_in_orphaned_grant(
         self, url: str, sent_request: Wish, timeout_s: float

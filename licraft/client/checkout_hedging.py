@@ -121,7 +121,8 @@ class HedgedCheckout:
             await end(self._tasks)
 
     def _start_request(self, *, is_retry: bool) -> SentRequest:
-        wait_s, now = self._progress.next_slice_s(), self._loop.time()
+        wait_s = self._progress.next_slice_s()
+        now = self._loop.time()
         task = self._loop.create_task(self._post(wait_s, is_retry))
         self._tasks = [*(each for each in self._tasks if not each.done()), task]
         self._open.append(SentRequest(task, now, wait_s, is_retry))

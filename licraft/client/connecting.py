@@ -61,7 +61,8 @@ async def connect(
     With a `proxy`, connect to that instead, and run TLS through a tunnel to the server.
     """
     parts = urlsplit(url)
-    host, port = parts.hostname or "", parts.port or _DEFAULT_PORTS[parts.scheme]
+    host = parts.hostname or ""
+    port = parts.port or _DEFAULT_PORTS[parts.scheme]
     next_host, next_port = (proxy.host, proxy.port) if proxy else (host, port)
     errors: list[OSError] = []
     accepted: list[socket.socket] = []

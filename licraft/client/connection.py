@@ -63,7 +63,8 @@ class Connection:
         try:
             self._write_request(request, content)
             await self._writer.drain()
-            status, body = 0, bytearray()
+            status = 0
+            body = bytearray()
             while True:
                 event = self._http.next_event()
                 if event is h11.NEED_DATA:

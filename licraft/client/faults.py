@@ -11,7 +11,8 @@ from licraft.client.connection import BrokenConnectionError
 from licraft.offline.connection_file import GET_NEW_COPY
 
 # X509_verify_cert_error_string(3)
-_NOT_YET_VALID, _EXPIRED = 9, 10
+_NOT_YET_VALID = 9
+_EXPIRED = 10
 _UNKNOWN_CA_CODES = frozenset({2, 18, 19, 20, 21})
 
 _NOT_TLS_REASONS = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "HTTP_REQUEST"})

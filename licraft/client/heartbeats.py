@@ -84,7 +84,8 @@ def split_into_batches(tokens: Sequence[str]) -> Iterator[slice]:
     for i, token in enumerate(tokens):
         if i > start and (i - start == BATCH_TOKENS or size + len(token) > BATCH_BYTES):
             yield slice(start, i)
-            start, size = i, 0
+            start = i
+            size = 0
         size += len(token) + 3
     if start < len(tokens):
         yield slice(start, len(tokens))
@@ -244,7 +245,8 @@ class HeartbeatSender:
 
         attempt = _RenewalAttempt(self._clock, owner_url, walk(set()), dict.fromkeys(batch), ttl_s)
         tasks: list[asyncio.Task[_HeartbeatOutcome]] = []
-        tries, servers = 0, max_servers_per_attempt(failures)
+        tries = 0
+        servers = max_servers_per_attempt(failures)
         try:
             while valid := attempt.drop_ended_checkouts():
                 question = self._build_heartbeat(valid, attempt.confirmations_for(valid))
@@ -615,7 +617,8 @@ def _deliver_release_request(checkout: HeldCheckout, release_request: AskNote) -
     if release_request.id in checkout.delivered_release_requests:
         return
     checkout.delivered_release_requests.add(release_request.id)
-    by, note = to_safe_line(release_request.by[:64]), to_safe_line(release_request.note[:200])
+    by = to_safe_line(release_request.by[:64])
+    note = to_safe_line(release_request.note[:200])
     if release_request.cause == TIME_LIMIT:
         log.warning(
             "seat %s of %s: %s",

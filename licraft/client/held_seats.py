@@ -128,7 +128,8 @@ class CheckoutManager:
         self._pause_detector = PauseDetector(clock)
         self._next_tick: asyncio.Handle | None = None
         # The earliest heartbeat or expiry, and the time before which a tick has nothing to do.
-        self._first_due, self._idle_until = math.inf, -math.inf
+        self._first_due = math.inf
+        self._idle_until = -math.inf
         self._stopped = False
         self._warned_expiries: set[tuple[str, str | None]] = set()
         self._heartbeat_tasks: set[asyncio.Task[None]] = set()
@@ -231,8 +232,11 @@ class CheckoutManager:
         self._next_tick = None
         for bound in ("_reacquire_semaphore", "_closing_event"):
             self.__dict__.pop(bound, None)
-        self._heartbeat_tasks, self._background_tasks = set(), set()
-        held, self._renewals, self._reacquire_tasks = self.list_checkouts(), {}, {}
+        self._heartbeat_tasks = set()
+        self._background_tasks = set()
+        held = self.list_checkouts()
+        self._renewals = {}
+        self._reacquire_tasks = {}
         self._update_record(held)
         for checkout in held:
             if checkout.current_validity().reason != FORKED:
@@ -264,7 +268,8 @@ class CheckoutManager:
         In that case, cancel `coroutine` and return None.
         """
         loop = asyncio.get_running_loop()
-        doing, closing = loop.create_task(coroutine), loop.create_task(self._closing_event.wait())
+        doing = loop.create_task(coroutine)
+        closing = loop.create_task(self._closing_event.wait())
         try:
             await wait_for_any_task([doing, closing], None)
             return doing.result() if doing.done() else None
@@ -340,7 +345,9 @@ class CheckoutManager:
 
         Return the time of the next expiry, and whether every checkout is being renewed normally.
         """
-        first_end, quiet, now = math.inf, True, self._clock()
+        first_end = math.inf
+        quiet = True
+        now = self._clock()
         for checkout in list(self._renewals):
             if checkout.is_valid_and_active(now):
                 first_end = min(first_end, checkout.valid_until)
@@ -429,7 +436,8 @@ class CheckoutManager:
             if new is None:
                 self.check_in_in_background([checkout.token], checkout.url)
         self._reacquire_tasks.pop(checkout, None)
-        reason, old = self._describe_loss(checkout), checkout.id
+        reason = self._describe_loss(checkout)
+        old = checkout.id
         manager = new.manager or self  # Any pool may replace an offline or local seat.
         if checkout.replace_with(new):
             text = "seat %s of %s replaced by %s: %s"

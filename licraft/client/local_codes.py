@@ -21,7 +21,8 @@ from licraft.offline.license_files import LicenseSource, read_codes
 from licraft.offline.trial_clock import DAY_S, ClockReading
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
 
-TRIAL, NODE_LOCKED = "trial", "node-locked"
+TRIAL = "trial"
+NODE_LOCKED = "node-locked"
 _KNOWN_FIELDS = frozenset(
     (
         *("vendor", "id", "feature", "version", "count", "starts", "expires", "pool", "options"),
@@ -367,7 +368,9 @@ class LicenseSearch:
 
     def _advance_trial(self, found_code: _FoundCode) -> LicenseProblem | None:
         """Start or continue a trial. Return why that is impossible, or None."""
-        now, day, paths = self._now, self.today, found_code.record_paths
+        now = self._now
+        day = self.today
+        paths = found_code.record_paths
         if self._is_dry_run and found_code.trial_used_s is None:
             return None
         update = trial_clock.peek_trial if self._is_dry_run else trial_clock.advance_trial
@@ -398,7 +401,8 @@ class LicenseSearch:
     def _describe_bad_signature(
         self, found_code: _FoundCode, *, is_relevant: bool
     ) -> LicenseProblem:
-        terms, name = found_code.terms, found_code.source.name
+        terms = found_code.terms
+        name = found_code.source.name
         if self._keys.has_key(terms.vendor):
             text = "is damaged: a license code in it was changed"
             return LicenseProblem("damaged", name, text, is_relevant or found_code.source.is_named)
@@ -409,7 +413,8 @@ class LicenseSearch:
         """Yield the reasons why `find` has returned nothing for these features."""
         yield from self._file_problems
         for found_code in self._codes:
-            terms, name = found_code.terms, found_code.source.name
+            terms = found_code.terms
+            name = found_code.source.name
             if not terms.is_local:
                 text = (
                     "is a pool's license: install it on a license server, and set LICRAFT_SERVERS"
@@ -433,7 +438,8 @@ def _trial_left_s(trial: _FoundCode) -> int:
 
 def _find_end_of_trials(trials: Sequence[_FoundCode], now_s: int) -> int:
     """Return when the last of these trials ends, if each starts only when it is needed."""
-    end_s, begins_s = 0, dict[str, int]()
+    end_s = 0
+    begins_s = dict[str, int]()
     for trial in trials:
         next_s = max(now_s, end_s) if trial.trial_used_s is None else now_s
         begin_s = begins_s.setdefault(trial.record_paths[0], next_s)  # Codes may share a record.

@@ -78,7 +78,8 @@ class LocalLicenseManager:
         """Check out the features that are licensed locally, and the rest with `fall_back`."""
         search: LicenseSearch | None = None
         grants: dict[str, LocalGrant] = {}
-        counts, now = acceptable_seat_counts(request), self._clock()
+        counts = acceptable_seat_counts(request)
+        now = self._clock()
         if sources := list_sources(self._license):
             search, grants = await asyncio.to_thread(self._search, sources, request)
         checkouts: list[HeldCheckout] = []
@@ -98,7 +99,8 @@ class LocalLicenseManager:
     def _search(
         self, sources: Sequence[LicenseSource], request: Wish
     ) -> tuple[LicenseSearch, dict[str, LocalGrant]]:
-        search, grants = LicenseSearch(sources, self._verifier, required_terms(request)), {}
+        search = LicenseSearch(sources, self._verifier, required_terms(request))
+        grants = {}
         for feature, count in acceptable_seat_counts(request).items():
             if grant := search.find(feature, count):
                 grants[feature] = grant
@@ -120,11 +122,13 @@ class LocalLicenseManager:
             return error
         denial = build_not_licensed(list(missing), problems, self._connection_problems)
         if isinstance(request, CheckoutRequest):
-            denial.feature, denial.count = request.feature, request.count
+            denial.feature = request.feature
+            denial.count = request.count
         return denial
 
     def _create_checkout(self, license_in_use: _LicenseInUse, count: int) -> HeldCheckout:
-        terms, now = license_in_use.grant.terms, self._clock()
+        terms = license_in_use.grant.terms
+        now = self._clock()
         granted = Authorization(
             terms.id,
             str(uuid4()),
@@ -154,7 +158,8 @@ class LocalLicenseManager:
     async def renew(self, home: str, batch: list[HeartbeatSchedule]) -> None:
         """Save the trial records, switch to newer licenses, and warn before the end."""
         for renewal in batch:
-            checkout, now = renewal.hold, self._clock()
+            checkout = renewal.hold
+            now = self._clock()
             if (license_in_use := self._in_use.get(checkout.token)) is None:
                 continue
             renewal.due_at = now + REFRESH_S
@@ -185,7 +190,8 @@ class LocalLicenseManager:
             license_in_use.grant.last_day,
         ):
             return False
-        license_in_use.grant, license_in_use.ends_at = found, now + found.left_s
+        license_in_use.grant = found
+        license_in_use.ends_at = now + found.left_s
         return True
 
 
@@ -197,9 +203,12 @@ def _refresh_interval_s(left_s: float) -> float:
 
 def _show_terms(checkout: HeldCheckout, grant: LocalGrant) -> None:
     """Set the properties of a checkout that come from its code."""
-    terms, last_day = grant.terms, grant.last_day
-    checkout.id, checkout.local_model = terms.id, grant.model
-    checkout.version, checkout.options = terms.version or None, terms.application_options
+    terms = grant.terms
+    last_day = grant.last_day
+    checkout.id = terms.id
+    checkout.local_model = grant.model
+    checkout.version = terms.version or None
+    checkout.options = terms.application_options
     checkout.expires = None if last_day is None else str(last_day)
     checkout.expires_in_days = grant.days_left
     end = to_utc(grant.checked_at_s + grant.left_s)

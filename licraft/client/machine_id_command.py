@@ -25,7 +25,8 @@ CHECK_HELP = (
     "directory. Without FILE, check the installed licenses."
 )
 VENDOR_KEY_HELP = "With --check, verify the signatures with the vendor's public key (vendor.pub)."
-_NOT_LICENSED, _BAD_FILE = 1, 2
+_NOT_LICENSED = 1
+_BAD_FILE = 2
 
 
 def print_machine_id() -> int:
@@ -64,7 +65,8 @@ def check_license_file(path: str, vendor_key: str | None = None) -> int:
     if not codes:
         sys.stderr.write(f"{build_not_licensed(['this machine'], search.list_problems([]))}\n")
         return _BAD_FILE
-    lines, status = [_describe_code(terms) for terms in codes], _NOT_LICENSED
+    lines = [_describe_code(terms) for terms in codes]
+    status = _NOT_LICENSED
     for feature in sorted({terms.feature for terms in codes}):
         if grant := search.find(feature, 1):
             lines.append(_describe_grant(grant))

@@ -499,7 +499,8 @@ class OfflineSeatManager:
         If an identical earlier request got no response, its ID is reused, so that the pool does not
         grant the seats twice.
         """
-        info, moment = self._pool.info, TrustedTime.from_wall_clock(self.files.clock)
+        info = self._pool.info
+        moment = TrustedTime.from_wall_clock(self.files.clock)
         by = info.user, info.host, required.version or ""
         options = dict(option.split("=", 1) for option in required.options)
         ids = [
@@ -580,7 +581,8 @@ class OfflineSeatManager:
             seat_locks.free()
 
     async def _return_usable_seats(self, name: str, saved_seat: SavedSeat) -> str | None:
-        ticket, held = saved_seat.ticket, self.files.is_held(saved_seat)
+        ticket = saved_seat.ticket
+        held = self.files.is_held(saved_seat)
         try:
             # Disable the seats locally first, so that no failure leaves them usable after the pool
             # has granted them to someone else.
@@ -596,7 +598,8 @@ class OfflineSeatManager:
             raise add_issuing_pool_to_error(error, ticket) from None
 
     async def _return_online_or_by_text(self, saved_seat: SavedSeat) -> str | None:
-        id, key = saved_seat.ticket.id, saved_seat.ticket.key
+        id = saved_seat.ticket.id
+        key = saved_seat.ticket.key
         if saved_seat.by_text:
             return encode_return_text(id, key)
         await self._at_issuer(saved_seat, partial(self.send_return_request, id, key))

@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from licraft.client._blocking import make_blocking
 from licraft.client._checkout_requests import list_choices, required_terms
 from licraft.client._configured_pools import ConfiguredPools
 from licraft.client._pool_router import PoolRouter
 from licraft.client._typing import OfflineSeat
-from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
+from licraft.client.administration import AdminMethods, AsyncAdminMethods
 from licraft.client.checkout import Wish, requested_seat_counts
 from licraft.client.clock import Clock
 from licraft.client.held_seats import HERE, CheckoutManager
@@ -197,7 +198,9 @@ class AsyncOfflineMethods(AsyncAdminMethods):
 
     async def _check_out_best_choice(self, request: CheckoutRequest) -> list[HeldCheckout]:
         """Check out the most preferred feature that this machine or the pool has seats of."""
-        manager, choices, faults = self._get_offline_seat_manager(), list_choices(request), []
+        manager = self._get_offline_seat_manager()
+        choices = list_choices(request)
+        faults = []
         for feature in choices:
             here, reason = await manager.check_out_locally(
                 {feature: request.count}, required_terms(request)

@@ -47,7 +47,8 @@ def report_queue_position(
     Reporting lasts for the duration of the context. A request for several features reports the
     position that is furthest from the front, and one with `alternatives` the nearest.
     """
-    waits, wait = _active_checkouts.setdefault(pool, []), _ActiveCheckout(features, alternatives)
+    waits = _active_checkouts.setdefault(pool, [])
+    wait = _ActiveCheckout(features, alternatives)
     waits.append(wait)
     telling = (
         asyncio.create_task(_poll_queue_position(pool, wait, on_waiting)) if on_waiting else None
@@ -63,7 +64,8 @@ def report_queue_position(
 async def _poll_queue_position(
     pool: AsyncAdminMethods, wait: _ActiveCheckout, on_waiting: OnWaiting
 ) -> None:
-    told, pause_s = None, FIRST_S
+    told = None
+    pause_s = FIRST_S
     while True:
         await asyncio.sleep(pause_s)
         pause_s = EACH_S

@@ -136,7 +136,8 @@ class LicenseProofVerifier:
         try:
             code = self._verify_shown_code(proof, proof.code, granted.feature, day, required)
             key = self._verified_pool_keys.get(proof.pool_key) or _decode_public_key(proof.pool_key)
-            about, paid = (request_id or "", "granted"), granted.paid
+            about = (request_id or "", "granted")
+            paid = granted.paid
             payment = (proof.units_code or "", paid.count if paid else 0)
             version = _verify_proof_signature(
                 key, proof, nonce, [seat], [about], [proof.code], [payment], day
@@ -430,7 +431,8 @@ def _delivered_code(proof: Proof, index: int | None) -> str:
 
 def _verify_offline_period(ticket: Ticket, code: LicenseTerms, now_s: float) -> None:
     """Check that an offline ticket is current, and no longer than its license code allows."""
-    limit_s, tolerance_s = code.max_offline_s, TOLERANCE.total_seconds()
+    limit_s = code.max_offline_s
+    tolerance_s = TOLERANCE.total_seconds()
     if not limit_s:
         raise _InvalidProof("its license code forbids offline use")
     if ticket.until - ticket.taken > limit_s or ticket.until > now_s + limit_s + tolerance_s:

@@ -91,7 +91,8 @@ class ProofRenewer:
     async def _renew_proof(self, checkout: HeldCheckout, timeout_s: float) -> None:
         """Replace the checkout on its server, and use the new license code if it is valid."""
         assert checkout.request is not None
-        url, token = checkout.url, checkout.token
+        url = checkout.url
+        token = checkout.token
         request: CheckoutRequest | None = checkout.unanswered_proof_request or replace(
             checkout.request,
             wait=0.0,

@@ -72,7 +72,8 @@ def resolve_proxy(proxy: str | None) -> HttpProxy | None:
     """
     name = "proxy"
     if proxy is None:
-        name, proxy = "LICRAFT_PROXY", os.environ.get("LICRAFT_PROXY", "")
+        name = "LICRAFT_PROXY"
+        proxy = os.environ.get("LICRAFT_PROXY", "")
     if not isinstance(proxy, str):
         raise InvalidRequest(f"{name}: expected text, found {type(proxy).__name__}")
     if not proxy.strip():

@@ -103,7 +103,8 @@ class HeldCheckout:
         """`trial` or `node-locked` if the seats come from a local license."""
         self.expires = granted.expires or None
         self.expires_in_days = None if self.expires is None else granted.expires_in_days or 0
-        self.version, self.options = granted.version or None, dict(granted.options or {})
+        self.version = granted.version or None
+        self.options = dict(granted.options or {})
         self.idle_after = granted.idle_after or None
         self.ends_at = None if granted.ends_in is UNSET else clock() + granted.ends_in
         """When the checkout reaches its time limit, if it has one."""
@@ -171,7 +172,8 @@ class HeldCheckout:
         if os.getpid() != self._pid:
             return self._validity_after_fork()
         while True:
-            validity, over = self._validity, self._observed_expiry
+            validity = self._validity
+            over = self._observed_expiry
             if over is not None and over[0] is validity:
                 return over[1]
             now = validity.as_of(self._clock())
@@ -216,12 +218,18 @@ class HeldCheckout:
                 return False
             self.update_owning_server(new.url, new.id, new.token, new.server)
             self.heartbeat_ratio, self._validity = new.heartbeat_ratio, new.current_validity()
-            self.expires, self.expires_in_days = new.expires, new.expires_in_days
-            self.version, self.options, self.until = new.version, new.options, new.until
+            self.expires = new.expires
+            self.expires_in_days = new.expires_in_days
+            self.version = new.version
+            self.options = new.options
+            self.until = new.until
             self.pool_grace_s = new.pool_grace_s
             self.manager = new.manager
-            self.idle_after, self.ends_at = new.idle_after, new.ends_at
-            self.terms, self.paid, self.local_model = new.terms, new.paid, new.local_model
+            self.idle_after = new.idle_after
+            self.ends_at = new.ends_at
+            self.terms = new.terms
+            self.paid = new.paid
+            self.local_model = new.local_model
             return True
 
     def set_terms(self, terms: LicenseTerms) -> None:
@@ -229,7 +237,8 @@ class HeldCheckout:
         if terms == self.terms:
             return
         self.terms = terms
-        self.version, self.options = terms.version or None, terms.application_options
+        self.version = terms.version or None
+        self.options = terms.application_options
         last_day = terms.last_day
         self.expires = str(last_day) if last_day else None
         self.expires_in_days = count_days_left(last_day, utc_now().date()) if last_day else None
@@ -245,7 +254,9 @@ class HeldCheckout:
         """Record that the checkout is now on the server at `url`, with this ID and token."""
         if token != self.token:
             self.unanswered_proof_request = None
-        self.url, self.id, self.token = url, id, token
+        self.url = url
+        self.id = id
+        self.token = token
         self.server = server or self.server
 
     def remaining_s(self) -> float:

@@ -229,7 +229,8 @@ class ServerSelector:
         if not usable:
             return False
         counts = Counter(usable.values())
-        urls, direct = tuple(counts), frozenset(url for url in counts if counts[url] == 1)
+        urls = tuple(counts)
+        direct = frozenset(url for url in counts if counts[url] == 1)
         drained = direct & {usable.get(e.name) for e in servers.list if e.state == "draining"}
         listed = KnownServerList(servers.version, urls, usable, drained, direct)
         for server in (sender, *urls):
@@ -311,7 +312,8 @@ class ServerSelector:
 
     def _order_by_pool(self, urls: Iterable[str], owner_url: str | None) -> list[str]:
         """Put a site before its parent. For a checkout, leave out the other pool."""
-        sites, lists = self._site_urls, self._list_by_url
+        sites = self._site_urls
+        lists = self._list_by_url
         if owner_url is None:
             listed = (
                 url for each in self.configured_urls for url in self.server_list_for(each).urls

@@ -369,7 +369,8 @@ class Transport:
         context = self._get_tls_context() if url.startswith("https:") else None
         open_ = partial(connect, self._resolver, url, within_s=within_s, proxy=self._proxy)
         if context is None or (offered := self._sessions.select(url, context)) is None:
-            connection, offered = await open_(context), None
+            connection = await open_(context)
+            offered = None
         else:
             offer = SessionOffer(context, offered.tls.session)
             try:
@@ -379,7 +380,8 @@ class Transport:
             except ssl.SSLError:
                 # A server should ignore a session that it cannot use, but some send an alert.
                 self._sessions.discard(offered)
-                connection, offered = await open_(context), None
+                connection = await open_(context)
+                offered = None
             except ConnectionError:
                 if offer.was_sent:
                     self._sessions.record_failure(offered)

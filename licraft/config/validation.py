@@ -106,7 +106,9 @@ def _describe_found_value(error: ErrorDetails) -> str:
 
 
 def _describe_expected_value(error: ErrorDetails) -> str:
-    context, path, given = error.get("ctx", {}), error["loc"], error["input"]
+    context = error.get("ctx", {})
+    path = error["loc"]
+    given = error["input"]
     is_decimal = isinstance(given, str) and _DECIMAL_COMMA.fullmatch(given.strip())
     if is_decimal and error["type"] != "extra_forbidden" and not _may_contain_secret(error):
         return f"a decimal point: {given.strip().replace(',', '.')}"
@@ -227,7 +229,8 @@ def _find_conflicting_settings(settings: Settings, valid: Callable[..., bool]) -
 def _find_conflicts_with_own_server_entry(
     settings: Settings, number: int, valid: Callable[..., bool]
 ) -> Iterator[str]:
-    api, peer = settings.api, settings.peer_address
+    api = settings.api
+    peer = settings.peer_address
     is_own_url = not settings.servers_share_api_url
     if api.tls and is_own_url and settings.own_server_entry.api.startswith("http:"):
         yield (

@@ -72,7 +72,9 @@ def split_backup(
         quotas=QuotaState(),
         bookings={},
     )
-    head.ldap, head.named_users, head.sites = replace(saved_state.ldap, groups={}), {}, {}
+    head.ldap = replace(saved_state.ldap, groups={})
+    head.named_users = {}
+    head.sites = {}
     return [
         (head, encode_state(head)),
         *cut(saved_state.table.features, lambda some: replace(empty, table=AllocationTable(some))),

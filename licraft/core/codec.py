@@ -149,7 +149,8 @@ def _make_json_encoder(kind: Any, version: int) -> Callable[[Any], Any] | None:
     Return None if such values are already JSON-ready. The function is cached per type and version,
     because a state has many thousands of values and encoding it blocks the server.
     """
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    arguments = typing.get_args(kind)
     if kind is Command:
         return lambda command: _command_to_json_value(command, version)
     if origin in (types.UnionType, typing.Union):
@@ -232,7 +233,8 @@ def _make_json_decoder(kind: Any, version: int) -> Callable[[Any], Any]:
 
     The function is cached per state version.
     """
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    arguments = typing.get_args(kind)
     if kind is types.NoneType:
         return _make_exact_type_decoder(types.NoneType)
     if kind is Command:
@@ -329,7 +331,8 @@ def _make_dict_decoder(
 
 
 def _make_dataclass_decoder(kind: type[Any], version: int) -> Callable[[Any], Any]:
-    hints, names = typing.get_type_hints(kind), _field_names(cast(Any, kind), version)
+    hints = typing.get_type_hints(kind)
+    names = _field_names(cast(Any, kind), version)
     read = _make_tuple_decoder(tuple(hints[name] for name in names), version)
     if names == kind.__match_args__[: len(names)]:  # Positional arguments are much faster.
         return lambda json_value: kind(*read(json_value))

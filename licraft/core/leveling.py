@@ -32,7 +32,8 @@ def make_member(
     feature: str, seats: int, price: Price, group: str = "", terms: str = ""
 ) -> ProductClaim:
     """Describe a leveled checkout of `seats` seats, which must be within the price table."""
-    units, add_up = price.units_for(seats) or 0, price.steps if price.add_up else None
+    units = price.units_for(seats) or 0
+    add_up = price.steps if price.add_up else None
     return ProductClaim(feature, seats, terms, (), group, units, add_up)
 
 
@@ -53,7 +54,8 @@ def price_members(members: Iterable[ProductClaim]) -> list[int]:
     known: dict[tuple[str, object], int] = {}
     found = []
     for member in members:
-        steps, kind = member.add_up, (member.feature, member.add_up)
+        steps = member.add_up
+        kind = (member.feature, member.add_up)
         if steps is not None and kind not in known:
             seats, units = totals[member.feature]
             fitting = (price for maximum, price in steps if seats <= maximum)

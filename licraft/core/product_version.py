@@ -60,7 +60,8 @@ def covers_version(licensed: str | None, required_version: str | None) -> bool |
     """
     if licensed is None or required_version is None:
         return True
-    bound, parts = version_sort_key(licensed)[:-1], version_sort_key(required_version)
+    bound = version_sort_key(licensed)[:-1]
+    parts = version_sort_key(required_version)
     for part, maximum in zip(parts, bound):
         if part != maximum:
             return part < maximum if _are_comparable(part, maximum) else None

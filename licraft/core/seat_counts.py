@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-SEAT, UNIT = "seat", "unit"
+SEAT = "seat"
+UNIT = "unit"
 
 
 @dataclass  # No slots: the client imports this module, also on Python 3.9.

@@ -20,7 +20,8 @@ def parse_distribution(text: str) -> tuple[tuple[str, int], ...]:
         )
     for part in text.split("^"):
         name, colon, number = part.rpartition(":")
-        server, seats = name.strip(), number.strip()
+        server = name.strip()
+        seats = number.strip()
         if not colon or not server:
             raise ValueError(
                 f"{_quote_truncated(part.strip())} is not SERVER:SEATS, as in alpha:40^beta:30"

@@ -26,7 +26,8 @@ _CONTAINER_SECRETS_DIR = Path("/run/secrets")
 
 def find_likely_mistakes(settings: Settings) -> Iterator[Concern]:
     """Yield an alert for each setting that is valid but probably unintended."""
-    advertised, listen = parse_server_url(settings.own_server_entry.api), settings.api.listen
+    advertised = parse_server_url(settings.own_server_entry.api)
+    listen = settings.api.listen
     is_direct = not settings.effective_public_url
     if is_direct and advertised.scheme == "http" and advertised.port == 80 != listen.port:
         meant = str(advertised._replace(port=listen.port))
@@ -53,7 +54,8 @@ def find_likely_mistakes(settings: Settings) -> Iterator[Concern]:
 
 async def warn_if_unreachable_over_ipv6(settings: Settings) -> None:
     """Log a warning for each listener that is IPv4-only although its host has no IPv4 address."""
-    own, dns_cache = settings.own_server_entry, DnsCache()
+    own = settings.own_server_entry
+    dns_cache = DnsCache()
     for key, listen, host in (
         ("api.listen", settings.api.listen, parse_server_url(own.api).host),
         ("peer_listen", settings.peer_address, parse_address(own.peer).host),
@@ -77,7 +79,9 @@ def find_exposed_secrets(settings: Settings) -> Iterator[Concern]:
     """
     if os.environ.get("KUBERNETES_SERVICE_HOST"):
         return  # Kubernetes mounts secrets with mode 0644 by default, visible only inside the pod.
-    tokens, tls, peer_tls = settings.tokens, settings.api.tls, settings.peer_tls
+    tokens = settings.tokens
+    tls = settings.api.tls
+    peer_tls = settings.peer_tls
     files = {
         "tokens.admin": tokens.admin if tokens else None,
         "tokens.client": tokens.client if tokens else None,

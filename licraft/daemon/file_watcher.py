@@ -38,7 +38,9 @@ class FileSnapshot:
 
 def list_watched_files(settings: Settings) -> dict[str, Sequence[Path]]:
     """Return the files that are reloaded when they change, by setting."""
-    tokens, tls, peer = settings.tokens, settings.api.tls, settings.peer_tls
+    tokens = settings.tokens
+    tls = settings.api.tls
+    peer = settings.peer_tls
     return {
         "tokens": (tokens.admin, tokens.client) if tokens else (),
         "api.tls": (tls.cert, tls.key) if tls else (),
@@ -50,7 +52,8 @@ def list_watched_files(settings: Settings) -> dict[str, Sequence[Path]]:
 
 def take_snapshot(paths: Iterable[Path]) -> FileSnapshot:
     """Read files, and summarize their contents. This blocks while the file system hangs."""
-    digest, unfinished = hashlib.sha256(), None
+    digest = hashlib.sha256()
+    unfinished = None
     for path in paths:
         try:
             data = read_bytes(path, MAX_LICENSE_BYTES)

@@ -209,7 +209,8 @@ class WorkerProcess:
 
         Also delete the data of server processes that were removed from the pool.
         """
-        past, directory = server.state.past_names, _processes_dir(self.machine)
+        past = server.state.past_names
+        directory = _processes_dir(self.machine)
         names = list_extra_servers(self.machine)
         for name in [name for name in names if name in past]:
             log.info("%s has left the pool: removing its directory", name)
@@ -415,8 +416,10 @@ class _ServerSupervisor:
         """Reap a server that has exited, and decide whether and when to restart it."""
         status = os.waitstatus_to_exitcode(os.waitpid(process.pid, 0)[1])
         refused = status == USAGE and not process.ready
-        process.pid, process.ready = 0, False
-        name, how = process.settings.server, describe_exit(status)
+        process.pid = 0
+        process.ready = False
+        name = process.settings.server
+        how = describe_exit(status)
         if self._stopping:
             # The server may not have installed its signal handlers yet, or its startup may have
             # failed before the shutdown.

@@ -102,7 +102,8 @@ def check_startup_files(settings: Settings) -> list[str]:
 
 def _check_certificates(settings: Settings) -> Iterator[str]:
     """Yield warnings about the certificates. Raise SettingsError if one cannot work."""
-    own, peer = settings.own_server_entry, settings.peer_tls
+    own = settings.own_server_entry
+    peer = settings.peer_tls
     if peer is not None:
         loaded = PeerCredentials(peer.ca, peer.cert, peer.key).load()
         loaded.verify_certificate()
@@ -335,7 +336,8 @@ class FileReloader:
         return OK, ""
 
     async def _reload_vendor_keys(self, trigger: _Trigger) -> _StepResult:
-        manager, paths = self._running.server.license_manager, self._watcher.files["vendor_keys"]
+        manager = self._running.server.license_manager
+        paths = self._watcher.files["vendor_keys"]
         kept = "keeping the previous vendor keys"
         try:
             keys, missing = await run_in_daemon_thread(load_trusted_keys, paths)
@@ -363,7 +365,8 @@ class FileReloader:
         return result
 
     async def _check_license_file(self, trigger: _Trigger) -> _StepResult:
-        license_manager, path = self._running.server.license_manager, self._settings.license_file
+        license_manager = self._running.server.license_manager
+        path = self._settings.license_file
         installed = license_manager.state.license
         if path is None:
             return _NOT_CONFIGURED
@@ -432,7 +435,8 @@ class FileReloader:
         return ""
 
     def _validate_restart(self) -> None:
-        before, after = self._settings, load_settings(self._config, os.environ)
+        before = self._settings
+        after = load_settings(self._config, os.environ)
         check_startup_files(after)
         identity = {
             "pool": before.pool == after.pool,

@@ -79,7 +79,8 @@ class AccessTokens:
         """The valid tokens, or None if the configuration has `tokens: none`."""
         if not self.files:
             return None
-        admin, client = self.files["admin"].tokens, self.files["client"].tokens
+        admin = self.files["admin"].tokens
+        client = self.files["client"].tokens
         return SharedTokens(
             frozenset(admin), frozenset(client), frozenset([*admin[1:], *client[1:]])
         )
@@ -97,7 +98,8 @@ class AccessTokens:
 
         If a file has an error, the tokens previously loaded from it stay valid.
         """
-        files, errors = dict(self.files), {}
+        files = dict(self.files)
+        errors = {}
         for role in self._paths:
             try:
                 files[role] = self._read_token_file(role, is_truncated)
@@ -132,10 +134,12 @@ class AccessTokens:
     def _read_token_file(
         self, role: str, is_truncated: TruncationCheck | None = None
     ) -> ParsedTokenFile:
-        path, source = self._paths[role], f"tokens.{role}"
+        path = self._paths[role]
+        source = f"tokens.{role}"
         try:
             text = read_text(path)
-            found, odd = parse_access_tokens(text, str(path)), find_heading_lines(text, str(path))
+            found = parse_access_tokens(text, str(path))
+            odd = find_heading_lines(text, str(path))
         except TextError as error:
             problem = f"{error}; `licraft init` creates a token file"
             if not isinstance(error.__cause__, FileNotFoundError):
@@ -151,7 +155,8 @@ class AccessTokens:
             problem = f"{path} seems to end in the middle of a token: end the file with a newline"
             raise SettingsError(source, [problem])
         usable = found[: len(found) - len(odd)]  # Headings come last, in the order of their lines.
-        ignored, guessable = [], []
+        ignored = []
+        guessable = []
         for line, token in zip(odd, found[len(usable) :], strict=True):
             heading = f"line {line} of {path} looks like a heading"
             if self._accepted is None or _hash_token(role, token) in self._accepted:

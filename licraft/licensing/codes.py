@@ -489,7 +489,8 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     elif terms.get("uncounted"):
         kept["count"] = None
         kept["options"].pop(OVERDRAFT, None)
-    id, stem = "", RENEWAL_ID_SUFFIX.sub("", old.id)
+    id = ""
+    stem = RENEWAL_ID_SUFFIX.sub("", old.id)
     if machine != old.machine:
         kept |= {"starts": None, "expires": old.expires}
         move = hashlib.sha256(f"{old.id} {machine}".encode()).hexdigest()[:6]
@@ -656,11 +657,13 @@ def _parse_and_verify(code: str, keys: tuple[VendorPublicKey, ...]) -> tuple[Lic
         raise LicenseError(_format_too_long_error(len(code)))
     payload = _parse_payload(_extract_payload(code))
     signed, _, text = code.rpartition(".")
-    signature, message = _decode_base64url("signature", text), signed.encode("ascii")
+    signature = _decode_base64url("signature", text)
+    message = signed.encode("ascii")
     # The code names its vendor's key: try that first.
     likely_first = sorted(keys, key=lambda key: key.fingerprint != payload.vendor)
     signers = (key.fingerprint for key in likely_first if key.verifies(signature, message))
-    signer, price = next(signers, ""), payload.parse_price()
+    signer = next(signers, "")
+    price = payload.parse_price()
     read = LicenseCode(
         code=code,
         id=payload.id,

@@ -87,7 +87,8 @@ def plan_customer_files(
     sales: SalesHistory, customer: str, keys: Sequence[VendorPublicKey], warn: Callable[[str], None]
 ) -> Iterator[CustomerFile]:
     """Yield the files with a customer's current codes. `keys` are the vendor's current keys."""
-    local, pooled = [], []
+    local = []
+    pooled = []
     for sale in sales.list_current_sales(customer):
         if sale.code.is_local:
             local.append(sale.code)
@@ -107,7 +108,8 @@ def plan_customer_files(
 def _plan_local_files(customer: str, codes: Sequence[LicenseCode]) -> Iterator[CustomerFile]:
     # Clients before 0.5 ignore `replaces`, and use the first of the codes that last longest.
     replaced = {id for code in codes for id in code.replaces or ()}
-    codes, stem = sorted(codes, key=lambda code: code.id in replaced), _make_file_stem(customer)
+    codes = sorted(codes, key=lambda code: code.id in replaced)
+    stem = _make_file_stem(customer)
     whole = CustomerFile(customer, f"{stem}.lic", codes)
     if len(whole.render(0).encode()) <= MAX_FILE_BYTES:
         yield whole
@@ -135,7 +137,8 @@ def _plan_pool_files(
 
 def _group_by_pool(codes: Sequence[LicenseCode]) -> dict[str, list[LicenseCode]]:
     """Group a customer's codes by their pool, under a label for the file's name."""
-    names, keys = {code.pool for code in codes}, {code.pool_key for code in codes}
+    names = {code.pool for code in codes}
+    keys = {code.pool_key for code in codes}
     if len(names - {None}) < 2 and len(keys - {None}) < 2:
         return {"pool": list(codes)}
     groups: dict[str, list[LicenseCode]] = {}

@@ -46,7 +46,8 @@ def find_mixed_named_users(
                 if status is CodeStatus.VALID
             }
             if len(valid) == 2:
-                named, other = valid[True], valid[False]
+                named = valid[True]
+                other = valid[False]
                 remedy = explain_vendor_collision(named, other) or (
                     ", so the vendor must replace one of the codes (--replaces), or use two "
                     "features"

@@ -175,7 +175,8 @@ def file_numbers(file: LicenseFile) -> list[int]:
 
     The numbers differ if a pool has merged the files of several vendors into one.
     """
-    numbers, number = [], file.sequence
+    numbers = []
+    number = file.sequence
     for found in _ORIGIN_COMMENT_OR_CODE.finditer(file.text):
         if found[1]:
             number = int(found[1])
@@ -233,7 +234,8 @@ def _parse_with_line_numbers(
         raise LicenseError(
             explain_wrong_license(text) or explain_local_license(text) or reason
         ) from None
-    codes, faults = [], []
+    codes = []
+    faults = []
     for index, entry in enumerate(entries):
         try:
             codes.append(_parse_license_code_entry(entry, trusted_keys))

@@ -145,7 +145,8 @@ def lint_pool_license_codes(
             twin = alike.setdefault((*terms, *binding, code.options), code)
             what, count = ("caps", code.price.cap) if code.price else ("seats", code.count)
             if code.is_uncounted:
-                what, count = "named users", code.named_users
+                what = "named users"
+                count = code.named_users
             if count and twin is not code and not {code.code, twin.code} <= known_names:
                 yield (
                     f"{feature}: the codes {twin.id} and {code.id} differ only in their id, and "

@@ -39,7 +39,9 @@ _MIDNIGHT = re.compile(r"[T ](0?0:00(:00(\.0+)?)?Z?|12:00(:00)? AM)$")
 _SERIAL_OR_NAMED_DATE = re.compile(
     r"[4-7]\d{4}|20\d{6}|(\d\d?\W+[A-Za-z]+|[A-Za-z]+\W+\d\d?)\W+(\d\d){1,2}"
 )
-_DAY_FIRST, _MONTH_FIRST, _YEAR_FIRST = "day/month/year", "month/day/year", "year/month/day"
+_DAY_FIRST = "day/month/year"
+_MONTH_FIRST = "month/day/year"
+_YEAR_FIRST = "year/month/day"
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,8 @@ from licraft.util.atomic_files import atomic_write
 PoolHistory = list[PoolInstanceView]
 """The instances that a pool was restored from, oldest first, and then the pool itself."""
 
-_ID, _DAY = "[0-9a-f]{12}", "[0-9]{4}-[0-9]{2}-[0-9]{2}"
+_ID = "[0-9a-f]{12}"
+_DAY = "[0-9]{4}-[0-9]{2}-[0-9]{2}"
 _HISTORY_LINE = re.compile(
     rf"(?m)^\W*instance\s+({_ID})(?:, restored ({_DAY}) from a backup of ({_DAY}))?\s*$"
 )
@@ -89,7 +90,8 @@ def record_requests(
     except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
         yield f"{path} cannot be read, so restores are not checked: {one_line(str(error))}"
         return
-    warnings, is_changed = [], False
+    warnings = []
+    is_changed = False
     for customer, request in requests:
         known = pools.setdefault(request.pool_key, [])
         earlier = [each for each in known if each.history]
@@ -111,14 +113,16 @@ def record_requests(
 
 def _describe_change(earlier: Sequence[_RecordedRequest], history: PoolHistory) -> str:
     """Compare a pool's history with its earlier requests, and return a warning or ""."""
-    ids, now = [each.id for each in history], history[-1]
+    ids = [each.id for each in history]
+    now = history[-1]
     restored = (
         f"the pool was restored on {now.restored} from a backup of {now.backup}. That is normal "
         "after a loss of servers, provided that the old servers no longer run"
     )
     if not earlier:
         return restored if now.restored else ""
-    last, seen = earlier[-1].history[-1], earlier[-1].date
+    last = earlier[-1].history[-1]
+    seen = earlier[-1].date
     known = {each.id for request in earlier for each in request.history}
     # An old backup does not identify its pool, so it may well come from the last known instance.
     has_unknown_origin = history[0].restored and known.isdisjoint(ids)

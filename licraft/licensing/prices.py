@@ -105,7 +105,8 @@ def format_price(code: LicenseCode | CodeView | Mapping[str, Any]) -> str:
     fields = asdict(code) if isinstance(code, CodeView) else code
     if not fields.get("paid_with"):
         return ""
-    price, paid_with = fields["price"], fields["paid_with"]
+    price = fields["price"]
+    paid_with = fields["paid_with"]
     parts = [
         f"{price} {paid_with}" if ":" in price else f"{price} {paid_with} per seat",
         fields["cap"] and f"cap {fields['cap']}",

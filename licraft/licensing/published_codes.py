@@ -41,7 +41,8 @@ def plan_publication(
     left_out: list[Sale] = []
     for customer in sales.list_customers():
         current = set(sales.list_current_sales(customer))
-        unbound, foreign = [], []
+        unbound = []
+        foreign = []
         for sale in (each for each in sales.list_sales(customer) if not each.code.is_local):
             pool_key = sale.code.pool_key
             if pool_key and (signer := vendor_of(sale.code, keys)):

@@ -121,7 +121,8 @@ class SalesHistory:
         if known := self._by_id.get(id):
             _reject_id_conflict(known, sale)
             return False
-        self._by_id[id], self._sale_dates[id] = sale, sold
+        self._by_id[id] = sale
+        self._sale_dates[id] = sold
         customer = make_customer_key(sale.customer)
         self._by_customer.setdefault(customer, []).append(sale)
         self._mix_ups.add_sale(self._by_customer[customer][0].customer, sale.code)
@@ -298,7 +299,8 @@ class SalesHistory:
 
         Terms whose names are in `intended` are not reported. With None, no terms are compared.
         """
-        code, named = sale.code, self._find_replaced_sales(sale)
+        code = sale.code
+        named = self._find_replaced_sales(sale)
         earlier = _walk_replacement_chain(named, self._find_replaced_sales)
         old = self._find_directly_replaced_codes(sale)
         if old and intended is not None:
@@ -459,7 +461,8 @@ class SalesHistory:
 
         No renewal may be due itself, so that repeating the call renews nothing twice.
         """
-        made, errors = [], []
+        made = []
+        errors = []
         for sale in due:
             name = f"{self.key_of(sale.code)} for {sale.customer}"
             if sale.code.trial_days or self.find_replacement_sales(sale):
@@ -567,7 +570,8 @@ class SalesHistory:
         ]
         # A renewal comes after the code that it renews, so that it can name that code's new ID.
         current.sort(key=lambda pair: _start_date(pair[0]))
-        found, reissued = [], dict[str, Sale]()
+        found = []
+        reissued = dict[str, Sale]()
         for sale, last_day in current:
             signer = vendor_of(sale.code, [key.public, *old_keys])
             if signer == key.public.fingerprint:
@@ -725,7 +729,8 @@ class SalesHistory:
         """Return the sale that an earlier, identical order created, if any."""
 
         def is_same_order(other: Sale) -> bool:
-            code, ids = other.code, other.code.replaces or ()
+            code = other.code
+            ids = other.code.replaces or ()
             if _likeness(other) != _likeness(sale):
                 return False
             if bool(old) != bool(ids) or any(each.code.id not in ids for each in old):
@@ -964,7 +969,8 @@ def _reject_id_conflict(existing: Sale, sale: Sale) -> None:
 
     The error message lists the differences between the two sales.
     """
-    ours, theirs = _extract_comparable_terms(existing.code), _extract_comparable_terms(sale.code)
+    ours = _extract_comparable_terms(existing.code)
+    theirs = _extract_comparable_terms(sale.code)
     pairs = {f.name: (getattr(ours, f.name), getattr(theirs, f.name)) for f in fields(ours)}
     pairs["price"] = format_price(ours) or None, format_price(theirs) or None
     del pairs["is_uncounted"]

@@ -275,7 +275,8 @@ def _parse_register(
 
 def _find_edited_cells(row: Mapping[str, str], code: LicenseCode) -> Iterator[str]:
     """Yield a warning for each edited cell that no longer matches its row's license code."""
-    seats, days = row.get("seats", ""), parse_possible_dates(row.get("expires", ""))
+    seats = row.get("seats", "")
+    days = parse_possible_dates(row.get("expires", ""))
     if seats.isdecimal() and seats.lstrip("0") != str(shown_count(code) or ""):
         has = "is uncounted" if code.is_uncounted else f"has {code.count}"
         yield f"`seats` is {shown(seats)}, but the code {has}, and the code takes precedence"

@@ -80,7 +80,8 @@ def read_statements(text: str) -> list[VerifiedStatement]:
 
 def _find_statements(text: str) -> list[VerifiedStatement]:
     decoder = json.JSONDecoder(object_pairs_hook=_reject_duplicate_keys)
-    found, end = [], 0
+    found = []
+    end = 0
     while start := _START.search(text, end):
         try:
             document, end = decoder.raw_decode(text, start.start())
@@ -113,8 +114,10 @@ def find_chain_problems(statements: Iterable[VerifiedStatement], now: datetime) 
 
 
 def _check_link(before: list[VerifiedStatement], statement: UsageStatement) -> Iterator[str]:
-    month, earlier = statement.month, before[-1].statement.month
-    first, last = add_months(earlier, 1), add_months(month, -1)
+    month = statement.month
+    earlier = before[-1].statement.month
+    first = add_months(earlier, 1)
+    last = add_months(month, -1)
     if before[-1].statement.is_provisional:
         yield f"{earlier} has only a provisional statement: ask for the final one"
     if first <= last:

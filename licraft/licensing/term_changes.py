@@ -117,9 +117,11 @@ def _compare_models(new: LicenseCode, old: LicenseCode) -> Iterator[tuple[str, s
 
 
 def _compare_options(new: LicenseCode, old: LicenseCode) -> Iterator[str]:
-    before, after = old.program_options, new.program_options
+    before = old.program_options
+    after = new.program_options
     for name in sorted(before.keys() | after.keys()):
-        was, now = before.get(name), after.get(name)
+        was = before.get(name)
+        now = after.get(name)
         if name == "offline":
             was, now = (_DEFAULT_OFFLINE if value is None else value for value in (was, now))
             if _parse_offline_s(now) <= _parse_offline_s(was):

@@ -47,12 +47,16 @@ def _generate_single_edits(code: str) -> Iterator[tuple[str, str]]:
     """Yield (description, text) for every text one edit away from `code`, the likeliest first."""
     first = len(PREFIX) + 1
     for at in range(first, len(code)):
-        before, here, after = code[:at], code[at], code[at + 1 :]
+        before = code[:at]
+        here = code[at]
+        after = code[at + 1 :]
         if after and after[0] != here:
             swapped = f"{before}{after[0]}{here}{after[1:]}"
             yield f"its characters {at + 1} and {at + 2} are swapped", swapped
     for at in range(first, len(code)):
-        before, here, after = code[:at], code[at], code[at + 1 :]
+        before = code[:at]
+        here = code[at]
+        after = code[at + 1 :]
         for symbol in _SYMBOLS:
             if symbol != here:
                 step = f"its character {at + 1} is {here!r} but should be {symbol!r}"

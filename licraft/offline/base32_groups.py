@@ -22,10 +22,8 @@ GROUP_SIZE = 5
 _GROUPS_PER_LINE = 6
 
 _RFC4648_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
-_SPELL, _READ = (
-    str.maketrans(_RFC4648_ALPHABET, ALPHABET),
-    str.maketrans(ALPHABET, _RFC4648_ALPHABET),
-)
+_SPELL = str.maketrans(_RFC4648_ALPHABET, ALPHABET)
+_READ = str.maketrans(ALPHABET, _RFC4648_ALPHABET)
 _LOOKALIKES = str.maketrans("OIL", "011")
 _SEPARATORS = re.compile("[\\s\u2010-\u201f\u2212\u00ab\u00bb,;.:>|\"'`-]+")
 """The characters that people and email clients insert between groups."""

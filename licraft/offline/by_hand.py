@@ -32,7 +32,8 @@ def create_request_text(
 
     If `days` is omitted, the pool's default duration applies.
     """
-    id, moment = generate_offline_id(), TrustedTime.from_wall_clock(files.clock)
+    id = generate_offline_id()
+    moment = TrustedTime.from_wall_clock(files.clock)
     machine = files.machine
     ticket = Ticket(id, feature, count, "", "", "", machine, 0, 0, user, host, version)
     files.save(SavedSeat(ticket, moment.seen_s, moment, by_text=True), ASKED_SUFFIX)

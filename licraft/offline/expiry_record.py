@@ -14,7 +14,8 @@ from collections.abc import Sequence
 from licraft.offline import trial_clock
 from licraft.offline.trial_clock import DAY_S, FAR_AHEAD_S, ClockReading, TrialRecord
 
-_LAST_VALID, _EARLIEST = ".valid", ".expired"
+_LAST_VALID = ".valid"
+_EARLIEST = ".expired"
 
 
 def is_revived(paths: Sequence[str], ends_s: int, now: ClockReading) -> bool:

@@ -177,7 +177,8 @@ def _read_windows_identifiers() -> RawTraits:
 def parse_smbios_identifiers(table: bytes) -> RawTraits:
     """Yield the system UUID and the baseboard strings from the firmware's SMBIOS table."""
     while len(table) >= 4 and table[1] >= 4:
-        kind, length = table[0], table[1]
+        kind = table[0]
+        length = table[1]
         end = table.find(b"\0\0", length)
         if end < 0:
             return

@@ -56,7 +56,8 @@ def license_directories() -> list[str]:
         machine = "/Library/Application Support"
         user = os.path.expanduser(f"~{machine}")
     else:
-        user, machine = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "/etc"
+        user = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+        machine = "/etc"
     return [os.path.join(parent, "licraft", "licenses") for parent in (user, machine)]
 
 

@@ -35,7 +35,10 @@ from licraft.offline.placeholders import is_generic_serial, is_unset
 
 PREFIX = "M1"
 MAX_ENTRIES = 8
-SYSTEM, DISK, NETWORK_CARD, HOST_NAME = "S", "K", "N", "H"
+SYSTEM = "S"
+DISK = "K"
+NETWORK_CARD = "N"
+HOST_NAME = "H"
 _LETTERS = {
     "system": SYSTEM,
     "machine": "U",
@@ -104,7 +107,11 @@ def format_machine_id(identifiers: Iterable[tuple[str, bytes]]) -> str:
 
 def describe_machine(identifiers: Iterable[tuple[str, bytes]]) -> Machine:
     """Describe a machine with the given (kind, value) identifiers."""
-    present, legacy, unique, virtio, is_container = set(), set(), set(), [], False
+    present = set()
+    legacy = set()
+    unique = set()
+    virtio = []
+    is_container = False
     for kind, value in identifiers:
         is_container |= kind == CONTAINER
         if is_unset(value):
@@ -139,7 +146,8 @@ def _encode(
     entries: list[str], legacy: list[str], added: list[str], *, is_container: bool
 ) -> list[str]:
     """Return the entries of an ID that also matches its machine in earlier releases."""
-    flags, deciding = 0, entries + added
+    flags = 0
+    deciding = entries + added
     if all(entry[0] == HOST_NAME for entry in entries) and deciding != legacy:
         flags = _REPLACES if added else _REPLACES | _IS_HOST_NAME
         entries, added = legacy, added or entries

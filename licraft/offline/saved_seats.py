@@ -194,7 +194,8 @@ class OfflineSeatStore:
         The block runs in any case, because neither a full disk nor a stopped process may prevent a
         renewal or a return.
         """
-        file, deadline = None, time.monotonic() + _LOCK_TIMEOUT_S
+        file = None
+        deadline = time.monotonic() + _LOCK_TIMEOUT_S
         with suppress(OSError):
             path = self.folder / "files.lock"
             while (file := _try_lock(path.open("wb"))) is None and time.monotonic() < deadline:

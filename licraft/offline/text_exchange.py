@@ -30,7 +30,9 @@ from licraft.offline.fingerprint import TRAIT_BYTES
 
 ID_BYTES = 5
 _CHECK_BYTES = 3
-_REQUEST, _ANSWER, _RETURN = b"Q", b"A", b"R"
+_REQUEST = b"Q"
+_ANSWER = b"A"
+_RETURN = b"R"
 _KIND_DESCRIPTIONS = {_REQUEST: "a request", _ANSWER: "an answer", _RETURN: "for a return"}
 
 
@@ -144,11 +146,13 @@ def _extract_payload(kind: bytes, text: str, id: str = "") -> bytes | None:
 
     The text may be a whole email. Return None if the checksum does not match.
     """
-    readings, whole = list(find_group_candidates(text)), False
+    readings = list(find_group_candidates(text))
+    whole = False
     for groups in (*readings, *find_valid_runs(text)):
         with suppress(TextError):
             data = decode_groups(groups)
-            content, check = data[:-_CHECK_BYTES], data[-_CHECK_BYTES:]
+            content = data[:-_CHECK_BYTES]
+            check = data[-_CHECK_BYTES:]
             if data[:1] == kind and _compute_checksum(content, id) == check:
                 return content[1:]
             ends_at_typo = groups not in readings and readings[0].startswith(groups)

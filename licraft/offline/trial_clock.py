@@ -125,7 +125,8 @@ def _machine_record_prefix() -> str:
     if sys.platform == "win32":
         import ctypes
 
-        csidl_common_appdata, path = 0x23, ctypes.create_unicode_buffer(260)
+        csidl_common_appdata = 0x23
+        path = ctypes.create_unicode_buffer(260)
         ctypes.windll.shell32.SHGetFolderPathW(None, csidl_common_appdata, None, 0, path)
         return os.path.join(path.value or r"C:\ProgramData", "licraft", "trials", "")
     return f"{'/Users/Shared' if sys.platform == 'darwin' else '/var/tmp'}/.licraft-trial-"
@@ -158,7 +159,8 @@ def advance_trial(
 
 def _read_trial(paths: Sequence[str], now: ClockReading, length_s: float) -> _Trial:
     copies = [_correct_start(copy, now) for copy in read_copies(paths, "")]
-    counted, record = count_uptime(copies, now), merge_records(copies, now)
+    counted = count_uptime(copies, now)
+    record = merge_records(copies, now)
     fallbacks = read_copies(paths, _FALLBACK)
     fallback = count_uptime(fallbacks, now) if fallbacks else None
     if counted.used_s < min(record.used_s - DAY_S, length_s + FAR_AHEAD_S):

@@ -176,7 +176,8 @@ def _suggest_weekday_syntax(text: str) -> str:
 def _find_hours_ambiguities(text: str) -> Iterator[str]:
     found = _HOURS.fullmatch(text)
     if found and int(found[2]) < int(found[1]):
-        begins, minutes = text[: found.start(2)], found[3] or ""
+        begins = text[: found.start(2)]
+        minutes = found[3] or ""
         yield (
             f"hours: `{text}` ends on the next morning: write"
             f" `{begins}{int(found[2]) + 12}{minutes}`, or `{begins}0{found[2]}{minutes}`"

@@ -31,7 +31,8 @@ from licraft.policies.rule import DEFAULT_PRIORITY, EACH_VERSION, MAX_SEATS, spl
 from licraft.policies.subjects import EVERYONE, MAX_NAME
 from licraft.util.value_parsing import format_duration
 
-FLEXNET, RLM = "FlexNet", "RLM"
+FLEXNET = "FlexNet"
+RLM = "RLM"
 
 _MAX_RLM_LINE = 1024
 _WORD = re.compile(r'"([^"]*)"|(\S+)')
@@ -184,7 +185,8 @@ def find_first_rlm_specific_line(text: str) -> int:
     Returns 0 if there is no such line, which means that the file is for FlexNet. One clue is that
     subject types are lowercase in RLM's documentation and uppercase in FlexNet's.
     """
-    small, lines = 0, list(_parse_lines(text, RLM))
+    small = 0
+    lines = list(_parse_lines(text, RLM))
     for line in lines:
         if _RLM_ONLY_KEYWORDS.fullmatch(line.words[0].upper()):
             return line.number
@@ -253,7 +255,8 @@ def read_options_file(
 
 def _scan_global_options(state: _ParserState, lines: Sequence[_OptionsLine]) -> None:
     """Scan for lines that affect the whole file, including the lines above them."""
-    groups, features = set[str](), set[str]()
+    groups = set[str]()
+    features = set[str]()
     for line in lines:
         keyword, *words = line.words
         keyword = keyword.upper()
@@ -275,7 +278,8 @@ def _scan_global_options(state: _ParserState, lines: Sequence[_OptionsLine]) -> 
 
 def _parse_lines(text: str, product: str) -> Iterator[_OptionsLine]:
     """Yield the nonempty lines of an options file, each joined with its continuation lines."""
-    begun, whole = 0, ""
+    begun = 0
+    whole = ""
     for number, line in enumerate(text.split("\n"), start=1):
         if line.lstrip().startswith("#") and line.rstrip().endswith("\\"):
             continue
@@ -316,14 +320,17 @@ def _parse_feature(state: _ParserState, line: _OptionsLine) -> tuple[str, str]:
 
 def _import_group_line(state: _ParserState, line: _OptionsLine) -> None:
     """Import a line that defines the members of a group."""
-    result, kind = state.result, _GROUP_KEYWORDS[line.words[0].upper()]
+    result = state.result
+    kind = _GROUP_KEYWORDS[line.words[0].upper()]
     if len(line.words) < 3:
         result.record_verdict(
             line.number, line.text, ImportVerdict.NO_EFFECT, "the group has no members"
         )
         return
-    name, members = line.words[1], line.words[2:]
-    verdict, reason = ImportVerdict.KEPT, ""
+    name = line.words[1]
+    members = line.words[2:]
+    verdict = ImportVerdict.KEPT
+    reason = ""
     if not state.case_sensitive and len(line.text) > _MAX_RLM_LINE:
         whole = line.text[:_MAX_RLM_LINE].split()[2:]
         if not line.text[_MAX_RLM_LINE].isspace():
@@ -345,7 +352,8 @@ def _import_group_line(state: _ParserState, line: _OptionsLine) -> None:
         else:
             state.incomplete_groups.add(key)
             result.to_review.add(line.number)
-            verdict, reason = ImportVerdict.CHANGED, f"`{member[:40]}` is not a valid {usual}"
+            verdict = ImportVerdict.CHANGED
+            reason = f"`{member[:40]}` is not a valid {usual}"
     result.record_verdict(
         line.number,
         line.text,
@@ -375,7 +383,9 @@ def _make_policy_group_name(key: tuple[str, str]) -> str:
 
 def _import_line(state: _ParserState, line: _OptionsLine) -> None:
     """Import any line other than a group definition, dispatching on its keyword."""
-    result, keyword, words = state.result, line.words[0].upper(), line.words[1:]
+    result = state.result
+    keyword = line.words[0].upper()
+    words = line.words[1:]
     has_number = bool(words and _NUMBER.fullmatch(words[0]))
     seats = min(max(int(words[0]), 0), MAX_SEATS) if has_number else 0
     if keyword in ("INCLUDE", "EXCLUDE") and "".join(words[:1]).lower() == _ROAM_LICENSE:
@@ -455,7 +465,8 @@ def _deny_everyone(
     state: _ParserState, line: _OptionsLine, keyword: str, feature: str, reason: str
 ) -> None:
     """Import an INCLUDE or EXCLUDE line whose subject is unknown, so that nobody gains access."""
-    qualified, included = _QUALIFIER.fullmatch(feature), keyword.startswith("IN")
+    qualified = _QUALIFIER.fullmatch(feature)
+    included = keyword.startswith("IN")
     feature = qualified["name"] if qualified else feature
     is_roaming = keyword.endswith("-OFFLINE") and feature.lower() == _ROAM_LICENSE
     feature = "*" if is_roaming else state.expand_feature(feature)
@@ -494,7 +505,8 @@ def _read_subjects(
 
     A ban applies to every name on its line, and any other line only to the first.
     """
-    kind, names = "".join(words[:1]).lower(), _split_at_commas(words[1:])
+    kind = "".join(words[:1]).lower()
+    names = _split_at_commas(words[1:])
     if not features or not (kind == "noproject" or (names and _is_subject_type(kind))):
         reason = "expected a feature, a type such as USER, HOST or GROUP, and a name"
         _import_unreadable_line(state, line, keyword, features, reason)
@@ -531,7 +543,8 @@ def _import_subject_line(
     seats: int = 0,
 ) -> None:
     """Import a line for certain users or hosts, such as INCLUDE, MAX or RESERVE."""
-    result, remarks = state.result, []
+    result = state.result
+    remarks = []
     if state.is_rlm_server_file and "CLUDE" in keyword:
         reason = (
             "it says who may control RLM's server; licraft authenticates administrators by token"
@@ -547,9 +560,12 @@ def _import_subject_line(
         people = _read_subjects(state, line, meaning, features, words)
     if people is None:
         return
-    feature, version = features[0], EACH_VERSION if state.case_sensitive else ""
+    feature = features[0]
+    version = EACH_VERSION if state.case_sensitive else ""
     if match := _QUALIFIER.fullmatch(feature):
-        feature, license, version = match["name"], match["what"], ""
+        feature = match["name"]
+        license = match["what"]
+        version = ""
         if keyword == "RESERVE" and license.upper().startswith("VERSION="):
             license, version = "", license.partition("=")[2]
     feature = state.expand_feature(feature)
@@ -640,7 +656,8 @@ def _import_numeric_line(state: _ParserState, line: _OptionsLine, keyword: str) 
 
     FlexNet puts the feature first, while RLM puts the number first.
     """
-    license, kind = _parse_license_id(line.words), _NUMERIC_LIMIT_KEYWORDS.get(keyword)
+    license = _parse_license_id(line.words)
+    kind = _NUMERIC_LIMIT_KEYWORDS.get(keyword)
     words = line.words[1 : -1 if license else None]
     meaning = keyword if kind in (None, "overdraft") else "EX-OFFLINE"
     if surplus := words[1 if keyword == "TIMEOUTALL" else 2 :]:
@@ -659,12 +676,15 @@ def _import_numeric_line(state: _ParserState, line: _OptionsLine, keyword: str) 
         reason = f"expected {keyword} with a feature and a number"
         _import_unreadable_line(state, line, meaning, words[-1:], reason)
         return
-    number, feature, remarks = int(words[0]), words[1], []
+    number = int(words[0])
+    feature = words[1]
+    remarks = []
     if number < 0:
         remarks.append("a negative number is read as 0")
     number = min(max(number, 0), MAX_SEATS) if kind else number
     if qualified := _QUALIFIER.fullmatch(feature):
-        feature, license = qualified["name"], qualified["what"]
+        feature = qualified["name"]
+        license = qualified["what"]
     if license:
         remarks.append(f"for all licenses of the feature, not only `{license}`")
     feature = "*" if feature.lower() == _ROAM_LICENSE else state.expand_feature(feature)

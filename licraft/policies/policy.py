@@ -611,7 +611,8 @@ def _split_ldap_groups(members: object) -> tuple[list[object], list[str]]:
 
     An LDAP group is written `ldap: NAME`. The text `ldap NAME` already means a user of that name.
     """
-    others, names = [], []
+    others = []
+    names = []
     for entry in members if isinstance(members, list) else [members]:
         if not isinstance(entry, dict) or list(entry) != ["ldap"]:
             others.append(entry)
@@ -641,7 +642,8 @@ def _parse_rules(
             )
         )
         return
-    patterns, rules_by_line = 0, Counter[int]()
+    patterns = 0
+    rules_by_line = Counter[int]()
     for place, one in enumerate(section):
         line = document.line_number("rules", place)
         earlier = rules_by_line[line]  # Invalid rules count too: a later release may accept them.

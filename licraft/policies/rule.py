@@ -208,7 +208,8 @@ def read_rule(
     if not isinstance(raw_rule, dict) or len(verbs) != 1:
         *other_verbs, last = (f"`{name}:`" for name in _VERBS)
         raise ValueError(f"expected one of {', '.join(other_verbs)} and {last} with a feature")
-    name, verb = verbs[0], _VERBS[verbs[0]]
+    name = verbs[0]
+    verb = _VERBS[verbs[0]]
     known = (name, "for", "except", *verb.required, *verb.optional, *SCHEDULE_KEYS)
     unknown = next((key for key in raw_rule if key not in known), None)
     if unknown is not None:
@@ -231,7 +232,8 @@ def read_rule(
         if "except" in raw_rule
         else SubjectSet()
     )
-    subjects, times = parse_subjects(people, groups), parse_schedule(raw_rule, zone)
+    subjects = parse_subjects(people, groups)
+    times = parse_schedule(raw_rule, zone)
     if name == "overdraft" and people != EVERYONE:
         raise ValueError("overdraft: it can only be `for: everyone`")
     if name == "overdraft" and times is not ALWAYS:

@@ -50,7 +50,8 @@ class RuleSchedule:
         if self is ALWAYS:
             return True
         local = moment.astimezone(self.zone)
-        today, minute = local.date(), local.hour * 60 + local.minute
+        today = local.date()
+        minute = local.hour * 60 + local.minute
         begin, end = self.hours
         if begin >= end and minute < end:
             today -= _ONE_DAY
@@ -100,7 +101,8 @@ def parse_schedule(raw_rule: Mapping[str, object], zone: tzinfo) -> RuleSchedule
     """Parse a rule's schedule keys. Raise ValueError with the reason if they are invalid."""
     if not any(key in raw_rule for key in SCHEDULE_KEYS):
         return ALWAYS
-    begins, ends = _parse_date(raw_rule, "from", date.min), _parse_date(raw_rule, "until", date.max)
+    begins = _parse_date(raw_rule, "from", date.min)
+    ends = _parse_date(raw_rule, "until", date.max)
     if ends < begins:
         raise ValueError("until: it ends before it begins")
     weekdays = _parse_weekdays(str(raw_rule["days"])) if "days" in raw_rule else frozenset()

@@ -46,7 +46,8 @@ def read_lsreserv(text: str, features: Sequence[str] = ()) -> ImportResult:
     converted applies to everyone, so that it never becomes a permission. `features` are those of
     the file's vendor, if they are known.
     """
-    result, feature = ImportResult(SENTINEL), "*"
+    result = ImportResult(SENTINEL)
+    feature = "*"
     for number, line in _iter_lines(text):
         if ":" in line:
             feature = re.split("[:,]", line)[0].strip() or "*"
@@ -67,27 +68,32 @@ def read_lsreserv(text: str, features: Sequence[str] = ()) -> ImportResult:
 
 def _iter_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield each line with its number, joined with the members that follow a backslash."""
-    begun, words, is_continued = 0, list[str](), False
+    begun = 0
+    words = list[str]()
+    is_continued = False
     for number, line in enumerate(map(str.strip, [*text.split("\n"), ""]), start=1):
         if line.startswith("#"):
             continue
         if not (is_continued and line) or _LINE.fullmatch(line):
             if words:
                 yield begun, " ".join(words)
-            begun, words = number, []
+            begun = number
+            words = []
         words += line.removesuffix("\\").split()
         is_continued = line.endswith("\\")
 
 
 def _import_line(result: ImportResult, number: int, feature: str, line: re.Match[str]) -> None:
-    seats, version = min(int(line[3]), MAX_SEATS), line[1].partition(",")[2].strip()
+    seats = min(int(line[3]), MAX_SEATS)
+    version = line[1].partition(",")[2].strip()
     remarks = [f"for all versions of {feature}, not only {version}"] if version else []
     if " " in feature:
         feature, _, surplus = feature.partition(" ")
         result.to_review.add(number)
         result.record_features(number, feature)
         remarks.append(f"expected one feature: `{surplus[:40]}` is not used")
-    before, allowed = len(result.rules), list[str]()
+    before = len(result.rules)
+    allowed = list[str]()
     members = line[4].partition(" #")[0].replace(",", " ").replace("! ", "!").replace("$!", "!$")
     for is_banned, run in groupby(members.split(), lambda each: "!" in each or seats <= 0):
         subjects = {member: _member_to_subject(member.removeprefix("!")) for member in run}

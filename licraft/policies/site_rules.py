@@ -63,7 +63,8 @@ def adapt_for_site(policy: Policy) -> Policy:
     Whoever is under a company-wide limit is refused. Reserved seats stay in the parent pool, so a
     reservation only keeps the queue priority that `lend` gives.
     """
-    first, others = [], []
+    first = []
+    others = []
     for rule in policy.rules:
         if is_company_wide(rule) and rule.verb == "limit":
             first.append(replace(rule, verb="deny", say=COMPANY_WIDE))

@@ -125,7 +125,8 @@ class SubjectSet:
 
     def _iter_nested_groups(self) -> Iterator[SubjectSet]:
         """Yield this set's groups and their nested groups, each only once."""
-        todo, seen = list(self.groups), set[int]()
+        todo = list(self.groups)
+        seen = set[int]()
         while todo:
             group = todo.pop()
             if id(group) not in seen:

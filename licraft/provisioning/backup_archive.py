@@ -27,7 +27,9 @@ from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.portable.durability import sync_file
 from licraft.util.portable.files import drop_cached_pages
 
-FOLDER, STATE, USAGE = "pool/", "saved/", "saved/usage/"
+FOLDER = "pool/"
+STATE = "saved/"
+USAGE = "saved/usage/"
 PREVIOUS_SUFFIX = ".previous"
 """The file name suffix under which the previous backup is retained."""
 
@@ -121,13 +123,16 @@ def is_archive(path: Path) -> bool:
 
 def _add_to_tar(tar: tarfile.TarFile, name: str, saved: ArchivedFile) -> None:
     entry = tarfile.TarInfo(name)
-    entry.size, entry.mode, entry.mtime = len(saved.data), saved.mode, int(time.time())
+    entry.size = len(saved.data)
+    entry.mode = saved.mode
+    entry.mtime = int(time.time())
     tar.addfile(entry, BytesIO(saved.data))
 
 
 def _read_with_usage_digest(path: Path) -> tuple[BackupArchive, bytes]:
     """Read a whole backup, and return its contents and the SHA-256 digest of its usage log."""
-    archive, usage = BackupArchive({}, {}), hashlib.sha256()
+    archive = BackupArchive({}, {})
+    usage = hashlib.sha256()
     with _open_archive_members(path) as members:
         for entry, file in members:
             if {"", ".", ".."} & set(entry.name.split("/")):

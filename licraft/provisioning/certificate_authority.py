@@ -94,9 +94,12 @@ def issue_certificate(
     issuer, issuer_key = _load_ca(ca)
     key = ec.generate_private_key(ec.SECP256R1())
     purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-    names, until = [x509.DNSName(server), make_subject_alt_name(host)], now + VALIDITY
+    names = [x509.DNSName(server), make_subject_alt_name(host)]
+    until = now + VALIDITY
     if https:
-        purposes, names, until = purposes[:1], names[1:], now + HTTPS_VALIDITY
+        purposes = purposes[:1]
+        names = names[1:]
+        until = now + HTTPS_VALIDITY
     builder = (
         _make_certificate_builder(
             _make_subject_name(server), issuer.subject, key.public_key(), now, until

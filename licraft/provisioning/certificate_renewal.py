@@ -42,7 +42,9 @@ class CertificateRenewer:
     """Renewal and CA rotation for the servers of a pool directory. Methods raise SettingsError."""
 
     def __init__(self, directory: Path, servers: Sequence[ConfiguredServer], now: datetime) -> None:
-        self._directory, self._servers, self._now = directory, servers, now
+        self._directory = directory
+        self._servers = servers
+        self._now = now
         # Decided once, because replacing the CA changes which certificates `ca.key` has signed.
         self._external_peers, self._external_https = (
             [server for server in servers if has_external_certificate(server, setting)]

@@ -78,7 +78,8 @@ def back_up_directory(
     Earlier backups in the directory are skipped. Also returns a warning for each referenced file
     that is missing, except for the vendor keys of a site, which needs none. Raises SettingsError.
     """
-    backup, warnings = DirectoryBackup(), {}
+    backup = DirectoryBackup()
+    warnings = {}
     try:
         for path in sorted(directory.iterdir()):
             # These describe the servers' data directories, which a restored pool does not have.
@@ -96,7 +97,8 @@ def back_up_directory(
             )
             name = place.relative_to(directory).as_posix() if place else _name_external_file(path)
             try:
-                backup.files[name], named[key] = _read_regular_file(server.locate_file(path)), name
+                backup.files[name] = _read_regular_file(server.locate_file(path))
+                named[key] = name
             except OSError as error:
                 # The license file is optional, because the backup has the installed license.
                 if key != _LICENSE_FILE_KEY and not (is_site and key.startswith("vendor_keys")):
@@ -120,9 +122,12 @@ def restore_directory(
     server would install at startup are skipped, because a restore installs the license last. Raises
     SettingsError, with nothing written, if the directory is not empty.
     """
-    files, offered, known = dict(backup.files), set(), backup.load_servers(directory)
+    files = dict(backup.files)
+    offered = set()
+    known = backup.load_servers(directory)
     for listed in servers:
-        server, name = known.get(listed.name), f"{listed.name}.yaml"
+        server = known.get(listed.name)
+        name = f"{listed.name}.yaml"
         saved = files.pop(server.config.name if server else name)
         with suppress(TextError):
             text = rewrite_config_for_new_pool(

@@ -64,7 +64,8 @@ class RaftDriver:
         postponed while a disk sync is in progress, but a leader that has lost its quorum still
         steps down.
         """
-        node, journal = self._node, self._journal
+        node = self._node
+        journal = self._journal
         if self.syncing:
             node.step_down_if_quorum_lost()
             return False

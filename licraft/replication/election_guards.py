@@ -144,7 +144,8 @@ class ElectionGuards(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
 
     def _probe_leader(self) -> None:
         """Ask the known leader whether it still leads. The pre-vote round waits for the result."""
-        leader, round_ = self._SyncObj__raftLeader, self._round
+        leader = self._SyncObj__raftLeader
+        round_ = self._round
         self._leader_silent = leader is None or self._check_leader is None
         if leader is not None and self._check_leader is not None:
             self._check_leader(leader.id, lambda term: self._on_leader_probe_result(round_, term))

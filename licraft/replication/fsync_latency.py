@@ -33,7 +33,8 @@ class FsyncLatencyTracker:
 
     def end(self) -> None:
         """Record the end of a journal fsync, and add its duration to the statistics."""
-        took_s, self._began_s = self.pending_s, None
+        took_s = self.pending_s
+        self._began_s = None
         self._recent.append(took_s)
         self._median_s = sorted(self._recent)[_RECENT // 2]
         self.counts[bisect_left(BUCKETS_S, took_s)] += 1

@@ -55,7 +55,11 @@ FORMAT_VERSION = 1
 _MAGIC = b"\xa5LJ1"
 _FRAME = struct.Struct(">4sIII")
 _HEAD = struct.Struct(">4sIIQ")
-_IDENTITY, _ENTRY, _TERM, _COMMIT, _TRUNCATE = b"I", b"E", b"T", b"C", b"X"
+_IDENTITY = b"I"
+_ENTRY = b"E"
+_TERM = b"T"
+_COMMIT = b"C"
+_TRUNCATE = b"X"
 _ENTRY_HEAD = struct.Struct(">cQQI")
 _TERM_HEAD = struct.Struct(">cQH")
 _NUMBER = struct.Struct(">cQ")
@@ -78,7 +82,8 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         self._disk = disk
         self.path = directory / JOURNAL_NAME
         self._identity = _encode_identity_record(pool, server)
-        self._server, self._owner = server, f"server {server} of pool {pool}"
+        self._server = server
+        self._owner = f"server {server} of pool {pool}"
         self._entries: list[RaftEntry] = []
         self._bytes = 0
         self._term = 0
@@ -160,7 +165,8 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
 
     def end_sync(self, error: OSError | None) -> None:
         """Finish the sync started by `begin_sync`. Raise DataError if its disk I/O failed."""
-        durable_end, self._syncing_end = self._syncing_end, None
+        durable_end = self._syncing_end
+        self._syncing_end = None
         if error is not None:
             self._write_error = data_error_from_os_error(self.path, error)
             raise self._write_error from error
@@ -237,7 +243,8 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
         """Set the current term and this server's vote in that term."""
-        self._term, self._vote = term, votedForNodeId
+        self._term = term
+        self._vote = votedForNodeId
         if not self._rewrite:
             self._pending.append(_encode_term_record(term, votedForNodeId))
 

@@ -60,7 +60,8 @@ class MembershipGuards(ElectionGuards):
         """On the leader, the names of the learners that have nearly the whole log; else empty."""
         if not self._SyncObj__readonlyNodes or not self._isLeader():
             return frozenset()
-        matched, enough = self._SyncObj__raftMatchIndex, self.last_log_index - MAX_LEARNER_LAG
+        matched = self._SyncObj__raftMatchIndex
+        enough = self.last_log_index - MAX_LEARNER_LAG
         return frozenset(
             server_name_of(node.id)
             for node in self._SyncObj__readonlyNodes & self._SyncObj__connectedNodes

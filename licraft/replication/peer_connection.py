@@ -411,7 +411,8 @@ class PeerConnection(asyncio.Protocol):
         """
         owner = self._owner
         if not max(hello.oldest, OLDEST_PROTOCOL) <= min(hello.newest, NEWEST_PROTOCOL):
-            theirs, ours = (hello.oldest, hello.newest), (OLDEST_PROTOCOL, NEWEST_PROTOCOL)
+            theirs = (hello.oldest, hello.newest)
+            ours = (OLDEST_PROTOCOL, NEWEST_PROTOCOL)
             return (
                 f"it supports protocol versions {theirs[0]} to {theirs[1]}, not {ours[0]} to "
                 f"{ours[1]}"
@@ -519,7 +520,8 @@ class PeerConnection(asyncio.Protocol):
 
     def _handle_rpc_request(self, frame: bytes) -> None:
         """Start a task that responds to an RPC request."""
-        serial, body = frame[:_RPC_ID_BYTES], frame[_RPC_ID_BYTES:]
+        serial = frame[:_RPC_ID_BYTES]
+        body = frame[_RPC_ID_BYTES:]
         if len(serial) < _RPC_ID_BYTES:
             self.close("its request has no ID")
         elif len(self._handler_tasks) >= MAX_PENDING_RPCS:
@@ -532,14 +534,16 @@ class PeerConnection(asyncio.Protocol):
     async def _respond_to_rpc(self, serial: bytes, body: bytes) -> None:
         """Run the RPC handler and send its response. If it raises, send only the exception type."""
         assert self.server is not None
-        kind, answer = ANSWER, b""
+        kind = ANSWER
+        answer = b""
         try:
             answer = await self._owner.on_rpc(self.server, body)
             if len(answer) > MAX_RPC_BYTES:
                 raise ValueError(f"the answer has {len(answer)} bytes")
         except Exception as error:  # noqa: BLE001  # The caller gets PeerUnreachable.
             self._log_handler_error()
-            kind, answer = ANSWER_ERROR, type(error).__name__.encode()
+            kind = ANSWER_ERROR
+            answer = type(error).__name__.encode()
         self.send(kind, serial + answer)
         self._owner.on_activity()
 

@@ -278,13 +278,15 @@ def decode_message(body: bytes) -> Message:
 
 def _validate_log_entries(body: _AppendEntries) -> None:
     """Raise MessageError unless the entries have consecutive indexes and nondecreasing terms."""
-    index, term = body.prevLogIdx, body.prevLogTerm
+    index = body.prevLogIdx
+    term = body.prevLogTerm
     for command, entry_index, entry_term in body.entries:
         if entry_index != index + 1 or not term <= entry_term <= body.term:
             raise MessageError(f"append_entries with entry {entry_index} after {index}")
         if command[0] not in (REGULAR, NO_OP, MEMBERSHIP_CHANGE):
             raise MessageError(f"entry {entry_index} is of the refused type {command[0]}")
-        index, term = entry_index, entry_term
+        index = entry_index
+        term = entry_term
 
 
 def _to_snapshot_chunk(body: _InstallSnapshot) -> SnapshotChunk:

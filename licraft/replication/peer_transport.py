@@ -167,7 +167,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         On a running server, raise SettingsError and keep the previous certificates if peers would
         reject the new one.
         """
-        certificate, authorities = loaded.cert_pem, loaded.ca_key_ids
+        certificate = loaded.cert_pem
+        authorities = loaded.ca_key_ids
         withdrawn = bool(self._ca_key_ids - authorities)
         if self._started and (withdrawn or certificate != self._certificate):
             loaded.verify_certificate()
@@ -180,8 +181,10 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
                 self._renewing = log_task_failure(
                     asyncio.create_task(self._reconnect_with_new_certificates())
                 )
-        self._listener.tls, self._dialing = loaded.accepting, loaded.dialing
-        self._certificate, self._ca_key_ids = certificate, authorities
+        self._listener.tls = loaded.accepting
+        self._dialing = loaded.dialing
+        self._certificate = certificate
+        self._ca_key_ids = authorities
         self._certificate_ends_s = loaded.certificate_expires_s
         self.ca_expires_s = loaded.ca_expires_s
 
@@ -249,7 +252,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         A server that may have missed a replacement accepts any later generation, because that peer
         may be the only one that can send it the log. The refusal is therefore never permanent.
         """
-        members, peer = self._applied_members, MemberId.parse(member_id)
+        members = self._applied_members
+        peer = MemberId.parse(member_id)
         if self.live_leader() in (None, member_id) or members.index < self._address_book.index:
             return ""
         for known in map(MemberId.parse, [*members.voters, *members.learners]):
@@ -566,7 +570,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         missing: frozenset[str] = frozenset()
         while True:
             await asyncio.sleep(seconds_until_next_period(PROBE_INTERVAL_S))
-            before, missing = missing, frozenset(self._address_book.peer_names) - self.connected
+            before = missing
+            missing = frozenset(self._address_book.peer_names) - self.connected
             self.silent = {
                 name: await diagnose_unreachable_peer(self._dial(name, asyncio.Protocol))
                 for name in sorted(before & missing)

@@ -33,7 +33,9 @@ from licraft.errors import (
 from licraft.replication.replicated_objects import ReplicatedStateMachine as ReplicatedStateMachine
 
 PINNED_VERSION = "0.3.17"
-FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
+FOLLOWER = 0
+CANDIDATE = 1
+LEADER = 2
 
 METHODS = (
     "_onTick",

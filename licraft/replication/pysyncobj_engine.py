@@ -598,7 +598,8 @@ class PySyncObjEngine(Engine):
 
     def _wait_for_disk_writes(self) -> None:
         """Wait for the disk threads to finish, and raise any error from a sync or a snapshot."""
-        syncing, self._syncing = self._syncing, None
+        syncing = self._syncing
+        self._syncing = None
         self._disk.shutdown()
         if syncing is not None:
             self._journal.end_sync(_os_error_of_finished_fsync(syncing))

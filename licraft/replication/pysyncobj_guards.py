@@ -164,7 +164,8 @@ class GuardedSyncObj(MembershipGuards):
 
     def has_work(self) -> bool:
         """Return whether a timer has expired, or a tick would send, commit or apply anything."""
-        leads, now = self._SyncObj__raftState == LEADER, self._clock()
+        leads = self._SyncObj__raftState == LEADER
+        now = self._clock()
         due = self._SyncObj__newAppendEntriesTime if leads else self._SyncObj__raftElectionDeadline
         if due < now or self._ticked_at + MAX_TICK_INTERVAL_S < now:
             return True
@@ -174,7 +175,8 @@ class GuardedSyncObj(MembershipGuards):
             return True
         if not leads:
             return False
-        end, commit = self.last_log_index, self._SyncObj__raftCommitIndex
+        end = self.last_log_index
+        commit = self._SyncObj__raftCommitIndex
         if (end, commit) != self._announced:
             return True
         return commit < end and self._is_replicated_on_quorum(commit + 1)
@@ -192,7 +194,8 @@ class GuardedSyncObj(MembershipGuards):
 
         This leader counts toward the majority.
         """
-        matched, others = self._SyncObj__raftMatchIndex, self._SyncObj__otherNodes
+        matched = self._SyncObj__raftMatchIndex
+        others = self._SyncObj__otherNodes
         count = 1 + sum([matched[node] >= index for node in others])
         return bool(2 * count > len(others) + 1)
 
@@ -426,8 +429,11 @@ class GuardedSyncObj(MembershipGuards):
         if Workaround.CONFLICT_ONLY not in self._guards:
             return message, None
         entries: list[RaftEntry] = message["entries"]
-        previous, previous_term = message["prevLogIdx"], message["prevLogTerm"]
-        first, end, applied = self._journal[0][1], self.last_log_index, self.raftLastApplied
+        previous = message["prevLogIdx"]
+        previous_term = message["prevLogTerm"]
+        first = self._journal[0][1]
+        end = self.last_log_index
+        applied = self.raftLastApplied
         matched_end = previous + len(entries)
         if (
             previous == end

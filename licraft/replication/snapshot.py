@@ -182,13 +182,15 @@ class SnapshotStore:
             self.wait_for_write()
         if self._stored is None:
             return SERIALIZER_STATE.NOT_SERIALIZING, None
-        stored, self._stored = self._stored, None
+        stored = self._stored
+        self._stored = None
         return SERIALIZER_STATE.SUCCESS, stored
 
     def wait_for_write(self) -> None:
         """Wait for the snapshot that is being written. Raise DataError if the write fails."""
         if self._pending_write is not None:
-            (writing, snapshot, entry_index), self._pending_write = self._pending_write, None
+            writing, snapshot, entry_index = self._pending_write
+            self._pending_write = None
             self._set_current_snapshot(writing.result(), snapshot)
             self._stored = entry_index
 
@@ -259,7 +261,8 @@ class SnapshotStore:
 
     def _set_current_snapshot(self, content: bytes, snapshot: Snapshot) -> None:
         """Make `snapshot` the current snapshot, and restart all transfers with it."""
-        self._content, self.current = content, snapshot
+        self._content = content
+        self.current = snapshot
         self._sending.clear()
 
     def _encode_and_write(self, snapshot: Snapshot) -> bytes:

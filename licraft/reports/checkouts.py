@@ -101,7 +101,8 @@ class CheckoutHistory(CheckoutReplay):
         if row is None:
             checkout = ReplayedCheckout(event, start, [event.server], end)
             row = self._loops[key] = self._add_row(checkout, end, "returned", None)
-            row.kind, row.checkouts = "loop", 0
+            row.kind = "loop"
+            row.checkouts = 0
         row.checkouts += event.times
         row.seconds = round((row.seconds or 0.0) + event.seconds, 3)
 
@@ -122,8 +123,10 @@ class CheckoutHistory(CheckoutReplay):
         status: CheckoutStatus,
         held_until: datetime | None,
     ) -> CheckoutRow:
-        event, start = checkout.source_event, checkout.start
-        who, servers = event.client or _NOBODY, tuple(checkout.servers)
+        event = checkout.source_event
+        start = checkout.start
+        who = event.client or _NOBODY
+        servers = tuple(checkout.servers)
         seconds = None
         if start is not None and held_until is not None:
             seconds = round(max(0.0, (held_until - start).total_seconds()), 3)
@@ -154,7 +157,8 @@ class CheckoutHistory(CheckoutReplay):
             site=self._site,
         )
         if event.product is not None:
-            row.product, row.product_seats = intern(event.product.feature), event.product.count
+            row.product = intern(event.product.feature)
+            row.product_seats = event.product.count
             self._apply_repricing(row, event, held_until)
         self._rows.append(row)
         return row
@@ -163,7 +167,8 @@ class CheckoutHistory(CheckoutReplay):
         self, row: CheckoutRow, event: UsageEvent, held_until: datetime | None
     ) -> None:
         """Set the `seats` and `mean_seats` of a row whose units may have changed."""
-        begin_ms, end_ms = self._period.begin_ms, self._period.begin_ms + self._period.length_ms
+        begin_ms = self._period.begin_ms
+        end_ms = self._period.begin_ms + self._period.length_ms
         start_ms = 0 if row.start is None else unix_ms(row.start)
         until_ms = end_ms if held_until is None else unix_ms(held_until)
         steps = self._repricings.take_steps(event, start_ms, until_ms)

@@ -24,7 +24,8 @@ def build_denial_report(usage_tables: UsageTables, period: ReportPeriod) -> Deni
 
     The period must be within the period of `usage_tables`.
     """
-    features, reasons = sorted(usage_tables.features), list(usage_tables.reasons)
+    features = sorted(usage_tables.features)
+    reasons = list(usage_tables.reasons)
     numbers = defaultdict[tuple[str, ...], int](count().__next__)
     requesters = usage_tables.list_requesters()
     people = np.fromiter(
@@ -44,7 +45,8 @@ def build_denial_report(usage_tables: UsageTables, period: ReportPeriod) -> Deni
         )
         keys = people[denials.client[rows]] * len(reasons) + denials.reason[rows]
         order = np.argsort(keys)
-        keys, rows = keys[order], rows[order]
+        keys = keys[order]
+        rows = rows[order]
         starts = np.flatnonzero(np.diff(keys, prepend=-1))
         columns = (
             np.add.reduceat(denials.times[rows], starts),
@@ -83,5 +85,6 @@ def build_denial_report(usage_tables: UsageTables, period: ReportPeriod) -> Deni
     optional = (name for name in ("product", "site") if any(getattr(one, name) for one in askers))
     heads = [*_CSV_COLUMNS, *optional]
     csv = format_csv(heads, ([getattr(one, head) or "" for head in heads] for one in askers))
-    first_day, last_day = period.begin.date(), last_included_day(period.end)
+    first_day = period.begin.date()
+    last_day = last_included_day(period.end)
     return DeniedDays(str(first_day), str(last_day), int(totals.sum()), askers, csv)

@@ -69,7 +69,8 @@ class UsageMeter(CheckoutReplay):
         """`last_heartbeats` has the last heartbeat of each current checkout, by ID."""
         super().__init__(period, current_checkouts=current_checkouts)
         self._last_heartbeats = last_heartbeats
-        self._begin_ms, self._length_ms = period.begin_ms, period.length_ms
+        self._begin_ms = period.begin_ms
+        self._length_ms = period.length_ms
         self._outages = OutageLog()
         self._declared: list[StatementGap] = []
         self._unreadable_since: datetime | None = None
@@ -92,7 +93,9 @@ class UsageMeter(CheckoutReplay):
             current_checkouts,
             dict.fromkeys(current_checkouts.checkouts if current_checkouts else (), end),
         )
-        site._spans, site._brief, site._declared = self._spans, self._brief, self._declared
+        site._spans = self._spans
+        site._brief = self._brief
+        site._declared = self._declared
         site._site_log = log
         return site
 
@@ -173,7 +176,8 @@ class UsageMeter(CheckoutReplay):
             product, seats = (
                 (event.product.feature, event.product.count) if event.product else ("", 0)
             )
-            at, held = unix_ms(event.time) - self._begin_ms, round(event.seconds * 1000)
+            at = unix_ms(event.time) - self._begin_ms
+            held = round(event.seconds * 1000)
             self._brief[event.feature, product].extend((at, held, event.count, seats, event.place))
 
     # -- checkouts ----------------------------------------------------------------------------
@@ -216,7 +220,8 @@ class UsageMeter(CheckoutReplay):
         now: datetime,
     ) -> datetime:
         """Return the last heartbeat of a checkout that was not checked in, or else an estimate."""
-        seen, id = checkout.last_seen, checkout.source_event.checkout
+        seen = checkout.last_seen
+        id = checkout.source_event.checkout
         if status == "open" and (checkout.offline or id in self._last_heartbeats):
             return now if checkout.offline else self._last_heartbeats[id]
         outages = [each for each in outages if each.end is None or each.end > seen]
@@ -239,7 +244,8 @@ class UsageMeter(CheckoutReplay):
     def _add_span(
         self, checkout: ReplayedCheckout, end: datetime, *, is_exact: bool = False
     ) -> None:
-        event, start = checkout.source_event, checkout.start
+        event = checkout.source_event
+        start = checkout.start
         if start is None:
             start = event.time
             self.declare_gap("checkouts_estimated", start, start)
@@ -349,7 +355,8 @@ def _merge_gaps(gaps: Iterable[StatementGap]) -> list[StatementGap]:
         if kind in ("license_unknown", "license_corrected"):  # Each feature declares its own.
             some = list(dict.fromkeys(some))
         if len(some) > _MAX_GAPS_PER_KIND or kind == "checkouts_estimated":
-            end, count = max(gap.end for gap in some), sum(gap.count for gap in some)
+            end = max(gap.end for gap in some)
+            count = sum(gap.count for gap in some)
             some = [StatementGap(kind, some[0].begin, end, count)]
         merged += some
     return merged

@@ -98,7 +98,8 @@ class UsageReportBuilder(CheckoutReplay):
     ) -> UsageReportBuilder:
         """Return the builder for a site's log, given its `current_checkouts` if they are known."""
         site = UsageReportBuilder(self._period, self._feature, current_checkouts=current_checkouts)
-        site._site_log, site.usage_tables = log, self.usage_tables
+        site._site_log = log
+        site.usage_tables = self.usage_tables
         site._add_held_products()
         self._sites.append(site)
         return site
@@ -120,7 +121,8 @@ class UsageReportBuilder(CheckoutReplay):
 
     def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
         """Process events in approximate time order, and return the time of the last one."""
-        lines, last = iter(lines), None
+        lines = iter(lines)
+        last = None
         while batch := list(islice(lines, BATCH_EVENTS)):
             last = batch[-1].time
             cuts = []
@@ -163,11 +165,15 @@ class UsageReportBuilder(CheckoutReplay):
         `named_users` has today's places of all features that have any, if they are known.
         """
         if not has_license:
-            seats, licensed, self.licensed = dict.fromkeys(seats or ()), None, LicenseChangeLog()
-            named_users, self._places = None, LicenseChangeLog()
+            seats = dict.fromkeys(seats or ())
+            licensed = None
+            self.licensed = LicenseChangeLog()
+            named_users = None
+            self._places = LicenseChangeLog()
         missing = self._finish_logs(damaged)
         notes = self.gaps.copy()
-        seats, licensed = seats or {}, licensed or {}
+        seats = seats or {}
+        licensed = licensed or {}
         calendar = CalendarAggregator(self._period)
         estimator = DeniedDemandEstimator(self.usage_tables)
         used = [name for name in self.usage_tables.features if self._is_selected(name)]
@@ -267,7 +273,8 @@ class UsageReportBuilder(CheckoutReplay):
         history: LicensedSeatHistory,
     ) -> Sequence[UsageRow]:
         """Return the selected product's part of a feature's usage, by hour or by month."""
-        tables, product = self.usage_tables, self._product
+        tables = self.usage_tables
+        product = self._product
         own = tables.read_checkouts(feature, product)
         timeline = FeatureTimeline(
             tables, feature, own, calendar.month_starts_ms, estimator, product
@@ -351,7 +358,8 @@ class UsageReportBuilder(CheckoutReplay):
         self, checkout: ReplayedCheckout, end: datetime, status: CheckoutStatus
     ) -> datetime:
         """Return a checkout's last heartbeat, or the last activity before its server failed."""
-        last, seen = end - timedelta(seconds=checkout.silent_s), checkout.last_seen
+        last = end - timedelta(seconds=checkout.silent_s)
+        seen = checkout.last_seen
         times = self._interruptions.get(checkout.servers[-1], [])
         times = times[bisect_right(times, seen) : bisect_right(times, last + RESTART_TOLERANCE)]
         if times and (status == "lost" or times[-1] > last - RESTART_TOLERANCE):
@@ -385,7 +393,8 @@ class UsageReportBuilder(CheckoutReplay):
         is_exact: bool = False,
     ) -> None:
         """Add a checkout to the tables. Only one with an exact end can be an instant checkout."""
-        event, start = checkout.source_event, steps[0].since_ms - self._begin_ms
+        event = checkout.source_event
+        start = steps[0].since_ms - self._begin_ms
         end = max(end_ms - self._begin_ms, start if is_exact else start + 1)
         waited_ms = wait_ms(event) if event.kind == "granted" else 0
         if event.product is None:

@@ -6,7 +6,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-READS, ADMINISTERS = "reads", "administers"
+READS = "reads"
+ADMINISTERS = "administers"
 
 AdministratorName = Annotated[str, Meta(max_length=1024)]
 _Role = Annotated[str, Meta(pattern=r"^(reads|administers)$(?!\n)")]

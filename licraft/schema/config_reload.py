@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-OK, FAILED, SKIPPED = "ok", "failed", "skipped"
+OK = "ok"
+FAILED = "failed"
+SKIPPED = "skipped"
 
 
 class ReloadStep(Struct, frozen=True):

@@ -49,7 +49,8 @@ class QueuePosition(int):
         neither.
         """
         self = super().__new__(cls, place)
-        self.reason, self.ahead = reason, ahead
+        self.reason = reason
+        self.ahead = ahead
         return self
 
 

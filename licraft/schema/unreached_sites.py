@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-NO_CONTACT, NO_RESPONSE, OLD_RELEASE, BUSY = "no_contact", "no_response", "old_release", "busy"
+NO_CONTACT = "no_contact"
+NO_RESPONSE = "no_response"
+OLD_RELEASE = "old_release"
+BUSY = "busy"
 
 _REASONS = {
     NO_CONTACT: "no contact",

@@ -118,7 +118,8 @@ class EventComponents:
     """The event stream, and the components that gossip, count and store its events."""
 
     def __init__(self, context: ServerContext) -> None:
-        config, directory = context.config, context.config.data_dir / "usage"
+        config = context.config
+        directory = context.config.data_dir / "usage"
         self.events = EventStream(context.name, context.clock)
         self.gossip = EventGossip(context, self.events)
         self.denials = DenialTracker(self.events, context.clock, suggest_remedy)
@@ -140,7 +141,9 @@ class SeatComponents:
     def __init__(
         self, context: ServerContext, lease: ServerLease, events: EventStream, boot: str
     ) -> None:
-        name, clock, replicated = context.name, context.clock, context.replicated
+        name = context.name
+        clock = context.clock
+        replicated = context.replicated
         self.ledger_file = LedgerFile(context.config.data_dir / "record.log", boot)
         tombstones = Tombstones(
             name, context.config.data_dir / "former.log", replicated, events, clock
@@ -179,9 +182,13 @@ class ClientComponents:
 
         `announce` is called to emit an event when a checkout request starts to wait for seats.
         """
-        name, replicated = context.name, context.replicated
-        events, denials = activity.events, activity.denials
-        grants, mover, borrower = seats.grants, seats.mover, seats.borrower
+        name = context.name
+        replicated = context.replicated
+        events = activity.events
+        denials = activity.denials
+        grants = seats.grants
+        mover = seats.mover
+        borrower = seats.borrower
         self.responses = responses = ResponseBuilder(name, lease, license_manager)
         self.proof_signer = proof_signer = ProofSigner(context, lambda: license_manager.vendor_keys)
         self.code_selector = code_selector = CodeSelector(replicated, license_manager, proof_signer)
@@ -356,13 +363,13 @@ class SiteComponents:
         clients: ClientComponents,
         activity: EventComponents,
     ) -> None:
-        self._context, self._lease = context, lease
-        proof_signer, responses, demand_publisher = (
-            clients.proof_signer,
-            clients.responses,
-            clients.demand_publisher,
-        )
-        self.leased_seats, self._excess_terminator = leased_seats, clients.excess_terminator
+        self._context = context
+        self._lease = lease
+        proof_signer = clients.proof_signer
+        responses = clients.responses
+        demand_publisher = clients.demand_publisher
+        self.leased_seats = leased_seats
+        self._excess_terminator = clients.excess_terminator
         self.parent_client = ParentClient(context, proof_signer)
         planner = LeasePlanner(context, leased_seats, grants, demand_publisher)
         self._demand_publisher = demand_publisher
@@ -465,9 +472,12 @@ class AdminComponents:
         sites: SiteComponents,
         flush_ledger: Callable[[], None],
     ) -> None:
-        events, usage_log = activity.events, activity.usage_log
-        grants, ledger_sync = seats.grants, seats.ledger_sync
-        policy_evaluator, responses = clients.policy_evaluator, clients.responses
+        events = activity.events
+        usage_log = activity.usage_log
+        grants = seats.grants
+        ledger_sync = seats.ledger_sync
+        policy_evaluator = clients.policy_evaluator
+        responses = clients.responses
         self.audit_log = AuditLog(context.config.data_dir / "audit.log")
         self.seat_counter = seat_counter = SeatCounter(
             context,

@@ -100,7 +100,8 @@ class ServerDrainer:
 
     def _may_have_checkout(self, token: str) -> bool:
         """Return whether a checkout's seats may still be in this server's allocation."""
-        fields, state = self._grants.token_issuer.verify(token), self._grants.state
+        fields = self._grants.token_issuer.verify(token)
+        state = self._grants.state
         if fields is None or locate_checkout(state, fields) != self._context.name:
             return False
         seats = state.table.features.get(fields.feature)
@@ -153,7 +154,8 @@ class ServerDrainer:
 
         Servers that can grant seats come first.
         """
-        state, status = self._grants.state, self._context.raft_status()
+        state = self._grants.state
+        status = self._context.raft_status()
         if status.leads:
             names = [
                 n

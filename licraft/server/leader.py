@@ -52,7 +52,8 @@ from licraft.util.memoization import memoize_by
 log = logging.getLogger(__name__)
 
 HANDBACK_S = 10.0
-_TRANSFERS, _TRANSFER_S = 3, 1.0
+_TRANSFERS = 3
+_TRANSFER_S = 1.0
 _LENDER_TIMEOUT_S = 0.4
 _ASK_AGAIN_S = 1.0
 _FORGET_EACH_S = 1.0
@@ -62,7 +63,8 @@ _EXPIRIES_PER_ENTRY = 500
 _MOVES = 10_000
 _CHANGE_S = 1.0
 _PAUSE_S = 0.1
-_TRANSFER_TASK, _MEMBERSHIP_TASK = "transfer leadership", "change members"
+_TRANSFER_TASK = "transfer leadership"
+_MEMBERSHIP_TASK = "change members"
 
 
 class LeaderDuties:
@@ -278,7 +280,8 @@ class LeaderDuties:
 
         The pool remembers the old, longer TTL until no client can still rely on it.
         """
-        state, now = self._context.state, self._context.now()
+        state = self._context.state
+        now = self._context.now()
         if not state.former_ttl_s:
             return
         if self._ttl_changed[0] != state.ttl_index:
@@ -289,7 +292,8 @@ class LeaderDuties:
 
     def _end_expired_bookings_and_offline_checkouts(self) -> None:
         """Propose ending expired bookings and offline checkouts, to free their seats."""
-        now, time_s = self._context.now(), self._context.state.time_s
+        now = self._context.now()
+        time_s = self._context.state.time_s
         holds_seats = self._context.state.pool_held or self._context.state.bookings
         if not holds_seats or not self._expiry_timer.start_if_due(now):
             return

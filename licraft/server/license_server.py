@@ -210,14 +210,18 @@ class LicenseServer:
 
     def _subscribe_to_raft_log(self) -> None:
         """Register the components that react to applied log entries and restored snapshots."""
-        context, replicated, proposer = self._context, self.replicated, self.proposer
-        grants, license_manager, leader = self.grants, self.license_manager, self.leader
-        borrower, lender, mover = self.seats.borrower, self.seats.lender, self.seats.mover
-        audit_log, change_events, scheduler = (
-            self.admin.audit_log,
-            self._change_events,
-            self.scheduler,
-        )
+        context = self._context
+        replicated = self.replicated
+        proposer = self.proposer
+        grants = self.grants
+        license_manager = self.license_manager
+        leader = self.leader
+        borrower = self.seats.borrower
+        lender = self.seats.lender
+        mover = self.seats.mover
+        audit_log = self.admin.audit_log
+        change_events = self._change_events
+        scheduler = self.scheduler
         incarnation = StatusTransitionHandler(
             context, self.lease, grants, lender, mover, self.seats.ceilings, change_events
         )
@@ -335,7 +339,8 @@ class LicenseServer:
         self.clients.terminator.tick()
         self._defer_checkouts_while_policy_loads()
         self._lease_renewer.tick(status)
-        has_lease, may_grant = self.lease.is_valid(), self.lease.may_grant()
+        has_lease = self.lease.is_valid()
+        may_grant = self.lease.may_grant()
         self.license_manager.tick(has_lease=has_lease)
         self.admin.license_updater.tick(has_lease=has_lease)
         if may_grant:
@@ -486,7 +491,8 @@ class LicenseServer:
 
     def _defer_checkouts_while_policy_loads(self) -> None:
         """Make checkouts wait while a new policy is parsed, and restore the fast path after."""
-        policy_evaluator, is_site = self.policy_evaluator, self.state.uplink is not None
+        policy_evaluator = self.policy_evaluator
+        is_site = self.state.uplink is not None
         checkout = self._check_out_at_site if is_site else self.clients.checkouts.checkout
         self.checkout = (
             checkout

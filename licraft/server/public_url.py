@@ -25,7 +25,8 @@ class PublicUrlPublisher:
     def tick(self) -> None:
         """Propose the setting if the pool has recorded a different one."""
         context = self._context
-        url, own = context.reloadable.public_url, context.state.servers.get(context.name)
+        url = context.reloadable.public_url
+        own = context.state.servers.get(context.name)
         if (
             own is not None
             and own.public_url != url

@@ -122,7 +122,8 @@ class ChangeEventEmitter:
                         licensed=None if is_leased else changed,
                         places=places or None,
                     )
-                    changed, places = {}, {}
+                    changed = {}
+                    places = {}
         if self._context.state.audit.count > self._audited:
             for record in (
                 self._context.state.audit.records_after(self._audited) if proposed else ()
@@ -250,7 +251,8 @@ class ChangeEventEmitter:
 
     def _detect_price_changes(self) -> list[str]:
         """Return a line that names the products whose price differs from that at the last call."""
-        state, before = self._context.state, self._prices
+        state = self._context.state
+        before = self._prices
         prices = current_prices(state.license, state.pool, state.pool_day, state.pool_key)
         self._prices = {
             product: format_prices(codes) or "none" for product, codes in prices.items()
@@ -275,7 +277,8 @@ class ChangeEventEmitter:
 
     def _detect_place_changes(self) -> dict[str, SeatChange]:
         """Return the features whose number of named-user places has changed since the last call."""
-        before, lists = self._places, self._context.state.named_users
+        before = self._places
+        lists = self._context.state.named_users
         self._places = {feature: names.limit for feature, names in lists.items()}
         return _compare_counts(before, self._places)
 

@@ -54,7 +54,8 @@ class StatusTransitionHandler:
         If it is this server, resume the checkouts in its ledger on disk, or start recovery if the
         ledger may be incomplete.
         """
-        own_name, state = self._context.name, self._context.state
+        own_name = self._context.name
+        state = self._context.state
         self._mover.cancel_handovers_from(event.server)
         if event.server != own_name or not self._lease.is_event_about_this_process(event):
             return
@@ -165,7 +166,8 @@ class StatusTransitionHandler:
 
     def _publish_own_addresses(self) -> None:
         """Update this server's addresses in the replicated state to match its configuration."""
-        config, known = self._context.config, self._context.state.servers[self._context.name]
+        config = self._context.config
+        known = self._context.state.servers[self._context.name]
         known_as = Member(known.name, known.api, known.peer)
         for member in config.members if config.listens_on_advertised_ports else ():
             if member.name == known.name and member != known_as:

@@ -28,7 +28,9 @@ class WitnessPublisher:
 
         Until all servers support `SetWitness`, a witness drains itself instead.
         """
-        context, me, wanted = self._context, self._lease.member, self._lease.is_witness
+        context = self._context
+        me = self._lease.member
+        wanted = self._lease.is_witness
         if me is None or me.removing or me.witness == wanted:
             return
         command: SetWitness | Drain

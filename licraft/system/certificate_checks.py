@@ -62,7 +62,8 @@ def check_https_certificate(
     chain = parse_certificate_chain(read_pem("api.tls", "cert", cert))
     if not chain:
         return
-    own, subject = chain[0], f"api.tls: cert {cert}"
+    own = chain[0]
+    subject = f"api.tls: cert {cert}"
     names = read_certificate_names(own)
     if not any(map(names.matches_host, hosts)):
         yield f"{subject} is not valid for {' or '.join(hosts)}: it has {names}"

@@ -93,7 +93,8 @@ def load_trusted_cas(context: ssl.SSLContext, source: str, ca: Path) -> None:
 
 def find_handshake_error(dialing: ssl.SSLContext, accepting: ssl.SSLContext) -> str:
     """Run a TLS handshake between two contexts in memory; return the error, or "" on success."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     sides = dialing.wrap_bio(back, there), accepting.wrap_bio(there, back, server_side=True)
     try:
         for side in 3 * sides:

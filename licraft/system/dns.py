@@ -63,7 +63,8 @@ class DnsCache:
             looking.set_result(reason)
 
         def run_lookup() -> None:
-            addresses, reason = [], ""
+            addresses = []
+            reason = ""
             try:
                 infos = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
                 addresses = list(dict.fromkeys(str(info[4][0]) for info in infos))

@@ -306,7 +306,8 @@ class FakeClient(Client):
                 raise answer
             denials.append(answer)
         denial = choose_denial(denials)
-        denial.feature, denial.count = request.feature, request.count
+        denial.feature = request.feature
+        denial.count = request.count
         raise denial
 
     def _check_in_seats(self, *seats: Seat) -> bool:

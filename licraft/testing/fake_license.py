@@ -47,7 +47,8 @@ def make_no_seats_error(
 ) -> NoSeatsAvailable:
     """Return a NoSeatsAvailable error with the seat counts that a real server would report."""
     denial = NoSeatsAvailable(text, "no_seats", cause)
-    denial.in_use, denial.deployed = in_use, deployed
+    denial.in_use = in_use
+    denial.deployed = deployed
     return denial
 
 
@@ -62,7 +63,8 @@ class FakeLicense:
         prices: Sequence[PriceCode],
     ) -> None:
         self.seats = None if seats is None else dict(seats)
-        self._versions, self._options = dict(versions), dict(options)
+        self._versions = dict(versions)
+        self._options = dict(options)
         self._products = {code.feature for code in prices}
         for code in prices:
             if code.paid_with in self._products:
@@ -79,7 +81,8 @@ class FakeLicense:
 
     def count_in_use(self, feature: str) -> int:
         """Return a feature's own seats in use, including those that have paid for products."""
-        used, groups = 0, set()
+        used = 0
+        groups = set()
         for grant in self.grants.values():
             if grant.paid is None:
                 used += grant.count if grant.feature == feature else 0
@@ -116,7 +119,8 @@ class FakeLicense:
     def _try_own_seats(
         self, feature: str, count: int, required: RequiredTerms
     ) -> FakeGrant | Denied:
-        options, used = self._options.get(feature, {}), self.count_in_use(feature)
+        options = self._options.get(feature, {})
+        used = self.count_in_use(feature)
         try:
             required.check_options(feature, options)
         except NotLicensed as denial:
@@ -128,16 +132,19 @@ class FakeLicense:
         return FakeGrant(feature, count, self._versions.get(feature), options)
 
     def _try_price(self, offer: _Offer, count: int, client: ClientInfo) -> FakeGrant | Denied:
-        product, price = offer.product, offer.price
+        product = offer.product
+        price = offer.price
         running = sum(grant.count for grant in self.grants.values() if grant.offer is offer)
         if price.cap is not None and running + count > price.cap:
             text = (
                 f"{product}: {running} of the {price.cap} seats that its license allows are in use"
             )
             return make_no_seats_error(text, running, price.cap, PRODUCT_CAP)
-        units, member = price.units_for(count) or 0, None
+        units = price.units_for(count) or 0
+        member = None
         if group := self._name_group(price, client):
-            member, others = make_member(product, count, price, group), self._list_members(group)
+            member = make_member(product, count, price, group)
+            others = self._list_members(group)
             left = seats_left_in_table(member, others)
             if left is not None and count > left:
                 maximum = price.steps[-1][0]
@@ -163,7 +170,8 @@ class FakeLicense:
         names = {kind: (getattr(client, kind) or "").lower() for kind in price.level}
         if not names or not all(names.values()):
             return ""
-        user, host = names.pop("user", ""), names.pop("host", "")
+        user = names.pop("user", "")
+        host = names.pop("host", "")
         for owner in self._owners:  # They can be spelled in several ways.
             if is_same_user(owner[0], user) and is_same_host(owner[1], host):
                 break

@@ -132,7 +132,8 @@ class MemoryDisk:
         A power loss cannot cause this kind of damage.
         """
         file = self._names[path]
-        file.cached, file.synced_data = bytearray(content), bytearray(content)
+        file.cached = bytearray(content)
+        file.synced_data = bytearray(content)
 
     # The Disk interface.
 

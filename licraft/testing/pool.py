@@ -135,7 +135,8 @@ class InProcessPool:
             raise ValueError(f"`unstarted` must name a minority of {', '.join(self.names)}")
         self.random = random.Random(seed)
         self._raft = raft
-        self._channels, self._notify_after_s = tuple(channels), notify_after_s
+        self._channels = tuple(channels)
+        self._notify_after_s = notify_after_s
         self.log: Any = None if raft else SharedLog(self.names, self.random)
         self.lease_s = lease_s
         self.ttl_s = ttl_s
@@ -416,7 +417,8 @@ class InProcessPool:
         during that time. Canceling this coroutine crashes it too.
         """
         assert self._loop is not None, "the pool is not entered yet"
-        server, engine = self._servers[name], self.engine(name)
+        server = self._servers[name]
+        engine = self.engine(name)
         self._server_tasks[name].cancel()
         stopping = self._server_tasks[name] = self._loop.create_task(server.stop())
         stopping.add_done_callback(_report_task_exception)
@@ -504,7 +506,8 @@ class InProcessPool:
                 "the members of a scripted log cannot change: use InProcessPool(raft=True)"
             )
         self.names = (*self.names, name)
-        self._thresholds[name], self._boot_ids[name] = 0.8, _INITIAL_BOOT_ID
+        self._thresholds[name] = 0.8
+        self._boot_ids[name] = _INITIAL_BOOT_ID
         self.clocks[name] = ManualClock(
             rate=self._rates.get(name, 1.0),
             source=self._loop.look,

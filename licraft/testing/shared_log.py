@@ -283,7 +283,8 @@ class ScriptedEngine(StoppableEngine):
         while.
         """
         self.poll()
-        view, connected = self._view, self.log.connected_peers(self.server)
+        view = self._view
+        connected = self.log.connected_peers(self.server)
         commit_index = self.log.index if self._can_reach_leader() else self.applied
         # Servers read the status far more often than it changes.
         inputs = view, connected, commit_index, self.applied

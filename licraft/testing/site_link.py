@@ -41,7 +41,8 @@ class SiteLink:
         file = await admin.sites.add(name, SiteSettings(defaults))
         if isinstance(file, Problem):
             raise LicraftError(f"{file.code}: {file.detail}")
-        self.file, site.parent_link = file, self
+        self.file = file
+        site.parent_link = self
         joined = await site.server(site.leader).admin.sites.join(file)
         if isinstance(joined, Problem):
             raise LicraftError(f"{joined.code}: {joined.detail}")

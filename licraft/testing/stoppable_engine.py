@@ -39,7 +39,8 @@ class StoppableEngine(Engine):
         """Count a proposal against the limits while it is pending. Raise ValueError or
         Overloaded.
         """
-        size, waiting = len(command), self._proposed_bytes
+        size = len(command)
+        waiting = self._proposed_bytes
         if size > MAX_COMMAND_BYTES:
             raise ValueError(f"a command of {size} bytes: at most {MAX_COMMAND_BYTES}")
         if self._proposals >= MAX_PROPOSALS:

@@ -17,7 +17,8 @@ from typing import Protocol
 from licraft.util.portable.uptime import CLOCK_ID
 from licraft.util.portable.uptime import boottime as boottime
 
-_FIRST_S, _LAST_S = -30_610_224_000, 253_402_300_799
+_FIRST_S = -30_610_224_000
+_LAST_S = 253_402_300_799
 
 
 class Clock(Protocol):

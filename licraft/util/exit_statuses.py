@@ -1,6 +1,12 @@
 """The exit statuses of `licraft`."""
 
-OK, DENIED, USAGE, UNAVAILABLE, BAD_LICENSE, NOT_AUTHORIZED, INTERRUPTED = 0, 1, 2, 3, 4, 5, 130
+OK = 0
+DENIED = 1
+USAGE = 2
+UNAVAILABLE = 3
+BAD_LICENSE = 4
+NOT_AUTHORIZED = 5
+INTERRUPTED = 130
 STOPPED = 70
 """A server stopped because of a disk error or a broken invariant.
 

@@ -16,7 +16,8 @@ def find_booking_name() -> str:
     """
     if name := os.environ.get("LICRAFT_BOOKING"):
         return name
-    cluster, job = os.environ.get("SLURM_CLUSTER_NAME"), os.environ.get("SLURM_JOB_ID")
+    cluster = os.environ.get("SLURM_CLUSTER_NAME")
+    job = os.environ.get("SLURM_JOB_ID")
     if not cluster or not job or os.environ.get("SLURM_TASK_PID"):
         return ""
     name = f"{cluster}.{job}"

@@ -143,7 +143,8 @@ def _explain_syntax_error(error: yaml.MarkedYAMLError, text: str) -> YamlError:
     if "nesting depth" in (error.problem or ""):
         # Since 6.0.4, PyYAML has its own depth limit, which it reaches first.
         return YamlError(_TOO_DEEP, error.problem_mark.line + 1 if error.problem_mark else None)
-    begun, found = error.context_mark, error.problem_mark or error.context_mark
+    begun = error.context_mark
+    found = error.problem_mark or error.context_mark
     if not found:
         return YamlError(error.problem or error.context or "not YAML", None)
     # The parser often reports the line after the one with the mistake.

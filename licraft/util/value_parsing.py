@@ -73,7 +73,8 @@ def format_duration(seconds: float) -> str:
     """Format seconds as a duration that `parse_duration` accepts, such as `1h30m`."""
     if seconds == math.inf:
         return "any time"
-    rest, parts = round(seconds * 1000), []
+    rest = round(seconds * 1000)
+    parts = []
     for unit in _DISPLAY_UNITS:
         count, rest = divmod(rest, _UNITS_MS[unit])
         if count:

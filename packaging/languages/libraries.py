@@ -102,7 +102,9 @@ def build(name: str, sodium: Path, work: Path) -> Path:
     """Build a platform's shared library and its static or import library. Return their
     directory.
     """
-    system, objects, folder = SYSTEMS[name], work / f"objects-{name}", work / "lib" / name
+    system = SYSTEMS[name]
+    objects = work / f"objects-{name}"
+    folder = work / "lib" / name
     progress(f"building the C library for {name}")
     objects.mkdir()
     folder.mkdir(parents=True)

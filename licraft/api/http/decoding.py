@@ -144,7 +144,8 @@ def _find_duplicate_key(body: bytes) -> str | None:
         for at in range(len(part)):
             byte = part[at]
             if byte == _COLON:
-                name, known = parts[place - 1], len(names)
+                name = parts[place - 1]
+                known = len(names)
                 names.add(name)
                 if len(names) == known:
                     return name.decode("utf-8", "replace")

@@ -14,7 +14,8 @@ _BATCH_ROWS = 500
 
 async def encode_rows(rows: Iterable[object]) -> list[Any]:
     """Return each row pre-encoded as JSON, for use in place of the rows in a response body."""
-    remaining, encoded = iter(rows), []
+    remaining = iter(rows)
+    encoded = []
     while some := [Raw(json.encode(row)) for row in islice(remaining, _BATCH_ROWS)]:
         encoded += some
         await asyncio.sleep(0)

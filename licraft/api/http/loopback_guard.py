@@ -68,7 +68,8 @@ class LoopbackGuard:
             return Problem(403, DenialCode.NOT_AUTHORIZED, detail)
         if method in _READ_METHODS:
             return None
-        site, origin = headers.get(b"sec-fetch-site"), headers.get(b"origin")
+        site = headers.get(b"sec-fetch-site")
+        origin = headers.get(b"origin")
         own = (
             site in _SAME_SITE
             if site is not None

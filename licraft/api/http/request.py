@@ -148,7 +148,8 @@ class RequestParser:
         """Store a header. Reject too many headers, and two different `Host` headers."""
         if len(self._headers) >= _MAX_HEADERS:
             raise BadRequest(f"a request may have at most {_MAX_HEADERS} header fields")
-        name, value = name.lower(), value.rstrip(b" \t")
+        name = name.lower()
+        value = value.rstrip(b" \t")
         before = self._headers.get(name)
         if before is not None and name == b"host":
             if before != value:

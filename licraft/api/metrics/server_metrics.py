@@ -239,8 +239,11 @@ class _FeatureMetrics:
         These are the denials that concern no price, such as those of an unlicensed version, and
         the expiry of the price codes.
         """
-        server, denials, expiry = self._server, _denials_counter(), _expiry_gauge()
-        expiries, views = server.license_manager.expiry, server.admin.views.product_views
+        server = self._server
+        denials = _denials_counter()
+        expiry = _expiry_gauge()
+        expiries = server.license_manager.expiry
+        views = server.admin.views.product_views
         terms = server.license_manager.terms
         for name in filter(views.is_without_seats, products):
             for reason in self._reasons:
@@ -328,8 +331,10 @@ class _FeatureMetrics:
             "Seats that this server has borrowed, by source",
             labels=["feature", "source"],
         )
-        grants, counts = self._server.grants, self._server.activity.denials.counts
-        now, table = self._server.clock.now(), self._server.state.table.features
+        grants = self._server.grants
+        counts = self._server.activity.denials.counts
+        now = self._server.clock.now()
+        table = self._server.state.table.features
         for name in features:
             in_use.add_metric([name], grants.ledger.in_use.get(name, 0))
             if name not in table or not table[name].has_unlimited_seats:
@@ -399,7 +404,8 @@ class _FeatureMetrics:
         available = _feature_gauge(
             "licraft_pool_seats_available", "Free seats that are not reserved or held back"
         )
-        seat_counter, state = self._server.admin.seat_counter, self._server.state
+        seat_counter = self._server.admin.seat_counter
+        state = self._server.state
         expiries = self._server.license_manager.expiry
         for name in features:
             seats = state.table.features.get(name)

@@ -74,7 +74,8 @@ def collect_site_metrics(state: PoolState, names: Sequence[str]) -> Iterator[Met
 
 def collect_parent_metrics(leased_seats: LeasedSeats) -> Iterator[Metric]:
     """Yield this server's view of the site's connection and lease."""
-    uplink, age_s = leased_seats.uplink, leased_seats.clock.age_s()
+    uplink = leased_seats.uplink
+    age_s = leased_seats.clock.age_s()
     yield GaugeMetricFamily(
         "licraft_parent_connected",
         "1 if this site renews its lease at its parent pool",

@@ -74,9 +74,13 @@ def list_checkouts(
     server: LicenseServer, params: Mapping[str, str]
 ) -> Awaitable[AuthorizationList | Problem]:
     """List the checkouts that the query parameters select."""
-    feature, user, at = params.get("feature"), params.get("user"), params.get("server")
-    search, limit = params.get("search", ""), int(params.get("limit", "0"))
-    silent_s, from_s = int(params.get("silent", "0")), float(params.get("from", "0"))
+    feature = params.get("feature")
+    user = params.get("user")
+    at = params.get("server")
+    search = params.get("search", "")
+    limit = int(params.get("limit", "0"))
+    silent_s = int(params.get("silent", "0"))
+    from_s = float(params.get("from", "0"))
     if includes_sites(server, params):
         query = ListHolders(feature or "", user or "", search, limit, silent_s, from_s)
         return server.admin.company.list_checkouts(query, at or "", is_guest=is_guest())

@@ -34,7 +34,8 @@ async def _list_offline_seats(
     server: LicenseServer, _: None, parameters: Mapping[str, str]
 ) -> OfflineList:
     await server.read_barrier.wait()
-    rows, limit = server.clients.offline.iter_seats(), parameters.get("limit")
+    rows = server.clients.offline.iter_seats()
+    limit = parameters.get("limit")
     seats = await encode_rows(islice(rows, int(limit) if limit else None))
     return OfflineList(seats, truncated=next(rows, None) is not None)
 

@@ -22,7 +22,8 @@ _EXAMPLE_CLIENT_ID = "c-17"
 
 def list_waiting(server: LicenseServer, params: Mapping[str, str]) -> Awaitable[QueueList]:
     """List the waiting requests that the query parameters select."""
-    feature, limit = params.get("feature", ""), int(params.get("limit", DEFAULT_LIMIT))
+    feature = params.get("feature", "")
+    limit = int(params.get("limit", DEFAULT_LIMIT))
     if includes_sites(server, params) and "id" not in params:  # A secret ID stays in its own pool.
         return server.admin.company.list_waiting(feature, limit, is_guest=is_guest())
     return server.admin.queue.list_waiting(feature, params.get("id", ""), limit)

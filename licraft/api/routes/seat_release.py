@@ -17,7 +17,8 @@ from licraft.server.license_server import LicenseServer
 
 
 def _list_asks(server: LicenseServer, params: Mapping[str, str]) -> AskList | Awaitable[AskList]:
-    feature, user = params.get("feature", ""), params.get("user", "")
+    feature = params.get("feature", "")
+    user = params.get("user", "")
     if includes_sites(server, params):
         return server.admin.company.list_asks(feature, user, is_guest=is_guest())
     return server.admin.release_requests.list_active(feature, user)

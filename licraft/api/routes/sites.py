@@ -47,7 +47,8 @@ SITE_PROBLEMS = {
 
 
 def _get_site(server: LicenseServer, parameters: Mapping[str, str]) -> Any:
-    views, name = server.admin.site_views, parameters["name"]
+    views = server.admin.site_views
+    name = parameters["name"]
     if parameters.get("exceptions") == "true":
         return views.get_site_with_exceptions(name)
     return views.get_site(name)
@@ -237,7 +238,8 @@ ROUTES: tuple[Route, ...] = (
     ),
 )
 
-_KEY, _SIGNATURE = "k" * 43, "s" * 86
+_KEY = "k" * 43
+_SIGNATURE = "s" * 86
 _LEASE = {
     "state": "connected",
     "last_contact": "2026-11-21T12:00:00Z",

@@ -36,7 +36,8 @@ _SITE = Parameter("site", "query", SiteName, "Read this site's uploaded log inst
 def _read_usage_log(
     server: LicenseServer, _: None, parameters: Mapping[str, str]
 ) -> AsyncIterator[bytes] | Problem:
-    log, bounds = server.activity.usage_log, (parameters.get("from", ""), parameters.get("to", ""))
+    log = server.activity.usage_log
+    bounds = (parameters.get("from", ""), parameters.get("to", ""))
     site = parameters.get("site", "")
     if "file" in parameters:
         return log.read_file(parameters["file"], *bounds, site)

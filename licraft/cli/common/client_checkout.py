@@ -115,7 +115,9 @@ def clarify_oversized_request(
                 asked = f"{feature}: {count} requested, but {limit}"
                 reason = str(error) if view.prices else asked  # The server quotes the price.
                 denial = Denied(f"{reason}: request fewer seats", error.code, "exceeds_license")
-                denial.feature, denial.count, denial.deployed = feature, count, there
+                denial.feature = feature
+                denial.count = count
+                denial.deployed = there
                 return denial
     return error
 

@@ -225,7 +225,8 @@ def demo(
         servers = list(processes.children.values())
         _wait_until_ready(everyone, servers, stopped)
         if installed := _install_license(pool_dir, members, licensed, prices):
-            licensed, prices = installed, {}
+            licensed = installed
+            prices = {}
         demo_sites = stack.enter_context(DemoSites(sites, report))
         if sites:
             demo_sites.connect([m.settings for m in members], int(lease) if lease else None)
@@ -597,7 +598,8 @@ def _run_simulation(
     report = partial(click.echo, err=as_json)
     urls = [member.url for member in members]
     with Client(urls, read_timeout_s=_LEADER_POLL_S, proxy="") as client:
-        users, oversubscribed = create_simulated_users(seats), choose_oversubscribed_feature(seats)
+        users = create_simulated_users(seats)
+        oversubscribed = choose_oversubscribed_feature(seats)
         leaders = _LeaderReporter(client, members, processes, report)
         queue = f"; {oversubscribed} is full and has a queue" if oversubscribed else ""
         intro = [f"{len(users)} simulated users are checking seats out and in{queue}"]
@@ -690,7 +692,8 @@ def _format_json_summary(
 ) -> str:
     """Return the demo's servers, features, sites and vendor key path as one line of JSON."""
     servers = {member.name: member.url for member in members}
-    features, key = dict(licensed) or SAMPLE_SEATS, str(directory / PUBLIC_NAME)
+    features = dict(licensed) or SAMPLE_SEATS
+    key = str(directory / PUBLIC_NAME)
     summary: dict[str, object] = {"servers": servers, "features": features, "vendor_key": key}
     if sites:
         summary["sites"] = {s.name: {"url": s.url, "cut_file": str(s.cut_file)} for s in sites}

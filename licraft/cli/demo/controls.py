@@ -99,7 +99,8 @@ class DemoControls:
             raise reject("another rush is in progress: wait until it ends")
         try:
             with Client([self._urls[name]], read_timeout_s=_TIMEOUT_S, proxy="") as client:
-                state, features = client.pool().state, client.features()
+                state = client.pool().state
+                features = client.features()
         except LicraftError:
             raise reject(f"{name} is not responding: try again when it is up") from None
         if state != "serving":

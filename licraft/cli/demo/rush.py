@@ -88,7 +88,8 @@ class RushRunner(AbstractContextManager["RushRunner"]):
 
     async def _run_user(self, number: int, feature: str, count: int, urls: Sequence[str]) -> None:
         """Hold seats until canceled. Closing the client checks them in."""
-        user, host = f"student{number + 1:02}", f"lab{number + 1:02}"
+        user = f"student{number + 1:02}"
+        host = f"lab{number + 1:02}"
 
         def report(text: str) -> None:
             self._report(f"{user}@{host} {text}")

@@ -136,7 +136,8 @@ class DemoSites(ExitStack):
 
     def welcome_lines(self, feature: str) -> Iterator[str]:
         """Yield the sites' URLs and the commands to try."""
-        licraft, first = licraft_shell_command(), self.sites[0]
+        licraft = licraft_shell_command()
+        first = self.sites[0]
         yield f"sites, which lease the pool's seats for {format_duration(self._lease_s)} at a time:"
         yield from (f"  {site.name:8} {site.url}" for site in self.sites)
         yield f"hold a seat at {first.name}, and see both sites from their parent:"

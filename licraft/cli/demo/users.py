@@ -63,7 +63,8 @@ class SimulatedUser:
     def schedule(self, seed: int) -> Iterator[UsageCycle]:
         """Yield this user's hold and pause durations forever, reproducibly for a given seed."""
         rng = random.Random(f"{seed}/{self.name}")
-        hold_s, pause_s = self.workload.hold_s, self.workload.pause_s
+        hold_s = self.workload.hold_s
+        pause_s = self.workload.pause_s
         # The first session may be short, so that holders start to change right away.
         yield UsageCycle(rng.uniform(_MIN_FIRST_HOLD_S, hold_s[1]), rng.uniform(*pause_s))
         while True:
@@ -148,7 +149,8 @@ async def _run_user(
     def report_warning(seat: AsyncSeat, left_s: float) -> None:
         report_for_user(f"is warned that the checkout of {seat.feature} ends in {left_s:.0f} s")
 
-    feature, count = user.workload.feature, user.workload.seats_per_user
+    feature = user.workload.feature
+    count = user.workload.seats_per_user
     failing = False
     async with AsyncClient(
         urls, user=user.name, host=user.host, app=feature, display="", proxy=""
@@ -170,7 +172,8 @@ async def _run_user(
 async def hold_seat(seat: AsyncSeat, hold_s: float, report: Callable[[str], None]) -> None:
     """Hold `seat` for `hold_s` seconds, and report if it moves to another server or is lost."""
     seats = f"{seat.count} {'seat' if seat.count == 1 else 'seats'} of {seat.feature}"
-    server, deadline = seat.server, time.monotonic() + hold_s
+    server = seat.server
+    deadline = time.monotonic() + hold_s
     while time.monotonic() < deadline:
         await asyncio.sleep(_POLL_S)
         if seat.lost:

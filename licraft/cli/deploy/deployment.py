@@ -355,7 +355,8 @@ class Deployment:
             if steps:
                 break  # The reload has finished, so waiting longer would not help.
             if not reloads and (not reason or time.monotonic() > look_s):
-                state, look_s = target.poll_state(), time.monotonic() + _PROCESS_POLL_INTERVAL_S
+                state = target.poll_state()
+                look_s = time.monotonic() + _PROCESS_POLL_INTERVAL_S
                 if state is ProcessState.FAILED:
                     reason = "the process exited"
                     break
@@ -489,7 +490,8 @@ def _validate_files(target: DeployTarget) -> None:
                 print_message(
                     f"{file} does not exist: {server.name} will not grant seats from that vendor"
                 )
-    admin, client = server.read_tokens("admin"), server.read_tokens("client")
+    admin = server.read_tokens("admin")
+    client = server.read_tokens("client")
     for role, tokens in (("admin", admin), ("client", client)):
         if f"tokens.{role}" in files and not tokens:
             raise SettingsError(

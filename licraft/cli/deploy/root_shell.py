@@ -25,7 +25,8 @@ from licraft.util.portable.files import ignore_broken_pipe, wait_for_pipe
 
 _SSH = ("ssh", "-T", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15")
 _SSH_FAILED = 255
-_PROMPT, _READY = b"licraft-password:", b"licraft-ready\n"
+_PROMPT = b"licraft-password:"
+_READY = b"licraft-ready\n"
 _WITHOUT_PASSWORD = 'if [ "$(id -u)" = 0 ]; then exec sh; else exec sudo -n sh; fi'
 _WITH_PASSWORD = (
     # The markers are assembled at run time, so that a login that echoes the command prints none.
@@ -164,7 +165,8 @@ def _wait_until_ready(process: subprocess.Popen[bytes], password: str = "") -> b
     """
     assert process.stdin is not None
     assert process.stderr is not None
-    errors, answered = b"", False
+    errors = b""
+    answered = False
     deadline_s = time.monotonic() + _LOGIN_TIMEOUT_S
     while _READY not in errors and errors.count(_PROMPT) < 2:
         if password and _PROMPT in errors and not answered:

@@ -152,7 +152,8 @@ class LocalTarget(DeployTarget):
         """Send SIGUSR2 and wait until the restarted server has rewritten its lock file."""
         if sys.platform == "win32":
             raise NotImplementedError("Windows has no local servers")
-        before_ns, deadline_s = self._start_time_ns(), time.monotonic() + _RESTART_TIMEOUT_S
+        before_ns = self._start_time_ns()
+        deadline_s = time.monotonic() + _RESTART_TIMEOUT_S
         os.kill(self._pid, signal.SIGUSR2)
         while self._start_time_ns() == before_ns and self.poll_state() is ProcessState.RUNNING:
             if reason := self.fetch_restart_refusal():
@@ -323,10 +324,8 @@ class InstalledTarget(DeployTarget):
         """Files named in the configuration that exist neither in the pool directory nor on the
         machine.
         """
-        before, now = (
-            self._get_installed_settings(config),
-            _parse_installed_settings(read_text(server.config)),
-        )
+        before = self._get_installed_settings(config)
+        now = _parse_installed_settings(read_text(server.config))
         self.needs_restart = _startup_only_settings(before) != _startup_only_settings(now) or any(
             at.parent == _SYSTEMD_UNIT_DIR for at in self._differing
         )
@@ -338,7 +337,8 @@ class InstalledTarget(DeployTarget):
         it a different data directory. If `text` is not empty, the unit file is written with that
         text.
         """
-        name, inspection = self.server.name, self._inspection
+        name = self.server.name
+        inspection = self._inspection
         usual = _config_path_of_unit(inspection["unit:licraft"])
         there = self._get_installed_settings(usual)
         has_usual = bool(inspection["unit:licraft"]) and there is not None and there.server == name
@@ -423,7 +423,8 @@ class InstalledTarget(DeployTarget):
         The result has two lists: the commands to run before the new files are moved into place, and
         the commands to run afterward.
         """
-        unit, engine = self._unit, self._engine
+        unit = self._unit
+        engine = self._engine
         if engine:
             compose = "docker compose" if engine == "docker" else "podman-compose"
             stop = [f"{engine} stop --time 20 licraft"]
@@ -432,7 +433,8 @@ class InstalledTarget(DeployTarget):
             reload = [f"{engine} exec licraft sh -c 'kill -HUP 1'"]
             first = []
         else:
-            stop, reload = [f"systemctl stop {unit}"], [f"systemctl reload {unit}"]
+            stop = [f"systemctl stop {unit}"]
+            reload = [f"systemctl reload {unit}"]
             start = [f"systemctl enable --now --no-block {unit}"]
             first = ["systemctl daemon-reload", f"systemctl reset-failed {unit} 2>/dev/null || :"]
         match action:

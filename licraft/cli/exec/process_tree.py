@@ -63,7 +63,8 @@ class ProcessTree:
                 return status, True
             self._descendants.invalidate()
             if ended == self.root:
-                status, self.root = found, None
+                status = found
+                self.root = None
 
     def signal_all(self, number: int, *, skip_own_group: bool = False) -> None:
         """Send a signal to every process in the tree.
@@ -111,7 +112,8 @@ class ProcessTree:
         """Send SIGTERM to every process, then after `grace_s` repeat SIGKILL until none is left."""
         self.signal_all(signal.SIGTERM)
         self.signal_all(signal.SIGCONT)
-        kill_at, killed = time.monotonic() + grace_s, False
+        kill_at = time.monotonic() + grace_s
+        killed = False
         while True:
             self.reap_children()
             if self._permission_denied.issuperset(self._list_processes()):
@@ -120,7 +122,8 @@ class ProcessTree:
                 if not killed:
                     print_message(f"the command did not exit within {grace_s:g} s; killing it")
                 self.signal_all(signal.SIGKILL)
-                kill_at, killed = time.monotonic() + KILL_RETRY_INTERVAL_S, True
+                kill_at = time.monotonic() + KILL_RETRY_INTERVAL_S
+                killed = True
             wait_for_signal(
                 [signal.SIGCHLD], min(kill_at - time.monotonic(), PROCESS_POLL_INTERVAL_S)
             )

@@ -148,7 +148,8 @@ class _SupervisedCommand:
 
         The command is suspended, resumed or terminated as its seats expire or are replaced.
         """
-        self._grace_s, self._started = policy.grace_s, True
+        self._grace_s = policy.grace_s
+        self._started = True
         environment = _seat_environment(seats)
         self._process_tree.expect_command(environment[SEAT_ID_VARIABLE])
         with suppress(BrokenPipeError):  # `_poll_exit_status` reports a killed supervisor.

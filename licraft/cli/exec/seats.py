@@ -130,7 +130,8 @@ class ExecSeats:
         if reply is not None:
             self._id = id  # The seats may have been granted even if the response was lost.
             self._granted = _parse_fast_checkout(reply, request)
-            self._request, self._reply = request, reply
+            self._request = request
+            self._reply = reply
 
     def check_out(self, wait_s: float) -> None:
         """Check out the seats through `licraft.client`, unless `try_fast_checkout` got them."""

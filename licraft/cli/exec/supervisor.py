@@ -41,7 +41,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
     from typing import BinaryIO, NoReturn
 
-NOT_EXECUTABLE, NOT_FOUND = 126, 127
+NOT_EXECUTABLE = 126
+NOT_FOUND = 127
 FALLBACK_GRACE_S = 10.0
 """The default of --grace for offline seats, and with servers that report none."""
 TERMINATE = b"\0"
@@ -205,21 +206,22 @@ def supervise_command(
     os.set_inheritable(control_fd, False)
     os.set_blocking(control_fd, False)
     set_parent_death_signal(signal.SIGCONT)
-    process_tree, signals = ProcessTree(), _SignalClassifier()
+    process_tree = ProcessTree()
+    signals = _SignalClassifier()
     process_tree.expect_command(os.fsdecode(variables.get(SEAT_ID_VARIABLE.encode(), b"")))
     process_tree.root = os.fork() or _exec_in_child(command, mask, variables)
     for number in signal.sigpending() & FORWARDED_SIGNALS:
         # The process group was signaled before the command existed.
         process_tree.signal_command(number)
-    status, name_at, paused = None, math.inf, False
+    status = None
+    name_at = math.inf
+    paused = False
     asked: tuple[int, bool] | None = None
     while True:
         found, any_left = process_tree.reap_children()
         if found is not None:
-            status, name_at = (
-                os.waitstatus_to_exitcode(found),
-                time.monotonic() + REPORT_LEFTOVERS_AFTER_S,
-            )
+            status = os.waitstatus_to_exitcode(found)
+            name_at = time.monotonic() + REPORT_LEFTOVERS_AFTER_S
         if status is not None and (policy.leave_daemons or not any_left):
             return status if status >= 0 else 128 - status
         if found is not None and asked is not None:
@@ -299,7 +301,8 @@ def _exec_in_child(
     command: Sequence[str], mask: Iterable[int], variables: Mapping[bytes, bytes]
 ) -> NoReturn:
     """Replace the forked child with `command`; exit with status 126 or 127 if that fails."""
-    name, status = command[0], NOT_EXECUTABLE
+    name = command[0]
+    status = NOT_EXECUTABLE
     try:
         set_parent_death_signal(signal.SIGKILL)
         restore_caller_signals(mask)

@@ -76,7 +76,8 @@ def derive_handles(id: str) -> tuple[int, int]:
     handles.
     """
     digest = blake2b(id.encode("utf-8", "replace"), digest_size=8).digest()
-    first, second = int.from_bytes(digest[:4]), int.from_bytes(digest[4:])
+    first = int.from_bytes(digest[:4])
+    second = int.from_bytes(digest[4:])
     return 1 + first % (_HANDLES - 1), _HANDLES + second % _HANDLES
 
 

@@ -35,9 +35,12 @@ def report_flexnet_error(exc: LicraftError) -> tuple[str, int]:
     """Print the real cause to standard error, and return FlexNet's error line and exit status."""
     print_message(describe_error(exc))
     if isinstance(exc, LicensePathError):
-        text, error = exc.text, exc.error
+        text = exc.text
+        error = exc.error
     elif isinstance(exc, PoolUnavailable) and exc.code == "unreachable":
-        text, error = REFUSED, -15
+        text = REFUSED
+        error = -15
     else:
-        text, error = NO_DATA, -16
+        text = NO_DATA
+        error = -16
     return f"Error getting status: {text}", 256 + error

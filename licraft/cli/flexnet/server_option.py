@@ -36,7 +36,8 @@ class LicensePathError(LicraftError):
 
     def __init__(self, text: str, error: int, reason: str) -> None:
         super().__init__(reason)
-        self.text, self.error = text, error
+        self.text = text
+        self.error = error
 
 
 def resolve_flexnet_servers(pool_options: PoolOptions, given: tuple[str, ...]) -> PoolOptions:

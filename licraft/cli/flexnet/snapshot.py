@@ -143,10 +143,8 @@ class LmstatSnapshot:
         down = {server.name for server in view.servers if server.state == "down"}
         held = _group_checkouts_by_feature(listed, down)
         unlisted |= down  # A down server's last listing may be older than its last count.
-        waiting, kept = (
-            _fetch_waiting_requests(client, feature),
-            OfflineAndReservedSeats.fetch(client, features),
-        )
+        waiting = _fetch_waiting_requests(client, feature)
+        kept = OfflineAndReservedSeats.fetch(client, features)
         return cls(view, document, features, held, unlisted, waiting, kept)
 
     def feature_sections(self) -> Iterator[FeatureSection]:
@@ -359,7 +357,8 @@ def _build_holder(
 def _build_offline_holder(
     seats: OfflineView, section: FeatureView, server: FlexnetServer, now: datetime
 ) -> FlexnetHolder:
-    since, until = datetime.fromisoformat(seats.since), datetime.fromisoformat(seats.until)
+    since = datetime.fromisoformat(seats.since)
+    until = datetime.fromisoformat(seats.until)
     left_s = max(0, round((until - now).total_seconds()))
     return FlexnetHolder(
         formatting.format_user(seats.client.user),
@@ -380,7 +379,8 @@ def _format_reservation_owner(people: str) -> tuple[str, str]:
     """
     kind, _, name = people.rpartition(" ")
     # `=` only makes the comparison of names exact.
-    kind, name = kind.removeprefix("=") or "user", name.removeprefix("=")
+    kind = kind.removeprefix("=") or "user"
+    name = name.removeprefix("=")
     if kind == "host" and formatting.format_host(name) == name:
         return "HOST", name
     return "GROUP", formatting.format_group(name if kind in ("user", "group") else people)

@@ -127,7 +127,9 @@ class ScaleDown:
         self, pods: StatefulSet, replicas: int, previous: int, read_token: Callable[[], str]
     ) -> None:
         self._previous = previous
-        self._pods, self._replicas, self._read_token = pods, replicas, read_token
+        self._pods = pods
+        self._replicas = replicas
+        self._read_token = read_token
         self._drained: set[str] = set()
         self._changed_index = 0
 
@@ -136,7 +138,8 @@ class ScaleDown:
 
         If this fails or is interrupted, servers that were only drained return to service.
         """
-        deadline_s, last_message = time.monotonic() + timeout_s, ""
+        deadline_s = time.monotonic() + timeout_s
+        last_message = ""
         try:
             while (step := self._plan()).action != "done":
                 if step.message != last_message:

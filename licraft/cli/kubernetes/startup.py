@@ -43,9 +43,11 @@ class PodStartup:
 
     def __init__(self, pods: StatefulSet, ordinal: int, config: Path, desired: Path) -> None:
         """Read and check the configuration, so that a pod that cannot start changes no pool."""
-        self._pods, self._ordinal = pods, ordinal
+        self._pods = pods
+        self._ordinal = ordinal
         self._name = pods.pod_name(ordinal)
-        self._config, self._desired = config, desired
+        self._config = config
+        self._desired = desired
         self._shared_keys = _read_shared_keys(config)
         # Two servers, because some checks do not apply to a pool of one.
         self.settings = self._parse(self._render(FirstStart([ordinal, ordinal + 1], join=False)))
@@ -89,7 +91,8 @@ class PodStartup:
             return planner.plan_with_data(stored.generation, self._volume.read_instance())
         if self._volume.state == "founding":
             return planner.plan_as_founder(len(self._volume.read_founding().ordinals))
-        now, settings = time.monotonic(), self.settings
+        now = time.monotonic()
+        settings = self.settings
         if any(other.view for other in planner.others):
             self._server_seen_s = now
         expiry_s = (settings.lease_s + settings.ttl_s) * (1 + settings.drift)
@@ -123,7 +126,8 @@ class PodStartup:
         return None
 
     def _join(self, planner: StartupPlanner) -> str | None:
-        pods, ordinal = self._pods, self._ordinal
+        pods = self._pods
+        ordinal = self._ordinal
         with self._create_client(planner) as client:
             added = client.add_server(self._name, pods.api_url(ordinal), pods.peer_address(ordinal))
             if added.state != "joining":
@@ -201,7 +205,8 @@ class PodStartup:
         return json.dumps(self._shared_keys | own, indent=2, ensure_ascii=False)
 
     def _parse(self, text: str) -> Settings:
-        source, directory = str(self._config), self._config.parent.absolute()
+        source = str(self._config)
+        directory = self._config.parent.absolute()
         return parse_settings(text, source=source, directory=directory, environ=os.environ)
 
 

@@ -121,7 +121,8 @@ def reason_not_to_overwrite(old: Backup, new: Backup) -> str:
 
     Return "" if `new` is a later backup of the same pool.
     """
-    before, now = old.state, new.state
+    before = old.state
+    now = new.state
     if before.pool != now.pool:
         return f"it is a backup of the pool {before.pool}, not of {now.pool}"
     if old.license and not new.license:

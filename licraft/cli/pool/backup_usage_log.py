@@ -72,7 +72,8 @@ def append_closing_events(log: Iterable[bytes], ends: dict[str, PoolEvent]) -> I
     such checkouts up to the time of the backup.
     """
     times = [datetime.fromisoformat(end.time) for end in ends.values()]
-    recent, ended = min(times, default=datetime.now(UTC)) - _MAX_LIST_STALENESS, set()
+    recent = min(times, default=datetime.now(UTC)) - _MAX_LIST_STALENESS
+    ended = set()
     for block in log:
         yield block
         last = block[block.rfind(b"\n", 0, -1) + 1 :]
@@ -93,7 +94,8 @@ def split_into_log_files(log: Iterable[bytes], begin: datetime) -> Iterator[tupl
 
     Each file is a (name, contents) pair.
     """
-    number, data = 0, bytearray()
+    number = 0
+    data = bytearray()
 
     def finish_file() -> tuple[str, bytes]:
         nonlocal number, begin

@@ -150,7 +150,8 @@ def _unpack_pod_backup(backup: Backup, directory_backup: DirectoryBackup, direct
     if missing := [name for name, key in keys.items() if not named.get(key)]:
         raise CommandError(f"the backup is missing {join_names(missing)}: use your own Secrets")
     unpack_files(directory_backup.files, directory)
-    pool, secret = backup.state.pool, "restored-credentials"
+    pool = backup.state.pool
+    secret = "restored-credentials"
     click.echo(f"wrote the files of the Kubernetes pool `{pool}` into {directory}")
     paths = {name: directory / named[key] for name, key in keys.items()}
     install = ["helm", "install", "licraft", "packaging/helm/licraft", "--values", "values.yaml"]
@@ -208,10 +209,8 @@ def _restored_servers(
     backup: Backup, directory_backup: DirectoryBackup, directory: Path
 ) -> list[ListedServer]:
     """Return the servers of the restored pool: those in the backup, plus any added since."""
-    known, saved = (
-        directory_backup.load_servers(directory),
-        backup.directory.load_servers(directory),
-    )
+    known = directory_backup.load_servers(directory)
+    saved = backup.directory.load_servers(directory)
     members = {
         server.name: ListedServer(server.name, server.api, server.peer)
         for server in backup.state.servers.values()
@@ -332,7 +331,8 @@ def restore(
     _use_backup_credentials(pool_options, directory_backup)
     pool_options.directory = surviving
     with pool_options.create_client() as client:
-        pool_view, index = _wait_for_servers(pool_options, client), 0
+        pool_view = _wait_for_servers(pool_options, client)
+        index = 0
         if not pool_view.license.sequence:
             if (
                 pool_view.pool_key != backup.state.pool_key
@@ -439,7 +439,8 @@ def _use_backup_credentials(pool_options: PoolOptions, backup: DirectoryBackup) 
 
 def _wait_for_servers(pool_options: PoolOptions, client: Client) -> PoolView:
     """Wait until all servers are up; raise CommandError if one has the old pool's data."""
-    said, urls = "", set(pool_options.urls)
+    said = ""
+    urls = set(pool_options.urls)
     while True:
         try:
             seen = client.pool()

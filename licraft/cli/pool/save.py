@@ -88,7 +88,8 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
     directory_backup, warnings = back_up_directory(directory, is_site=bool(seen.site))
     with pool_options.pinned_to_one_server(seen).create_client() as client:
         saved = client.saved()
-        license, policy = client.license().text, client.policy().text
+        license = client.license().text
+        policy = client.policy().text
         people = [person.name for person in client.administrators()]
     state = {
         "state.json": json.encode(saved),
@@ -151,7 +152,8 @@ def _verify_backup(archive: BackupArchive, directory: Path) -> Backup:
         backup = decode_backup(archive)
     except ValueError as error:
         raise CommandError(f"nothing was saved: the pool's state is unusable: {error}") from None
-    name, servers = backup.state.pool, backup.directory.load_servers(directory)
+    name = backup.state.pool
+    servers = backup.directory.load_servers(directory)
     members = [member for member in backup.state.servers if member in servers]
     if others := {servers[member].settings.pool for member in members} - {name}:
         raise CommandError(

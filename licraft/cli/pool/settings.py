@@ -104,7 +104,8 @@ def set_pool(
             "nothing to change: give --ttl, --grace, --name, --contact, --public, --mute, "
             "--mail-to or --backup-interval"
         )
-    muted, addresses = _split_list_option(mute), _split_list_option(mail_to)
+    muted = _split_list_option(mute)
+    addresses = _split_list_option(mail_to)
     if unknown := [topic for topic in muted or () if topic not in get_args(Topic)]:
         raise click.UsageError(
             f"unknown topic {unknown[0]!r}: choose from {', '.join(get_args(Topic))}"

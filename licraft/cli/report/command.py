@@ -520,7 +520,8 @@ def _print_feature_usage(feature_usage: FeatureUsage) -> None:
 
 def _print_breakdown(usage_report: UsageReport) -> None:
     """Print the usage in a `by` breakdown. A long table is plain even on a terminal."""
-    by, shares = usage_report.by, usage_report.shares
+    by = usage_report.by
+    shares = usage_report.shares
     columns: Columns[UsageRow] = {
         "FEATURE": attrgetter("feature"),
         by.upper(): lambda row: row.name or "-",

@@ -59,7 +59,9 @@ class CheckoutSelection:
 
         `--at` selects a period of one second, because the report shows times to the second.
         """
-        today, first, last = now.date(), self.first, self.last
+        today = now.date()
+        first = self.first
+        last = self.last
         if self.at is not None:
             if self.at.time_of_day is None:
                 raise click.UsageError(

@@ -153,8 +153,10 @@ def fetch_logs_from_pool(
     With `with_simulated`, a demo's log begins with its simulated history.
     """
     with pool_options.create_client() as client:
-        view, features = client.pool(), client.features()
-        found, offline = fetch_checkouts(client, features), _fetch_offline_checkouts(client)
+        view = client.pool()
+        features = client.features()
+        found = fetch_checkouts(client, features)
+        offline = _fetch_offline_checkouts(client)
     listing = AuthorizationList(found.checkouts, bool(found.truncated), found.as_of)
     seats = {feature.feature: feature.deployed for feature in features}
     licensed = {feature.feature: feature.entitled for feature in features}

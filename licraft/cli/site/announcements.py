@@ -23,7 +23,8 @@ def list_site_exceptions(
     from licraft.policies.policy import read_policy
     from licraft.server.sites.license_notes import announce_site
 
-    license, policy = client.license(), client.policy()
+    license = client.license()
+    policy = client.policy()
     usable = {c.id for c in license.codes if c.status in (CodeStatus.VALID, CodeStatus.NOT_STARTED)}
     codes = [code for code in read_codes_in(license.text) if code.id in usable]
     own = {key: SiteLimits(each.floor, each.cap, each.lease) for key, each in limits.items()}

@@ -246,7 +246,8 @@ def _includes_withheld(site_view: SiteView, earlier: bool) -> bool:
 
 def _describe_risk(site_view: SiteView, earlier: bool) -> str:
     """Say what a write-off frees and risks. Raise CommandError if there is nothing to free."""
-    seats, ends = [], [site_view.withheld_until]
+    seats = []
+    ends = [site_view.withheld_until]
     for each in site_view.features:
         if count := each.earlier + (0 if earlier else each.leased):
             seats.append(f"{count} {each.feature}")

@@ -58,7 +58,8 @@ def read_site_file(path: str) -> SiteFile:
 
 
 def _parse_site_file(path: str) -> SiteFile:
-    name, text = display_path(path), read_delivered_text(path, _MAX_FILE_BYTES, _MARKER)
+    name = display_path(path)
+    text = read_delivered_text(path, _MAX_FILE_BYTES, _MARKER)
     # These come from UTF-16 without a byte order mark, and from quoted-printable email.
     text = text.replace("\0", "").replace("=\n", "")
     blocks = set(_find_blocks(extract_pem(text), _LABEL))

@@ -61,7 +61,8 @@ def plan_booking_updates(
 
     `wanted_seats` has the seat counts that the job currently requests, by feature.
     """
-    id, user = booking.id, booking.client.user
+    id = booking.id
+    user = booking.client.user
     whose = ["--user", user or ""]
     if job.phase is JobPhase.ENDED:
         end = ["licraft", "booking", "end", id, *whose]
@@ -127,7 +128,8 @@ class BookingSync:
         try:
             cluster = read_cluster()
         except SlurmError as error:
-            cluster, problem = Cluster("", shows_all_jobs=False, books_jobs=False), str(error)
+            cluster = Cluster("", shows_all_jobs=False, books_jobs=False)
+            problem = str(error)
         if not held and not cluster.books_jobs:
             return
         jobs = list_jobs()
@@ -180,7 +182,8 @@ class BookingSync:
         job = find_job(name)
         if job is None or not self._fits(job) or not (user := find_job_user(name)):
             return
-        wanted, duration_s = self._count_wanted_seats(job), job.left_s + _OVERRUN_MARGIN_S
+        wanted = self._count_wanted_seats(job)
+        duration_s = job.left_s + _OVERRUN_MARGIN_S
         for feature in wanted:
             held = self._client.authorizations(feature, user).authorizations
             if not all(is_step_checkout(each.id) for each in held):

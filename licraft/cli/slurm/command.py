@@ -108,7 +108,8 @@ def compute_desired_resources(
         if down:
             unsure |= dict.fromkeys(list_names(seats), min(down))
     times = Counter(feature.lower() for feature in parts)
-    found, warnings = {}, []
+    found = {}
+    warnings = []
     for feature, resources in parts.items():
         name = feature.lower()
         if times[name] > 1:
@@ -353,12 +354,15 @@ def slurm(
     licraft slurm --apply
     licraft slurm --apply --follow
     """
-    pool_options, label = with_machine_token(pool_options), label.lower()
+    pool_options = with_machine_token(pool_options)
+    label = label.lower()
     if pool_options.as_json:
         raise click.UsageError("--json is not supported: this command prints shell commands")
     if not _VALID_LICENSE_NAME.fullmatch(label):
         raise click.UsageError(f"--label {label}: expected letters, digits and `_`, `.` or `-`")
-    last_message, stale, afresh_at = "", "", time.monotonic()
+    last_message = ""
+    stale = ""
+    afresh_at = time.monotonic()
     for _ in wait_for_changes(pool_options) if follow else (None,):
         count_problems = ""
         afresh = time.monotonic() >= afresh_at

@@ -215,7 +215,8 @@ def slurm_job(pool_options: PoolOptions, label: str, cluster: str | None, wait: 
     number = os.environ.get("SLURM_JOB_ID")
     if number is None:
         raise click.UsageError("SLURM_JOB_ID is not set: Slurm calls this before and after a job")
-    job, name = _CurrentJob(number), f"{cluster}.{number}" if cluster else number
+    job = _CurrentJob(number)
+    name = f"{cluster}.{number}" if cluster else number
     asked = {} if job.is_later_component else parse_license_request(job.resolve_licenses(), label)
     if job.is_later_component or not (asked or (job.is_heterogeneous and job.is_epilog)):
         return OK

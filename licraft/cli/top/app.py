@@ -53,7 +53,9 @@ class _TopApp:
 
     async def run(self) -> int:
         """Redraw the screen after each change until the user quits; return the exit status."""
-        client, observed, changed = self._client, self._pool_state, self._changed.set
+        client = self._client
+        observed = self._pool_state
+        changed = self._changed.set
         self._install_signal_handlers()  # Do this first, so that every exit restores the terminal.
         tasks = [
             asyncio.create_task(

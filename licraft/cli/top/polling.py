@@ -48,11 +48,9 @@ async def poll_pool(
             if feature := ui.feature:
                 listing = await client.authorizations(feature, limit=MAX_HOLDERS)
                 queue = await _fetch_queue(client, feature)
-                observed_pool.holders, observed_pool.queue, observed_pool.holders_feature = (
-                    listing.authorizations,
-                    queue,
-                    feature,
-                )
+                observed_pool.holders = listing.authorizations
+                observed_pool.queue = queue
+                observed_pool.holders_feature = feature
                 on_change()
             observed_pool.pool, observed_pool.features = (
                 await client.pool(),

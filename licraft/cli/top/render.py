@@ -70,7 +70,8 @@ _HIGHLIGHTED_EVENTS = (EventKind.DENIED, EventKind.EXPIRED, EventKind.REVOKED)
 
 def visible_features(observed_pool: ObservedPool, ui: UiState) -> list[FeatureView]:
     """Return the features that match the search, in the selected sort order."""
-    denied, order = observed_pool.count_recent_denials(), SORT_ORDERS[ui.order]
+    denied = observed_pool.count_recent_denials()
+    order = SORT_ORDERS[ui.order]
     found = [
         feature
         for feature in observed_pool.features
@@ -92,7 +93,8 @@ def visible_holders(observed_pool: ObservedPool, ui: UiState) -> list[Authorizat
 
 
 def _matches_search(row: AuthorizationView | QueuedView, ui: UiState) -> bool:
-    client, product = row.client, f" {row.product.feature}" if row.product else ""
+    client = row.client
+    product = f" {row.product.feature}" if row.product else ""
     return fold_name(ui.search) in fold_name(f"{client.user} {client.host} {client.app}{product}")
 
 
@@ -390,7 +392,8 @@ def describe_event(event: PoolEvent, unit: str = SEAT) -> str:
             f"{format_count(event.count, 'event was', 'events were')} skipped because too many "
             "arrived"
         )
-    client, what = event.client, format_seats(event.count, event.feature, unit)
+    client = event.client
+    what = format_seats(event.count, event.feature, unit)
     if product := event.product:
         what = format_seats(product.count, product.feature)
         # A request that is held up by a cap has a count of 0, which is not its price.

@@ -71,7 +71,8 @@ class Terminal:
 
     def restore(self) -> None:
         """Return to the normal screen and restore the terminal's original settings."""
-        before, self._saved_attributes = self._saved_attributes, None
+        before = self._saved_attributes
+        self._saved_attributes = None
         if before is not None:
             try:
                 self._console.show_cursor(True)
@@ -85,7 +86,8 @@ class Terminal:
         try:
             columns, lines = os.get_terminal_size(self._output)
         except OSError:
-            columns, lines = 0, 0
+            columns = 0
+            lines = 0
         return columns or 80, lines or 24
 
     def draw(self, lines: Sequence[Text]) -> None:

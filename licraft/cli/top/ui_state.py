@@ -48,14 +48,16 @@ class UiState:
             case "?" | "h":
                 self.show_help = True
             case "/":
-                self.is_typing_search, self.search = True, ""
+                self.is_typing_search = True
+                self.search = ""
             case "s":
                 names = list(SORT_ORDERS)
                 self.order = names[(names.index(self.order) + 1) % len(names)]
             case "d":
                 self.denials_only = not self.denials_only
             case "enter" | "right" if not self.feature and lines:
-                self.feature, self.search = self.selected_row(lines), ""
+                self.feature = self.selected_row(lines)
+                self.search = ""
                 self.selected_key = ""
             case "escape" | "backspace" | "left":
                 self._clear_search_or_close_feature()
@@ -83,7 +85,8 @@ class UiState:
             case "enter":
                 self.is_typing_search = False
             case "escape":
-                self.is_typing_search, self.search = False, ""
+                self.is_typing_search = False
+                self.search = ""
             case "backspace":
                 self.search = self.search[:-1]
             case _ if len(key) == 1 and len(self.search) < _MAX_SEARCH:

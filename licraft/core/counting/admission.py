@@ -117,7 +117,8 @@ def iter_quotas(
     """
     seats = seats or state.table.features[claim.feature]
     if other_claims is None:
-        other_claims, booked = count_others(state, claim), state.pool_held.get(claim.instead_of)
+        other_claims = count_others(state, claim)
+        booked = state.pool_held.get(claim.instead_of)
         if booked is not None and booked.purpose is HoldPurpose.BOOKING:
             yield from _iter_booking_quotas(state, seats, booked, claim)
     if claim.product is not None:
@@ -190,7 +191,8 @@ def list_free_terms(
 
 def find_proved_version(state: PoolState, feature: str, terms: SeatsByTerms) -> str | None:
     """Return the version that a proof under `terms` is counted at, unless it is the oldest."""
-    version, versions = parse_terms(terms[0][0]).version, state.table.features[feature].versions
+    version = parse_terms(terms[0][0]).version
+    versions = state.table.features[feature].versions
     is_newer = state.version >= SINCE and 0 < count_too_old_versions(versions, version) < len(
         versions
     )
@@ -204,7 +206,8 @@ def count_others(state: PoolState, claim: ProposedClaim) -> QuotaState:
     """Return the counters that concern a claim, without the claims that it replaces."""
     if not claim.instead_of:
         return state.quotas
-    limits, product = claim.limits + claim.reserved + claim.newer, claim.product
+    limits = claim.limits + claim.reserved + claim.newer
+    product = claim.product
     if product is not None:
         limits += product.limits + product.reserved
     other_claims = state.quotas.copy_counters(
@@ -238,7 +241,8 @@ def _iter_overbooked_terms(state: PoolState, step: ProposedClaim) -> Iterator[Se
 
 def find_replaced_claim(state: PoolState, id: str) -> QuotaClaim | None:
     """Return the part of the claim `id` that becomes free for a claim that replaces it."""
-    claim, booked = state.quotas.claims.get(id), state.pool_held.get(id)
+    claim = state.quotas.claims.get(id)
+    booked = state.pool_held.get(id)
     if claim is not None and claim.group:  # Its units stay with its group.
         return QuotaClaim((), claim.feature, 0, product=claim.product)
     if claim is None or booked is None or not booked.lent:
@@ -311,9 +315,13 @@ def _reservation_quota(
     other_claims: QuotaState, in_service: int, claim: ProposedClaim, state_version: int
 ) -> Quota:
     """A group can always use its own reservation, and competes for the unreserved seats."""
-    unreserved, beyond, own_idle, key = in_service, 0, list[int](), ""
+    unreserved = in_service
+    beyond = 0
+    own_idle = list[int]()
+    key = ""
     for key, seats in claim.reserved:
-        reserved, used = min(seats, unreserved), other_claims.counts.get(key, 0)
+        reserved = min(seats, unreserved)
+        used = other_claims.counts.get(key, 0)
         unreserved -= reserved
         beyond += max(0, used - reserved)
         if key in claim.keys:
@@ -383,7 +391,9 @@ def _version_reservation_quota(
     state_version: int,
 ) -> Quota:
     """The unused seats of other users' reservations must stay free in each of the `quotas`."""
-    left, for_others, own_idle = quotas[0].limit, 0, list[int]()
+    left = quotas[0].limit
+    for_others = 0
+    own_idle = list[int]()
     for key, count in reservations:
         reserved = min(count, left) if state_version >= 3 else count
         left -= reserved

@@ -87,7 +87,8 @@ def judge_booking_change(state: PoolState, change: ChangeBooking) -> tuple[str, 
     if booking is None or not booking.is_held or (change.until_s or 0) <= booking.until_s:
         return None
     for name, before in booking.features.items():
-        id, seats = booked_seats_id(change.job, name), dict(change.features).get(name, before)
+        id = booked_seats_id(change.job, name)
+        seats = dict(change.features).get(name, before)
         holding = state.pool_held[id]
         if seats < before:
             product = holding.product and holding.product._replace(seats=seats)
@@ -109,12 +110,11 @@ def check_offline_limit(
     group = [k for k in group if k.until_s > since_s] if since_s else group
     if limits.counts_product:
         alike = (k for k in group if k.requested_feature == holding.requested_feature)
-        used, needed = (
-            sum(k.requested_count for k in alike if not k.written_off),
-            holding.requested_count,
-        )
+        used = sum(k.requested_count for k in alike if not k.written_off)
+        needed = holding.requested_count
     else:
-        used, needed = sum(k.count for k in group if k.feature == holding.feature), holding.count
+        used = sum(k.count for k in group if k.feature == holding.feature)
+        needed = holding.count
     quota = make_quota(QuotaKind.OFFLINE_LIMIT, holding.group, limits.most, used, needed)
     return quota if quota.is_short else None
 
@@ -131,10 +131,8 @@ def list_claims_on(state: PoolState, id: str, day: date) -> list[QuotaClaim]:
     lease = site.leases.get(id) if site else None
     if lease and lease.succession and lease.succession.day <= day:
         return [make_lease_claim(*each) for each in lease.succession.split(holding.count).items()]
-    claim, product = (
-        state.quotas.claims.get(id) or QuotaClaim((), holding.feature, holding.count),
-        holding.product,
-    )
+    claim = state.quotas.claims.get(id) or QuotaClaim((), holding.feature, holding.count)
+    product = holding.product
     if product is not None and claim.product is None:
         claim = replace(claim, product=ProductClaim(*product[:2], product.terms))
     return [claim]
@@ -159,7 +157,10 @@ class _Holding:
     def __init__(
         self, state: PoolState, id: str, holding: PoolHeldSeats, limits: HoldLimits
     ) -> None:
-        self._state, self._id, self._holding, self._limits = state, id, holding, limits
+        self._state = state
+        self._id = id
+        self._holding = holding
+        self._limits = limits
         self._seats = state.table.features[holding.feature]
         claim = state.quotas.claims.get(id) or QuotaClaim((), holding.feature, holding.count)
         self._claim = claim.shrunk_to(holding.count)
@@ -182,7 +183,8 @@ class _Holding:
 
         Running programs count only today. They may be gone later, and are the excess if not.
         """
-        supply, is_today = self._supply_on(day), day == self._state.pool_day
+        supply = self._supply_on(day)
+        is_today = day == self._state.pool_day
         codes = [code for code in supply.licensed if not code.price and self._is_useful(code)]
         if (total := self._total_quota(codes, since_s, is_today)).is_short and self._holding.count:
             return total
@@ -207,7 +209,8 @@ class _Holding:
 
     def has_place(self, day: date, since_s: int) -> bool:
         """Return whether the holder will still be a named user on `day`, if that is required."""
-        supply, feature = self._supply_on(day), self._holding.feature
+        supply = self._supply_on(day)
+        feature = self._holding.feature
         classes, provable = map(named_places.list_classes, (supply.licensed, supply.provable or ()))
         today = self._state.named_users.get(feature, NamedUserList())
         request = self._limits.place or PlaceRequest(
@@ -229,7 +232,8 @@ class _Holding:
     # What the license allows
 
     def _supply_on(self, day: date) -> _Supply:
-        state, signed = self._state, self._limits.signed
+        state = self._state
+        signed = self._limits.signed
 
         def keep_valid(codes: Sequence[LicenseCode]) -> list[LicenseCode]:
             file = replace(state.license, codes=tuple(codes))
@@ -252,7 +256,9 @@ class _Holding:
         self, codes: list[LicenseCode], supply: _Supply, is_today: bool
     ) -> ProposedClaim | Quota:
         """Return the holding's claim under `codes`, or the price that it has not paid."""
-        holding, own, demand = self._holding, self._claim, None
+        holding = self._holding
+        own = self._claim
+        demand = None
         limits = self._limits.policy if is_today else ()
         if (product := holding.product) is not None:
             prices = merge_price_codes(codes)
@@ -284,7 +290,8 @@ class _Holding:
         self, claim: ProposedClaim, other_claims: QuotaState, seats: FeatureSeats, supply: _Supply
     ) -> Quota | None:
         """Apply the rule to the claim, and then to its seats under each of its license terms."""
-        feature, provable = claim.feature, _count_by_terms(supply.provable or ())
+        feature = claim.feature
+        provable = _count_by_terms(supply.provable or ())
         proofs = None if supply.provable is None else sum(count for _, count in provable)
         foreign = self._list_foreign_seats(supply)
         claim = replace(claim, proofs=proofs if claim.count else None, foreign=foreign)
@@ -306,7 +313,8 @@ class _Holding:
 
     def _list_foreign_seats(self, supply: _Supply) -> SeatsByTerms:
         """Return the proofs of other keys than the holding's, as far as they have own codes."""
-        own, vendor = set(supply.provable or ()), self._holding.vendor or self._limits.vendor
+        own = set(supply.provable or ())
+        vendor = self._holding.vendor or self._limits.vendor
         if not (vendor and own and own.issubset(supply.licensed)):
             return ()
         sold = dict(_count_by_terms([c for c in supply.licensed if c.pool_key and c not in own]))
@@ -333,13 +341,16 @@ class _Holding:
     # What others hold. There may be 100,000 of them, so running totals are tried first.
 
     def _total_quota(self, codes: list[LicenseCode], since_s: int, is_today: bool) -> Quota:
-        seats, count, stored = self._seats, self._holding.count, self._state.pool_held.get(self._id)
+        seats = self._seats
+        count = self._holding.count
+        stored = self._state.pool_held.get(self._id)
         overdraft = min(seats.overdraft, sum(code.overdraft for code in codes))
         maximum = max(0, sum(code.count for code in codes) + overdraft - seats.retired)
         held = seats.pool_held - seats.leveled
         if is_today:
+            maximum = seats.desired_seats_in_service
             # Unused seats leave service at once while there is an excess, so the rest are in use.
-            maximum, running = seats.desired_seats_in_service, seats.deployed - held
+            running = seats.deployed - held
             running -= stored.count - stored.idle_count if stored else 0
         else:
             running = self._count_lent_seats(since_s)
@@ -361,7 +372,8 @@ class _Holding:
         return sum(k.count - k.idle_count for k in booked if k and k.feature == feature)
 
     def _fits_beside_all(self, claim: ProposedClaim, seats: FeatureSeats, supply: _Supply) -> bool:
-        product, stored = claim.product, self._state.pool_held.get(self._id)
+        product = claim.product
+        stored = self._state.pool_held.get(self._id)
         has_new_cap = (
             product and product.cap and product.claim.feature not in self._seats.capped_products
         )
@@ -371,7 +383,8 @@ class _Holding:
         return self._judge(claim, other_claims, seats, supply) is None
 
     def _count_lasting_claims(self, since_s: int, day: date) -> QuotaState:
-        state, other_claims = self._state, QuotaState()
+        state = self._state
+        other_claims = QuotaState()
         for id, _ in self._iter_lasting(since_s):
             for claim in list_claims_on(state, id, day):
                 other_claims.adjust_counters(claim, 1)

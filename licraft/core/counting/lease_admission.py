@@ -26,7 +26,8 @@ HeldSeats = dict[SeatClass, int]
 
 def make_lease_claim(seat_class: SeatClass, count: int) -> QuotaClaim:
     """Return the claim of leased seats, which counts all that the site could do with them."""
-    feature, seats = seat_class.feature, ((seat_class.terms, count),)
+    feature = seat_class.feature
+    seats = ((seat_class.terms, count),)
     return QuotaClaim(
         ("",),
         feature,
@@ -65,13 +66,16 @@ class LeaseRoom:
     def __init__(
         self, state: PoolState, sold_classes: Sequence[ClassSeats], other_claims: QuotaState
     ) -> None:
-        self._state, self._other_claims = state, other_claims
+        self._state = state
+        self._other_claims = other_claims
         self._sold_classes = sorted(sold_classes, key=lambda each: _reach(each.seat_class))
         self._versions = _count_by_version(self._sold_classes)
 
     def count(self, seat_class: SeatClass) -> int:
         """Return the most seats of a class that a claim can have."""
-        valid, provable, foreign = [], [], []
+        valid = []
+        provable = []
+        foreign = []
         # Seats under codes that are gone are charged to the first terms that have room.
         for each in sorted(
             self._sold_classes, key=lambda each: each.seat_class.terms == seat_class.terms
@@ -120,7 +124,8 @@ def _reach(seat_class: SeatClass) -> tuple[object, ...]:
 def _count_by_version(oldest_first: Sequence[ClassSeats]) -> SeatsByVersion:
     found: dict[object, tuple[str, int]] = {}
     for each in oldest_first:
-        reach, version = _reach(each.seat_class), parse_terms(each.seat_class.terms).version
+        reach = _reach(each.seat_class)
+        version = parse_terms(each.seat_class.terms).version
         found[reach] = version, found.get(reach, ("", 0))[1] + each.count
     return tuple(found.values())
 

@@ -41,11 +41,13 @@ class _Day:
         supply: DaySupply,
         holdings: Mapping[str, PoolHeldSeats],
     ) -> None:
-        self.supply, seats = supply, state.table.features[feature]
+        self.supply = supply
+        seats = state.table.features[feature]
         self.classes = {each.seat_class for each in supply.classes}
         self._left = sum(each.count for each in supply.classes) - seats.retired
         self._left -= max(0, supply.overdraft - seats.overdraft)
-        other_claims, start_s = QuotaState(), start_of_day_s(state, supply.day)
+        other_claims = QuotaState()
+        start_s = start_of_day_s(state, supply.day)
         terms = {each.terms for each in self.classes}
         for id, holding in holdings.items():
             for claim in list_claims_on(state, id, supply.day) if holding.free_s > start_s else ():
@@ -88,7 +90,8 @@ class SuccessionPlanner:
         self, feature: str, held_seats: HeldSeats, supplies: Sequence[DaySupply]
     ) -> dict[str, Succession]:
         """Return, by class ID, a succession for the seats that do not fit on all these days."""
-        state, others = self._state, self._others.get(feature, {})
+        state = self._state
+        others = self._others.get(feature, {})
         days = [_Day(state, feature, supply, others) for supply in supplies]
         ending = {
             old: rest
@@ -109,7 +112,8 @@ class SuccessionPlanner:
         return {old.id: _describe(rest[0].supply.day, taken[old]) for old, rest in ending.items()}
 
     def _list_promised(self, old: SeatClass, supply: DaySupply) -> list[ClassSeats]:
-        promise, sold = self.find_promise(old), {each.seat_class for each in supply.classes}
+        promise = self.find_promise(old)
+        sold = {each.seat_class for each in supply.classes}
         return [each for each in (promise.seats if promise else ()) if each.seat_class in sold]
 
 

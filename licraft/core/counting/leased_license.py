@@ -52,7 +52,8 @@ def count_code_seats(
 
     Codes that start later get their counts now, so that offline seats can outlast a renewal.
     """
-    today, counts = state.pool_day, [0] * len(codes)
+    today = state.pool_day
+    counts = [0] * len(codes)
     statuses = list_statuses(state, codes, today)
     days = sorted({each.day for each in lease.later.values()})
     next_day = next(iter(days or future_change_dates(tuple(codes), today)), today)
@@ -94,7 +95,8 @@ def count_covering_seats(terms: str, bound: Iterable[tuple[str, int]], editions:
 
 def count_claimed_seats(quotas: QuotaState, feature: str, terms: Mapping[str, str]) -> Counter[str]:
     """Return the seats that are known to be in use in each class. `terms` is by class ID."""
-    held, signed = quotas.terms.get(feature, {}), _count_signed_seats(quotas, feature)
+    held = quotas.terms.get(feature, {})
+    signed = _count_signed_seats(quotas, feature)
     alike = Counter(terms.values())
     return +Counter(
         {
@@ -113,7 +115,8 @@ def count_uncovered_proofs(
     quotas: QuotaState, feature: str, bound: Mapping[str, Mapping[str, int]]
 ) -> int:
     """Count each vendor key's proofs beyond its `bound` seats, which are by terms and class ID."""
-    known, uncovered = _count_signed_seats(quotas, feature), 0
+    known = _count_signed_seats(quotas, feature)
+    uncovered = 0
     for terms, count in quotas.proved_terms.get(feature, {}).items():
         classes = bound.get(terms, {})
         unknown = count - sum(known.get(id, 0) for id in classes)

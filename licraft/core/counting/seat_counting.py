@@ -68,24 +68,24 @@ def count_seats(
     Without `pool_held`, all seats that are `away` count as offline. That is enough for a denial,
     which must not look at every booking and lease.
     """
-    name, total = seats.feature, None if seats.is_unlimited else seats.shown_in_service
+    name = seats.feature
+    total = None if seats.is_unlimited else seats.shown_in_service
     counts = SeatCounts(
         unit=unit, total=total, online=sum(in_use_by_server.values()), leveled=seats.leveled
     )
     counts.lingering = lingering
     if pool_held is not None:
         counts.booked = pool_held.booked[name]
-        counts.at_sites, counts.in_use_at_sites = (
-            pool_held.sites.leased[name],
-            pool_held.sites.in_use[name],
-        )
+        counts.at_sites = pool_held.sites.leased[name]
+        counts.in_use_at_sites = pool_held.sites.in_use[name]
     counts.offline = seats.pool_held - seats.leveled - counts.booked - counts.at_sites
     if reservations:
         counts.reserved = sum(
             split_reserved_seats(state, seats, in_use_by_server, reservations).values()
         )
     if (users := state.named_users.get(name)) is not None and users.limit:
-        counts.places, counts.places_assigned = users.limit, users.taken
+        counts.places = users.limit
+        counts.places_assigned = users.taken
     return counts.add_up(
         is_valid=has_lease and seats.status is CodeStatus.VALID,
         is_over=seats.excess_seats > 0,

@@ -32,7 +32,8 @@ def count_protected_seats(state: PoolState, site: Site) -> dict[str, int]:
     Seats are withheld by number. If a feature's other seats cannot stand in for the protected ones,
     the pool would grant exactly those, so it withholds `ALL_SEATS`.
     """
-    protected, others = dict[str, list[LicenseCode]](), dict[str, list[LicenseCode]]()
+    protected = dict[str, list[LicenseCode]]()
+    others = dict[str, list[LicenseCode]]()
     for code, status in _list_codes(state):
         if code.price is None and code.no_write_off and status in _USABLE:
             protected.setdefault(code.feature, []).append(code)
@@ -49,7 +50,9 @@ def count_protected_seats(state: PoolState, site: Site) -> dict[str, int]:
 
 def count_withheld_after_write_offs(state: PoolState, sites: Iterable[Site]) -> Counter[str]:
     """Return the protected seats that written-off sites may hold beyond their known leases."""
-    maximum, caps, known = Counter[str](), Counter[str](), Counter[str]()
+    maximum = Counter[str]()
+    caps = Counter[str]()
+    known = Counter[str]()
     codes = Counter(code.feature for code in state.license.codes if not code.price)
     for site in sites:
         for feature, count in (site.protected_seats or {}).items():

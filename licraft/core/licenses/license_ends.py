@@ -42,7 +42,8 @@ def find_license_ends(
     ends = LicenseEnds()
     for code in sorted(codes, key=lambda each: each.starts or date.min):
         found = ends.seats if code.price is None else ends.prices
-        last, starts = found.get(code.feature, date.min), code.starts or date.min
+        last = found.get(code.feature, date.min)
+        starts = code.starts or date.min
         is_reached = starts <= today or (starts - last).days <= 1
         if is_reached and code.status(pool, today, pool_key) in _USABLE:
             found[code.feature] = max(last, code.expires or date.max)

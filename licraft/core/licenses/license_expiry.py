@@ -41,7 +41,8 @@ def licensed_seat_schedules(
     for feature, codes in group_codes_by_feature(license).items():
         if all(code.price for code in codes):
             continue
-        part, steps = replace(license, codes=codes), [(today, -1)]
+        part = replace(license, codes=codes)
+        steps = [(today, -1)]
         for day in schedule_dates(codes, today):
             count = licensed_seat_counts(part, pool, day, pool_key, state_version)[feature]
             if count != steps[-1][1]:

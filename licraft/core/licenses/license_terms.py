@@ -219,7 +219,8 @@ def count_choosable_seats(free: Sequence[tuple[str, int]], *, proved: bool) -> i
 
 def remove_seats(seats: SeatsByTerms, taken: SeatsByTerms, editions: Editions) -> SeatsByTerms:
     """Return the `seats` without as many as `taken` has, removing the most similar ones first."""
-    left, missing = Counter[str](), dict(taken)
+    left = Counter[str]()
+    missing = dict(taken)
     for key, count in seats:
         left[key] += count
 

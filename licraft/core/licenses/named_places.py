@@ -29,7 +29,8 @@ _NEW_USER = NamedUser(0)
 
 def list_classes(codes: Iterable[LicenseCode]) -> tuple[PlaceClass, ...]:
     """Return the classes of a feature's valid codes, by options and then oldest version first."""
-    places, spelling = Counter[tuple[str, str]](), dict[object, str]()
+    places = Counter[tuple[str, str]]()
+    spelling = dict[object, str]()
     for code in codes:
         if code.named_users:
             terms = terms_of_code(code)
@@ -135,7 +136,8 @@ def redistribute_places(names: NamedUserList) -> None:
     The order of the list decides. Users whose classes have no room for them get the places that
     remain, and the rest are suspended. Removed users keep their places, but displace nobody.
     """
-    names.holders, names.second_places = {}, 0
+    names.holders = {}
+    names.second_places = 0
     current = {name: user for name, user in names.users.items() if not user.is_removed}
     placed: dict[str, tuple[int, ...]] = {}
 
@@ -155,7 +157,8 @@ def redistribute_places(names: NamedUserList) -> None:
         if not is_full():
             placed.setdefault(name, ())
     for name, user in names.users.items():
-        classes, is_suspended = placed.get(name, ()), name in current and name not in placed
+        classes = placed.get(name, ())
+        is_suspended = name in current and name not in placed
         for place in _list_used(names, user) if user.is_removed else ():
             classes = _reenter(names, classes, place, must_fit=False)
         if (user.classes, user.is_suspended) != (classes, is_suspended):

@@ -122,7 +122,8 @@ def find_chain_errors(records: Iterable[AuditRecord], begin: int = 1) -> Iterato
 
     `begin` is the expected number of the first record.
     """
-    number, previous = begin - 1, INITIAL_HASH if begin == 1 else ""
+    number = begin - 1
+    previous = INITIAL_HASH if begin == 1 else ""
     for record in records:
         if record.number > number + 1:
             lost = f"record {number + 1}"
@@ -139,7 +140,8 @@ def find_chain_errors(records: Iterable[AuditRecord], begin: int = 1) -> Iterato
                 f"record {record.number} does not match the hash of record {number}: one of them "
                 "was altered"
             )
-        number, previous = record.number, record.sha256
+        number = record.number
+        previous = record.sha256
 
 
 def _parse_record(plain: Any) -> AuditRecord:

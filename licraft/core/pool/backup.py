@@ -44,7 +44,8 @@ def extract_backup(state: PoolState) -> PoolState:
         id: _copy_without_job_step_seats(each, state.version)
         for id, each in state.pool_held.items()
     }
-    away, quotas = count_idle_held_seats(holding), QuotaState()
+    away = count_idle_held_seats(holding)
+    quotas = QuotaState()
     for id, claim in state.quotas.claims.items():
         if id in holding and claim.is_for_license and not claim.group:
             quotas.add_claim(id, replace(claim.without_keys(), servers=("",)))

@@ -38,7 +38,8 @@ def check_invariants(state: PoolState) -> list[str]:
 
 def _check_server_status(server: ServerState) -> Iterator[str]:
     """Check that a server's status agrees with its `down_index`, `reclaimed` and `drained`."""
-    name, status = server.name, server.status
+    name = server.name
+    status = server.status
     if (status is ServerStatus.DOWN) != (server.down_index > 0):
         yield f"{name}: {status} with down index {server.down_index}"
     if server.witness and not server.drained:
@@ -81,7 +82,8 @@ def _check_pool_held_seats(state: PoolState) -> Iterator[str]:
 
 def _check_level_groups(state: PoolState) -> Iterator[str]:
     """Check that the pool holds each group's charge, and that its members' claims add up to it."""
-    quotas, charged = state.quotas, Counter[str]()
+    quotas = state.quotas
+    charged = Counter[str]()
     for name, group in quotas.groups.items():
         charged[group.feature] += group.units
         if not group.members or tuple(quotas.list_members(name)) != group.members:

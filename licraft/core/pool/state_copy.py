@@ -24,7 +24,8 @@ def copy_state(state: PoolState) -> PoolState:
 @cache
 def _make_copier(kind: Any) -> Callable[[Any], Any] | None:
     """Return a function that copies values of type `kind`, or None if the type is immutable."""
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    arguments = typing.get_args(kind)
     if origin in (types.UnionType, typing.Union):
         (inner,) = [_make_copier(a) for a in arguments if a is not types.NoneType]
         return inner and (lambda value: None if value is None else inner(value))

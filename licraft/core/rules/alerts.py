@@ -31,7 +31,9 @@ def record_alerts(state: PoolState, command: NoteTrouble, events: list[Event]) -
             )
     for key in command.over:
         if (tracked := tracked_alerts.get(key)) is not None and not tracked.is_resolved:
-            tracked.is_resolved, tracked.changed_s, tracked.progress = True, command.time_s, {}
+            tracked.is_resolved = True
+            tracked.changed_s = command.time_s
+            tracked.progress = {}
     for receipt in command.receipts:
         _record_delivery_receipt(tracked_alerts.get(receipt.key), receipt)
     for key, was_over in command.told:

@@ -95,7 +95,8 @@ def start_booking(state: PoolState, command: KeepBooking, events: list[Event]) -
 
     A server has acquired the seats as ordinary checkouts, which move to the booking.
     """
-    booking, server = state.bookings.get(command.job), state.servers.get(command.server)
+    booking = state.bookings.get(command.job)
+    server = state.servers.get(command.server)
     features = _requested_seats(command)
     if server is None or is_step_checkout(command.job) or len(features) != len(command.checkouts):
         return NO_EFFECT
@@ -123,7 +124,8 @@ def start_booking(state: PoolState, command: KeepBooking, events: list[Event]) -
 @rule_for(ChangeBooking)
 def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]) -> CommandOutcome:
     """Change a booking's seats or end time. Seats that job steps are using cannot be removed."""
-    booking, server = state.bookings.get(command.job), state.servers.get(command.server)
+    booking = state.bookings.get(command.job)
+    server = state.servers.get(command.server)
     if booking is None or server is None or booking.index != command.index:
         return NO_EFFECT
     before = booking.features if booking.is_held else {}
@@ -200,7 +202,8 @@ def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> C
     freed = 0
     for feature in booking.features if booking.is_held else ():
         id = booked_seats_id(command.job, feature)
-        lent, claim = state.pool_held[id].lent, state.quotas.claims.get(id)
+        lent = state.pool_held[id].lent
+        claim = state.quotas.claims.get(id)
         freed += free_held_seats(state, id, command.why, events)
         if claim is not None:
             for step, seats in lent.items():
@@ -217,11 +220,13 @@ def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> C
 @rule_for(LendBooked)
 def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]) -> CommandOutcome:
     """Move seats from a job's booking to the requesting server, for one of the job's steps."""
-    job, name = job_of_checkout(command.id), requested_feature(command.feature, command.product)
+    job = job_of_checkout(command.id)
+    name = requested_feature(command.feature, command.product)
     claim = command.claim if state.version >= admission.SINCE else None
     holding = state.pool_held.get(claim.instead_of if claim else booked_seats_id(job, name))
     booking = state.bookings.get(job)
-    server, seats = state.servers.get(command.server), state.table.features.get(command.feature)
+    server = state.servers.get(command.server)
+    seats = state.table.features.get(command.feature)
     if holding is None or seats is None or server is None or not server.may_grant:
         return NO_EFFECT
     if booking is None or not command.id.startswith(job_step_checkout_id(job, booking, "")):
@@ -282,10 +287,8 @@ def return_booked_seats(
     """Return the seats of a finished job step to the job's booking."""
     part = booked_seats_id(job_of_checkout(command.id), command.feature)
     holding = state.pool_held.get(part)
-    server, seats = (
-        state.servers.get(command.server),
-        state.table.features.get(holding.feature) if holding else None,
-    )
+    server = state.servers.get(command.server)
+    seats = state.table.features.get(holding.feature) if holding else None
     lent = holding.lent.get(command.id) if holding is not None else None
     if holding is None or lent is None or seats is None or server is None:
         return NO_EFFECT
@@ -326,7 +329,8 @@ def _has_seats_to_book(
     state: PoolState, server: ServerState, command: KeepBooking | ChangeBooking
 ) -> bool:
     """Return whether the server's allocations cover the checkouts, and they fit the booking."""
-    table, total = state.table.features, Counter[str]()
+    table = state.table.features
+    total = Counter[str]()
     for id, feature, count in command.checkouts:
         product = command.products.get(id)
         known = state.pool_held.get(
@@ -351,11 +355,14 @@ def _move_checkouts_to_booking(
     state: PoolState, server: ServerState, command: KeepBooking | ChangeBooking, events: list[Event]
 ) -> None:
     """Move the seats of a server's checkouts into a job's booking."""
-    job, booking = command.job, state.bookings[command.job]
-    client, until_s = booking.client, booking.until_s
+    job = command.job
+    booking = state.bookings[command.job]
+    client = booking.client
+    until_s = booking.until_s
     for id, feature, count in command.checkouts:
         holding = PoolHeldSeats(HoldPurpose.BOOKING, feature, count, client, until_s, until_s, job)
-        holding.product, holding.origin = command.products.get(id), booking.origin
+        holding.product = command.products.get(id)
+        holding.origin = booking.origin
         entry = booked_seats_id(job, holding.requested_feature)
         if holding.product and entry in state.pool_held and state.version >= editions.SINCE:
             reprice_booking(state, entry, id, holding.product.terms)

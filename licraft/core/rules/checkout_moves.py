@@ -138,7 +138,8 @@ def _move_checkout(
     events: list[Event],
 ) -> CommandOutcome:
     """Move a checkout's seats and quota claim from the server `issuer` to `server`."""
-    seats, product = state.table.features.get(command.feature), command.product
+    seats = state.table.features.get(command.feature)
+    product = command.product
     fewest = 1 if product is None else 0
     if seats is None or not fewest <= command.count <= seats.allocations.get(issuer.name, 0):
         return NO_EFFECT
@@ -153,7 +154,8 @@ def _move_checkout(
             0, issuer.in_use.get(command.feature, 0) - command.count
         )
     move_claim(state, seats, command.id, command.count, issuer.name, server.name)
-    name, is_booked = requested_feature(command.feature, product), False
+    name = requested_feature(command.feature, product)
+    is_booked = False
     for booked_as in (name, command.feature):
         booked = state.pool_held.get(booked_seats_id(job_of_checkout(command.id), booked_as))
         if booked is not None and command.id in booked.lent:

@@ -24,7 +24,9 @@ from licraft.core.seats.quota import QuotaClaim
 @rule_for(RenameClaim)
 def rename_claim(state: PoolState, command: RenameClaim, events: list[Event]) -> CommandOutcome:
     """Give a claim another ID. It keeps its counters and its place in a group."""
-    quotas, id, new_id = state.quotas, command.id, command.new_id
+    quotas = state.quotas
+    id = command.id
+    new_id = command.new_id
     claim = quotas.claims.get(id)
     if claim is None or claim.servers != (command.server,):
         return NO_EFFECT
@@ -41,7 +43,8 @@ def rename_claim(state: PoolState, command: RenameClaim, events: list[Event]) ->
 @rule_for(RekeyClaim)
 def rekey_claim(state: PoolState, command: RekeyClaim, events: list[Event]) -> CommandOutcome:
     """Add a shared seat to counters of the policy, and remove it from others."""
-    quotas, id = state.quotas, command.id
+    quotas = state.quotas
+    id = command.id
     claim = quotas.claims.get(id) or QuotaClaim((command.server,), command.feature, command.count)
     is_own = command.server in claim.servers and id not in state.pool_held
     is_valid = claim.count > 0 and claim.feature in state.table.features

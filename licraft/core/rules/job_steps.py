@@ -31,19 +31,22 @@ _NO_CLAIM = QuotaClaim((), "", 0)
 def claim_for_step(state: PoolState, command: TakeRight, step: JobStepSeats) -> CommandOutcome:
     """Add the claim of a new step, if it fits in place of its booking's idle seats."""
     claim = ProposedClaim.of(command)
-    quotas, part = state.quotas, claim.instead_of
+    quotas = state.quotas
+    part = claim.instead_of
     if claim.id in quotas.claims or (claim.product and claim.product.claim.group):
         return NO_EFFECT
     if (outcome := judge_claim(state, claim, admission.find_shortage(state, claim))) is not DONE:
         return outcome
-    booked, is_proved = quotas.claims.get(part, _NO_CLAIM), claim.proofs is not None
+    booked = quotas.claims.get(part, _NO_CLAIM)
+    is_proved = claim.proofs is not None
     seats = state.table.features[claim.feature]
     free = admission.list_free_terms(state, admission.count_others(state, claim), seats, claim)
     terms = choose_terms(free, claim.count, proved=is_proved)
     if terms and booked.terms:
         step.has_booked_terms = True
         _set_terms(state, part, remove_seats(booked.terms, terms, state.editions))
-    version, demand = claim.version, claim.product
+    version = claim.version
+    demand = claim.product
     if is_proved and terms:
         version = admission.find_proved_version(state, claim.feature, terms)
     if version is not None and booked.version is not None:
@@ -90,7 +93,8 @@ def record_activity(state: PoolState, booking: Booking) -> None:
 
 def release_step(state: PoolState, part: str, id: str) -> tuple[str, ...]:
     """Remove an ended step from its booking. Return the policy's counters that it has left."""
-    step, own = state.pool_held[part].lent.pop(id), state.quotas.claims.get(id)
+    step = state.pool_held[part].lent.pop(id)
+    own = state.quotas.claims.get(id)
     if booking := state.bookings.get(job_of_checkout(part)):
         record_activity(state, booking)
     if own is None or own.group or state.version < admission.SINCE:

@@ -25,7 +25,8 @@ def stage_ldap_changes(
     """Add changes to a batch. A new batch replaces any that another server has not finished."""
     ldap = state.ldap
     if command.is_first:
-        ldap.batch, ldap.staged = command.batch, {}
+        ldap.batch = command.batch
+        ldap.staged = {}
     elif command.batch != ldap.batch:
         return NO_EFFECT
     for group, lines in command.changes:
@@ -47,7 +48,8 @@ def sync_ldap_groups(
         if state.quotas.policy:
             # Seats in use may now belong to other limits. The existing claims stay, and no new
             # ones are accepted until the servers have corrected them.
-            state.quotas.recount_index, state.quotas.recounted_servers = state.index, ()
+            state.quotas.recount_index = state.index
+            state.quotas.recounted_servers = ()
     return DONE
 
 
@@ -78,7 +80,8 @@ def is_fully_staged(state: PoolState, sync: LdapSync) -> bool:
 
 def apply_ldap_sync(state: PoolState, sync: LdapSync, names: tuple[str, ...]) -> None:
     """Apply the staged changes and the new status of the groups `names`, which were just read."""
-    ldap, statuses = state.ldap, dict(zip(sync.groups, sync.statuses, strict=False))
+    ldap = state.ldap
+    statuses = dict(zip(sync.groups, sync.statuses, strict=False))
     now_s = min(state.median_wall_clock_s, MAX_TIMESTAMP_S)
     for name in names:
         group = ldap.groups.get(name, LdapGroup())
@@ -89,9 +92,12 @@ def apply_ldap_sync(state: PoolState, sync: LdapSync, names: tuple[str, ...]) ->
             group.members, status, group.synced_s if status.problem else now_s
         )
     if sync.batch:
-        ldap.batch, ldap.staged = "", {}
+        ldap.batch = ""
+        ldap.staged = {}
     if len(names) == len(ldap.groups):
-        ldap.synced_s, ldap.interval_s, ldap.error = now_s, sync.interval_s, ""
+        ldap.synced_s = now_s
+        ldap.interval_s = sync.interval_s
+        ldap.error = ""
     ldap.revision = state.index
 
 

@@ -24,10 +24,8 @@ def find_join_cost(state: PoolState, command: TakeRight, demand: ProductDemand) 
     The proposing server has set `command.count` seats aside, by its own view of the group. That
     view may be outdated, so this is where the cost is decided.
     """
-    group, seats = (
-        state.quotas.groups.get(demand.claim.group),
-        state.table.features[command.feature],
-    )
+    group = state.quotas.groups.get(demand.claim.group)
+    seats = state.table.features[command.feature]
     owner = group.owner if group else demand.owner
     if len(owner) != 2 or owner != demand.owner or (group and group.feature != command.feature):
         return None
@@ -40,7 +38,9 @@ def join_group(
     state: PoolState, command: TakeRight, demand: ProductDemand, events: list[Event]
 ) -> None:
     """Add a claim to its group, and move the claim's seats from its server to the pool."""
-    name, cost, seats = demand.claim.group, command.count, state.table.features[command.feature]
+    name = demand.claim.group
+    cost = command.count
+    seats = state.table.features[command.feature]
     group = state.quotas.groups.get(name) or LevelGroup(command.feature, demand.owner)
     state.quotas.groups[name] = LevelGroup(
         group.feature, group.owner, group.units + cost, (*group.members, command.id)
@@ -132,7 +132,8 @@ def _trim_added_up_products(
         allowed[product] = max(allowed[product], prices[id])
     trimmed = []
     for id, product in products.items():
-        claim, count = claims[id], min(claims[id].count, allowed[product])
+        claim = claims[id]
+        count = min(claims[id].count, allowed[product])
         allowed[product] -= count
         if count < claim.count:
             claims[id] = claim.shrunk_to(count)
@@ -173,7 +174,8 @@ def _free_units(
     state: PoolState, feature: str, units: int, destination: str, events: list[Event]
 ) -> None:
     """Return units to the server that released them, unless they may be owed elsewhere."""
-    seats, server = state.table.features[feature], state.servers.get(destination)
+    seats = state.table.features[feature]
+    server = state.servers.get(destination)
     is_owed = seats.pending or seats.excess_seats or seats.limits or seats.target is not None
     stays = server is not None and server.may_grant and not is_owed
     seats.leveled -= units

@@ -123,7 +123,8 @@ def update_server_addresses(
         return NO_EFFECT
     if _is_address_taken(state, new):
         return refused_outcome(DenialCode.INVALID_REQUEST)
-    server.api, server.peer = new.api, new.peer
+    server.api = new.api
+    server.peer = new.peer
     return _emit_members_changed(state, server, events)
 
 

@@ -55,7 +55,8 @@ def record_first_use(
     outcome = _take_place(state, command.feature, name)
     if outcome is not DONE:
         return outcome
-    names, now_s = state.named_users[command.feature], max(1, state.time_s)
+    names = state.named_users[command.feature]
+    now_s = max(1, state.time_s)
     user = names.users[name]
     if not user.is_active:
         return refused_outcome(DenialCode.LIMIT_REACHED, len(names.users))
@@ -156,7 +157,8 @@ def free_due_places(state: PoolState) -> None:
 
 def sync_lists_with_license(state: PoolState) -> None:
     """Update the number of places and the waiting time of each list from today's valid codes."""
-    lists, codes = state.named_users, state.license.codes
+    lists = state.named_users
+    codes = state.license.codes
     valid: dict[str, list[LicenseCode]] = {}
     if any(code.named_users for code in codes):
         which = (state.pool, state.pool_day, state.pool_key, state.version)

@@ -28,7 +28,8 @@ def install_policy(state: PoolState, command: InstallPolicy, events: list[Event]
 
     The new policy applies from the next checkout.
     """
-    new, old = command.policy, state.policy
+    new = command.policy
+    old = state.policy
     if state.uplink is not None:
         return refused_outcome(DenialCode.INVALID_REQUEST)
     if new == old:
@@ -53,7 +54,9 @@ def _install_ldap_groups(state: PoolState, command: InstallPolicy) -> bool:
 
     Return False, and change nothing, if the members of a group are neither stored nor staged.
     """
-    ldap, sync, names = state.ldap, command.ldap, command.policy.ldap_groups
+    ldap = state.ldap
+    sync = command.ldap
+    names = command.policy.ldap_groups
     if sync is None or not names:
         if not names and state.version >= 4:
             state.ldap = LdapState(revision=state.index)

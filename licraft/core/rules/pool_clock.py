@@ -38,7 +38,8 @@ def advance_pool_clock(state: PoolState, events: list[Event]) -> None:
     )
     if not times:
         return
-    before_s, day = state.clock_s, state.pool_day
+    before_s = state.clock_s
+    day = state.pool_day
     state.clock_s = max(before_s, times[(len(times) - 1) // 2])
     if before_s:
         _record_clock_jump(state, state.clock_s - before_s)

@@ -88,7 +88,8 @@ def start_offline_checkout(
     until_s = _admit_period(state, command, holding, events)
     if isinstance(until_s, CommandOutcome):
         return until_s
-    holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
+    holding.until_s = until_s
+    holding.free_s = _earliest_safe_release_time_s(state, until_s)
     _record_reason(state, command, holding)
     hold_checkout_seats(state, seats, server, command.id, holding, command.id, events)
     _record_signer(state, command.id, holding)
@@ -127,7 +128,8 @@ def extend_offline_checkout(
             return until_s
         _record_signer(state, command.id, holding)
         if until_s > holding.until_s:
-            holding.until_s, holding.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
+            holding.until_s = until_s
+            holding.free_s = _earliest_safe_release_time_s(state, until_s)
     _record_reason(state, command, holding)
     holding.held_for = holding.held_for or command.about
     return DONE
@@ -170,7 +172,8 @@ def end_offline_checkout(state: PoolState, command: EndKept, events: list[Event]
         return refused_outcome(DenialCode.NOT_LICENSED)
     count = free_held_seats(state, command.id, command.why, events)
     if command.why is HoldEndReason.WRITTEN_OFF:
-        holding.written_off, holding.count = count or holding.requested_count, 0
+        holding.written_off = count or holding.requested_count
+        holding.count = 0
         state.pool_held[command.id] = holding
     return CommandOutcome(CommandEffect.DONE, count)
 

@@ -47,7 +47,8 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
     """
     if command.instead_of not in state.quotas.claims and not command.also_instead_of:
         return _try_claim(state, command, events)
-    quotas, ids = state.quotas, (command.instead_of, *command.also_instead_of)
+    quotas = state.quotas
+    ids = (command.instead_of, *command.also_instead_of)
     replaced = {id: quotas.claims[id] for id in ids if id in quotas.claims}
     # Ignore the claims being replaced during the check, but keep them until their checkouts end.
     for id, old in replaced.items():
@@ -63,7 +64,8 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
 
 
 def _try_claim(state: PoolState, command: TakeRight, events: list[Event]) -> CommandOutcome:
-    existing, demand = state.quotas.claims.get(command.id), command.product
+    existing = state.quotas.claims.get(command.id)
+    demand = command.product
     if command.feature not in state.table.features:
         return NO_EFFECT
     if demand is not None:
@@ -120,8 +122,10 @@ def judge_claim(state: PoolState, claim: ProposedClaim, shortage: Quota | None) 
 
 def find_unknown_quota(state: PoolState, claim: ProposedClaim) -> QuotaKind | None:
     """Return the first kind of quota whose limits are outdated or whose counters are incomplete."""
-    seats, existing = state.table.features[claim.feature], state.quotas.claims.get(claim.id)
-    demand, is_outdated = claim.product, claim.sequence != state.license.sequence
+    seats = state.table.features[claim.feature]
+    existing = state.quotas.claims.get(claim.id)
+    demand = claim.product
+    is_outdated = claim.sequence != state.license.sequence
     if demand is not None and (
         is_outdated
         or (demand.cap is not None and seats.recounts_terms)
@@ -158,8 +162,11 @@ def awaits_policy_recount(state: PoolState) -> bool:
 
 
 def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome:
-    quotas, id, count = state.quotas, command.id, command.count
-    seats, existing = state.table.features[command.feature], quotas.claims.get(id)
+    quotas = state.quotas
+    id = command.id
+    count = command.count
+    seats = state.table.features[command.feature]
+    existing = quotas.claims.get(id)
     new = _drop_counted_parts(ProposedClaim.of(command), existing)
     if (outcome := judge_claim(state, new, find_shortage(state, new, quotas))) is not DONE:
         return outcome
@@ -196,7 +203,9 @@ def _adds_signer(command: TakeRight, existing: QuotaClaim) -> bool:
 
 def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim) -> CommandOutcome:
     """Choose license terms that have room for a checkout, in place of any that it had."""
-    quotas, id, feature = state.quotas, command.id, command.feature
+    quotas = state.quotas
+    id = command.id
+    feature = command.feature
     existing = quotas.claims.get(id)
     # The seats of a job step are already counted in its booking, except for their proof.
     is_booked = is_step_checkout(id) and not (existing and existing.terms)
@@ -213,7 +222,8 @@ def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim)
         free = list_free_terms(state, quotas, state.table.features[feature], whole)
     terms = choose_terms(free, count, proved=is_proved)
     if is_proved and terms and (version := find_proved_version(state, feature, terms)) is not None:
-        new, existing = replace(new, version=version), existing and replace(existing, version=None)
+        new = replace(new, version=version)
+        existing = existing and replace(existing, version=None)
     if existing is not None:
         _restore_claim(state, command, existing, has_new_terms=bool(terms))
     if not terms:
@@ -244,7 +254,8 @@ def add_quota_claims_for_existing_checkouts(
     if quotas.recount_index != command.begun:
         return NO_EFFECT
     terms_by_id = {id: (key, is_proved) for id, key, is_proved in command.terms}
-    rekeyed, freed = set(command.rekeyed), list[str]()
+    rekeyed = set(command.rekeyed)
+    freed = list[str]()
     for id, feature, count, keys in command.checkouts:
         product = command.products.get(id)
         if id in rekeyed and (old := quotas.claims.get(id)) is not None:
@@ -266,8 +277,11 @@ def _add_recounted_claim(
     state: PoolState, id: str, reported: QuotaClaim, reported_terms: tuple[str, bool] | None
 ) -> None:
     """Add a claim that a server has reported, with its terms' key and whether it is proved."""
-    quotas, feature, count = state.quotas, reported.feature, reported.count
-    keys, product = reported.keys, reported.product
+    quotas = state.quotas
+    feature = reported.feature
+    count = reported.count
+    keys = reported.keys
+    product = reported.product
     seats = state.table.features.get(feature)
     version = seats.recount_version if seats is not None else None
     holding = state.pool_held.get(id) if state.version >= 4 else None
@@ -292,10 +306,8 @@ def _add_recounted_claim(
 
 def _may_join(state: PoolState, id: str, feature: str, name: str) -> bool:
     """Return whether a cached claim or an existing checkout can become a member of a group."""
-    group, is_new = (
-        state.quotas.groups.get(name),
-        id not in state.quotas.claims and id not in state.pool_held,
-    )
+    group = state.quotas.groups.get(name)
+    is_new = id not in state.quotas.claims and id not in state.pool_held
     return group is not None and group.feature == feature and is_new
 
 
@@ -313,7 +325,9 @@ def _release_claims(
     state: PoolState, ids: Iterable[str], server: str, events: list[Event]
 ) -> list[str]:
     """Release a server's claims, and return the counters that they were in."""
-    quotas, keys, leveled = state.quotas, list[str](), {}
+    quotas = state.quotas
+    keys = list[str]()
+    leveled = {}
     for id in ids:
         if (claim := quotas.claims.get(id)) is not None:
             keys += claim.all_keys
@@ -383,4 +397,5 @@ def _finish_quota_recount_if_complete(state: PoolState) -> None:
         for s in state.servers.values()
     ):
         for seats in state.table.features.values():
-            seats.recount_version, seats.recounts_terms = None, False
+            seats.recount_version = None
+            seats.recounts_terms = False

@@ -70,7 +70,8 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     for seats in features.values():
         seats.keep_settings_of(state.servers)
     events += map(AllocationsChanged, features | state.table.features)
-    state.table, state.pool_held = saved.table, saved.pool_held
+    state.table = saved.table
+    state.pool_held = saved.pool_held
     state.bookings = {
         job: _copy_booking_with_new_index(state, booking) for job, booking in saved.bookings.items()
     }
@@ -78,7 +79,8 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         saved.quotas, policy=state.quotas.policy, recount_index=state.index, recounted_servers=()
     )
     if saved.time_s > state.time_s:
-        state.clock_s, state.set_back_s = saved.clock_s, saved.set_back_s
+        state.clock_s = saved.clock_s
+        state.set_back_s = saved.set_back_s
         state.jumps = saved.jumps
     _restore_settings(state, saved, events)
     state.editions = command.saved.editions  # Later parts may refer to them.
@@ -91,28 +93,27 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         state.ldap = replace(saved.ldap, groups=groups, revision=state.index)
         state.named_users = {}
         _restore_named_users(state, saved)
-        state.sites, state.uplink = {}, saved.uplink
-        state.site_membership, state.site_gaps = saved.site_membership, saved.site_gaps
+        state.sites = {}
+        state.uplink = saved.uplink
+        state.site_membership = saved.site_membership
+        state.site_gaps = saved.site_gaps
         restore_sites(state, saved.sites)
         events.append(SiteChanged(""))
     if not state.audit.count:
         state.audit = saved.audit
-    state.restore_index, state.restore_parts = state.index if parts else 0, parts
+    state.restore_index = state.index if parts else 0
+    state.restore_parts = parts
     return CommandOutcome(CommandEffect.DONE, state.index) if parts else DONE
 
 
 def _restore_settings(state: PoolState, saved_state: PoolState, events: list[Event]) -> None:
     """Apply the pool-wide settings of a backup."""
-    ttl_s, contacts = (
-        saved_state.ttl_s if saved_state.ttl_index else None,
-        tuple(saved_state.contacts.items()),
-    )
+    ttl_s = saved_state.ttl_s if saved_state.ttl_index else None
+    contacts = tuple(saved_state.contacts.items())
     if state.version >= RestorePart.SINCE and ttl_s and ttl_s < LEASES_PER_TTL * state.lease_s:
         ttl_s = None  # The new pool has a longer lease; the other settings still apply.
-    public, notices = (
-        (saved_state.public, saved_state.public_names),
-        (saved_state.muted, saved_state.mail_to),
-    )
+    public = (saved_state.public, saved_state.public_names)
+    notices = (saved_state.muted, saved_state.mail_to)
     settings = SetPool(ttl_s, saved_state.shown_as, contacts, *public, *notices)
     update_pool_settings(state, settings, events)
     if state.version >= 6:
@@ -136,7 +137,8 @@ def restore_backup_part(
     """
     if command.index != state.restore_index or not 0 <= command.left == state.restore_parts - 1:
         return NO_EFFECT
-    part, features = command.part, state.table.features
+    part = command.part
+    features = state.table.features
     new = {name: copy_feature_settings(seats, 0) for name, seats in part.table.features.items()}
     if (
         not _are_valid_feature_settings(new)

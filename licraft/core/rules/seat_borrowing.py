@@ -127,7 +127,8 @@ def _release_seats_to_borrower(
         # The lender has a pending borrow too. The requests that caused it may have been served
         # since, so give it the queue key of the requests that are still waiting.
         own.wanted_seats += command.need - own.need
-        own.need, own.since = command.need, command.since
+        own.need = command.need
+        own.since = command.since
     if command.leader and not pending.leader_gave:
         pending.leader_gave = True
         if pending.reason is BorrowReason.FAILOVER and pending.wanted_seats:

@@ -79,7 +79,8 @@ def reinstate_or_retire_seats(
     seats = state.table.features.get(command.feature)
     if seats is None:
         return refused_outcome(DenialCode.UNKNOWN_FEATURE)
-    count, server = command.count, command.to
+    count = command.count
+    server = command.to
     if not count or abs(count) > MAX_SEATS:
         return refused_outcome(DenialCode.INVALID_REQUEST)
     if server and server not in state.servers:
@@ -144,7 +145,9 @@ def has_valid_borrowing_limits(seats: FeatureSeats) -> bool:
 
 
 def _are_borrowing_limits_invalid(limits: BorrowingLimits) -> bool:
-    threshold, floor, cap = limits.threshold, limits.floor, limits.cap
+    threshold = limits.threshold
+    floor = limits.floor
+    cap = limits.cap
     if threshold is not None and not 0 < threshold <= 1:
         return True
     if not all(limit is None or _is_valid_seat_count(limit) for limit in (floor, cap)):

@@ -59,9 +59,13 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     server.slow_disk = False
     server.lease_serial = server.requests = server.down_index = 0
     server.results = ()
-    server.in_use, server.waiting, server.quota_turns, server.offers = {}, {}, {}, {}
+    server.in_use = {}
+    server.waiting = {}
+    server.quota_turns = {}
+    server.offers = {}
     server.demand = ()
-    server.products, server.lingering = (), {}
+    server.products = ()
+    server.lingering = {}
     server.reclaimed = False
     server.unconfirmed = {}
     server.lease_end = None
@@ -91,7 +95,8 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> C
     if command.serial <= server.lease_serial:
         return NO_EFFECT
     server.lease_serial = command.serial
-    server.in_use, server.products = dict(command.in_use), command.products
+    server.in_use = dict(command.in_use)
+    server.products = command.products
     server.waiting = dict(command.waiting)
     server.lingering = dict(command.lingering) if state.version >= 5 else {}
     if state.version >= 6:
@@ -122,7 +127,10 @@ def mark_server_down(state: PoolState, command: ServerDown, events: list[Event])
     server.status = ServerStatus.DOWN
     server.down_index = state.index
     server.resuming = ()
-    server.waiting, server.quota_turns, server.offers, server.demand = {}, {}, {}, ()
+    server.waiting = {}
+    server.quota_turns = {}
+    server.offers = {}
+    server.demand = ()
     membership.clear_preferred_leader(state, server)
     state.membership += 1
     events.append(command)
@@ -144,7 +152,9 @@ def reclaim_server_seats(state: PoolState, command: Reclaim, events: list[Event]
         return NO_EFFECT
     server.reclaimed = True
     server.unconfirmed = {}
-    server.in_use, server.products, server.lingering = {}, (), {}
+    server.in_use = {}
+    server.products = ()
+    server.lingering = {}
     if state.version >= admission.SINCE:  # Bookings get their steps' license terms back first.
         bookings.reclaim_job_step_seats(state, server.name)
     quota.release_server_quota_claims(state, server.name, events)

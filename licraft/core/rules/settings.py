@@ -41,7 +41,8 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
         if not LEASES_PER_TTL * state.lease_s <= ttl_s <= _MAX_TTL_S:
             return refused_outcome(DenialCode.INVALID_REQUEST)
         state.former_ttl_s = state.longest_ttl_s if state.longest_ttl_s > ttl_s else 0.0
-        state.ttl_s, state.ttl_index = ttl_s, state.index
+        state.ttl_s = ttl_s
+        state.ttl_index = state.index
     if command.grace_s is not None:
         state.grace_s = command.grace_s
         events.append(command)

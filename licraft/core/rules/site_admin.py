@@ -120,7 +120,8 @@ def write_off_site(state: PoolState, command: WriteOffSite, events: list[Event])
     ):
         return refused_outcome(DenialCode.NOT_LICENSED)
     else:
-        protected, staying = set(), {}
+        protected = set()
+        staying = {}
     lost = [id for id in asked if id not in protected]
     frees_withheld = is_withheld and _can_free_withheld_seats(state, site, staying)
     if (asked or is_withheld) and not (lost or frees_withheld):
@@ -144,7 +145,8 @@ def _can_free_withheld_seats(state: PoolState, site: Site, staying: dict[str, in
 def _record_write_off(state: PoolState, site: Site, ids: list[str], *, frees_withheld: bool) -> int:
     """Record for how long usage can exceed the license, and return the seats of these leases."""
     held = [state.pool_held[id] for id in ids if id in state.pool_held]
-    count, now_s = sum(holding.count for holding in held), state.median_wall_clock_s
+    count = sum(holding.count for holding in held)
+    now_s = state.median_wall_clock_s
     ends = [holding.until_s for holding in held]
     if count:
         is_recent = site.written_off_until_at_s > now_s

@@ -40,7 +40,8 @@ def admit_site_pool(
     state: PoolState, command: AdmitSitePool, events: list[Event]
 ) -> CommandOutcome:
     """Make another pool the site. Each pool's seats stay leased to that pool."""
-    site, new = state.sites.get(command.site), command.instance
+    site = state.sites.get(command.site)
+    new = command.instance
     if site is None or not site.credential or site.credential != command.credential:
         return NO_EFFECT
     if new in ("", site.instance) or command.serial <= site.past_serials.get(new, 0):
@@ -75,7 +76,9 @@ def record_instance(state: PoolState, site: Site, instance: str) -> None:
     if site.instance not in ("", instance):
         refused[site.instance] = site.serial
         record_lost_pool(state, site, "site_replaced")
-    site.instance, site.candidates, site.has_new_credential = instance, (), False
+    site.instance = instance
+    site.candidates = ()
+    site.has_new_credential = False
     if refused:
         site.past_instances = (*site.past_instances, *refused)[-_MAX_PAST_INSTANCES:]
     if refused and state.version >= SINCE:
@@ -102,6 +105,7 @@ def record_gap(state: PoolState, gap: SiteGap) -> None:
     same = [each for each in (*state.site_gaps, gap) if each.kind == gap.kind]
     if len(same) > _MAX_GAPS_PER_KIND:
         one, two = same[:2]
-        begin_s, end_s = min(one.begin_s, two.begin_s), max(one.end_s, two.end_s)
+        begin_s = min(one.begin_s, two.begin_s)
+        end_s = max(one.end_s, two.end_s)
         same[:2] = [SiteGap(gap.kind, begin_s, end_s, one.count + two.count)]
     state.site_gaps = (*(each for each in state.site_gaps if each.kind != gap.kind), *same)

@@ -66,7 +66,8 @@ def note_demand(state: PoolState, command: NoteDemand, events: list[Event]) -> C
 @rule_for(AddSiteSeats)
 def add_site_seats(state: PoolState, command: AddSiteSeats, events: list[Event]) -> CommandOutcome:
     """Move a checkout's seats from a server to a site. The site may not use them yet."""
-    site, server = state.sites.get(command.site), state.servers.get(command.server)
+    site = state.sites.get(command.site)
+    server = state.servers.get(command.server)
     seats = state.table.features.get(command.seat_class.feature)
     if site is None or server is None or seats is None or command.instance in site.past_instances:
         return NO_EFFECT
@@ -121,10 +122,12 @@ def renew_site(state: PoolState, command: RenewSite, events: list[Event]) -> Com
         return NO_EFFECT
     is_same_instance = site.instance in ("", command.instance)
     record_instance(state, site, command.instance)
-    site.serial, site.has_new_seats = command.serial, False
+    site.serial = command.serial
+    site.has_new_seats = False
     site.products = command.products
     site.has_left = state.version >= 5 and command.is_closed and not command.seats
-    site.contact_at_s, site.renew_s = state.median_wall_clock_s, command.renew_s
+    site.contact_at_s = state.median_wall_clock_s
+    site.renew_s = command.renew_s
     default_s = resolve_limits(site.limits, "").lease_s
     site.shortest_lease_s = min((row.length_s for row in command.seats), default=default_s)
     replace_leases(state, command.site, changes, events)
@@ -159,7 +162,8 @@ def _is_admitted(state: PoolState, command: RenewSite) -> bool:
     for row in command.seats:
         by_feature.setdefault(row.seat_class.feature, []).append(row)
     for check in command.checks:
-        name, rows = check.feature, by_feature.get(check.feature, [])
+        name = check.feature
+        rows = by_feature.get(check.feature, [])
         offer = Counter({row.seat_class.id: row.offered for row in rows})
         if check.current and admit_offer(state, check.current, held.get(name, {}), offer) != offer:
             return False
@@ -172,7 +176,8 @@ def _is_admitted(state: PoolState, command: RenewSite) -> bool:
 
 def apply_due_successions(state: PoolState, name: str, events: list[Event]) -> None:
     """Count a site's seats under the classes to which it moves them today."""
-    leases, today = state.sites[name].leases, state.pool_day
+    leases = state.sites[name].leases
+    today = state.pool_day
     due = [
         (id, lease, replace(state.pool_held[id]), lease.succession)
         for id, lease in leases.items()
@@ -192,19 +197,20 @@ def apply_due_successions(state: PoolState, name: str, events: list[Event]) -> N
 
 def _move_leased_seats(state: PoolState, name: str, old_id: str, part: SiteLease) -> None:
     """Move the `promised` seats of `part` from a lease to its class. They keep their end."""
-    leases, old, count = state.sites[name].leases, state.pool_held[old_id], part.promised
+    leases = state.sites[name].leases
+    old = state.pool_held[old_id]
+    count = part.promised
     id = site_lease_id(name, part.instance, part.seat_class.id)
     if part.seat_class.feature != old.feature or not _may_store(state, id, part):
         return
-    left, used = leases[old_id], min(count, leases[old_id].in_use)
+    left = leases[old_id]
+    used = min(count, leases[old_id].in_use)
     left = replace(left, promised=max(0, left.promised - count), in_use=left.in_use - used)
     _store_lease(state, name, old_id, left, old.count - count)
     known = leases.get(id) or replace(part, promised=0, offered=0)
     holding = state.pool_held.setdefault(id, replace(old, count=0, lent={}))
-    holding.until_s, holding.free_s = (
-        max(holding.until_s, old.until_s),
-        max(holding.free_s, old.free_s),
-    )
+    holding.until_s = max(holding.until_s, old.until_s)
+    holding.free_s = max(holding.free_s, old.free_s)
     merged = replace(
         part,
         length_s=max(known.length_s, part.length_s),
@@ -217,7 +223,8 @@ def _move_leased_seats(state: PoolState, name: str, old_id: str, part: SiteLease
 
 
 def _may_store(state: PoolState, id: str, lease: SiteLease) -> bool:
-    holding, feature = state.pool_held.get(id), lease.seat_class.feature
+    holding = state.pool_held.get(id)
+    feature = lease.seat_class.feature
     is_own = holding is None or (holding.purpose is HoldPurpose.SITE and holding.feature == feature)
     return is_own and "@" not in id and feature in state.table.features
 
@@ -278,7 +285,8 @@ def replace_leases(
     events: list[Event],
 ) -> None:
     """Give leases new terms and counts, or end them (None), and update the allocation table."""
-    added, site = _count_added_seats(state, changes), state.sites[name]
+    added = _count_added_seats(state, changes)
+    site = state.sites[name]
     for id, change in changes.items():
         if change is not None:
             _store_lease(state, name, id, *change)
@@ -292,7 +300,8 @@ def replace_leases(
         if count < 0:
             seats.move_from_pool_held(-count, "")
         else:  # They were withheld after a restore.
-            seats.pool_held, seats.deployed = seats.pool_held + count, seats.deployed + count
+            seats.pool_held = seats.pool_held + count
+            seats.deployed = seats.deployed + count
         seats.retire_excess_seats(state.reclaimable_servers())
         events.append(AllocationsChanged(feature))
         seat_borrowing.distribute_available_seats(state, seats, events)
@@ -302,12 +311,14 @@ def replace_leases(
 def _store_lease(state: PoolState, name: str, id: str, lease: SiteLease, count: int) -> None:
     """Record leased seats as pool-held, and count them toward the quotas of their class."""
     state.sites[name].leases[id] = lease
-    feature, holding = lease.seat_class.feature, state.pool_held.get(id)
+    feature = lease.seat_class.feature
+    holding = state.pool_held.get(id)
     if holding is None or lease.index == state.index:
         until_s = state.median_wall_clock_s + lease.length_s
         free_s = _free_time_s(state, lease.length_s)
         holding = PoolHeldSeats(HoldPurpose.SITE, feature, 0, _holder(name), until_s, free_s, name)
-    holding.count, state.pool_held[id] = count, holding
+    holding.count = count
+    state.pool_held[id] = holding
     state.quotas.remove_claim(id)
     state.quotas.add_claim(id, make_lease_claim(lease.seat_class, count))
 
@@ -357,7 +368,8 @@ def restore_sites(state: PoolState, saved: dict[str, Site]) -> None:
         if site.restored_limits is None and site.credential:
             site.restored_limits = dict(site.limits)
         length_s = replace(site, leases=backup.leases).longest_restored_lease_s
-        site.restored_index, site.restored_free_s = state.index, _free_time_s(state, length_s)
+        site.restored_index = state.index
+        site.restored_free_s = _free_time_s(state, length_s)
         for id, lease in backup.leases.items():
             if id in state.pool_held and _may_store(state, id, lease):
                 count = state.pool_held[id].count

@@ -35,12 +35,14 @@ from licraft.core.site_records.uplink import Uplink
 @rule_for(JoinParent)
 def join_parent(state: PoolState, command: JoinParent, events: list[Event]) -> CommandOutcome:
     """Make an empty pool a site. Once it has had a lease, it must leave to become another site."""
-    new, uplink = command.connection, state.uplink
+    new = command.connection
+    uplink = state.uplink
     if uplink is None:
         if not state.is_formed or state.license.sequence or state.policy.number or state.sites:
             return refused_outcome(DenialCode.INVALID_REQUEST)
         uplink = state.uplink = Uplink(new)
-    old, since_s = uplink.connection, state.site_membership.usage_since_s
+    old = uplink.connection
+    since_s = state.site_membership.usage_since_s
     if (old.site, old.parent_key) != (new.site, new.parent_key):
         if uplink.accepted:
             if not is_closed(state):
@@ -54,8 +56,10 @@ def join_parent(state: PoolState, command: JoinParent, events: list[Event]) -> C
         state.site_membership = SiteMembership(
             command.replaces, usage_since_s=since_s, was_refused=was_refused
         )
+    uplink.connection = new
     # An answer to an earlier request might come from the previous parent.
-    uplink.connection, uplink.serial, uplink.error = new, uplink.serial + 1, ""
+    uplink.serial += 1
+    uplink.error = ""
     uplink.joined = uplink.serial
     events.append(SiteChanged(new.site))
     return DONE
@@ -64,7 +68,8 @@ def join_parent(state: PoolState, command: JoinParent, events: list[Event]) -> C
 @rule_for(LeaveParent)
 def leave_parent(state: PoolState, command: LeaveParent, events: list[Event]) -> CommandOutcome:
     """Take all seats out of service, each when its holder has finished."""
-    uplink, before = state.uplink, state.site_membership
+    uplink = state.uplink
+    before = state.site_membership
     if uplink is None:
         return refused_outcome(DenialCode.INVALID_REQUEST)
     has_left = before.has_left or not uplink.accepted
@@ -138,7 +143,8 @@ def begin_exchange(state: PoolState, command: BeginExchange, events: list[Event]
     uplink = state.uplink
     if uplink is None or command.serial != uplink.serial + 1:
         return NO_EFFECT
-    uplink.serial, uplink.error = command.serial, command.error
+    uplink.serial = command.serial
+    uplink.error = command.error
     uplink.error_code = command.error_code
     if state.version >= SINCE and command.error and command.error_code == DenialCode.SUPERSEDED:
         state.site_membership = replace(state.site_membership, was_refused=True)
@@ -161,7 +167,8 @@ def adopt_policy(state: PoolState, command: AdoptPolicy, events: list[Event]) ->
 @rule_for(AcceptLease)
 def accept_lease(state: PoolState, command: AcceptLease, events: list[Event]) -> CommandOutcome:
     """Put the answer to the latest request into effect."""
-    uplink, new = state.uplink, command.catalog
+    uplink = state.uplink
+    new = command.catalog
     if uplink is None or state.restore_parts or not is_awaited(uplink, command.serial):
         return NO_EFFECT
     counts = (count for lease in command.leases.values() for count in lease.seats.values())
@@ -169,9 +176,13 @@ def accept_lease(state: PoolState, command: AcceptLease, events: list[Event]) ->
         new is not None and len(new.codes) != len(new.catalog.entries)
     ):
         return refused_outcome(DenialCode.INVALID_REQUEST)
-    uplink.accepted, uplink.accepted_at_s = command.serial, state.median_wall_clock_s
-    uplink.leases, uplink.length_s, uplink.error = dict(command.leases), command.length_s, ""
-    uplink.delegation, uplink.scarce = command.delegation, command.scarce
+    uplink.accepted = command.serial
+    uplink.accepted_at_s = state.median_wall_clock_s
+    uplink.leases = dict(command.leases)
+    uplink.length_s = command.length_s
+    uplink.error = ""
+    uplink.delegation = command.delegation
+    uplink.scarce = command.scarce
     uplink.taken = dict(command.taken)
     state.site_membership = replace(state.site_membership, replaces=False, was_refused=False)
     if state.version >= 5:
@@ -198,7 +209,9 @@ def _count_leased_seats(
     state: PoolState, uplink: Uplink, codes: tuple[LicenseCode, ...]
 ) -> list[int]:
     """Apply the successions that are due, and return the count for each code."""
-    entries, counts, places = uplink.catalog.entries, list[int](), dict[str, list[int]]()
+    entries = uplink.catalog.entries
+    counts = list[int]()
+    places = dict[str, list[int]]()
     today = state.pool_day
     uplink.leases = {name: advance_lease(lease, today) for name, lease in uplink.leases.items()}
     for n, (entry, code) in enumerate(zip(entries, codes, strict=False)):
@@ -208,7 +221,8 @@ def _count_leased_seats(
             places.setdefault(code.feature, []).append(n)
     for name, own in places.items():
         if len(own) > 1:
-            ids, lease = [entries[n].id for n in own], uplink.leases[name]
+            ids = [entries[n].id for n in own]
+            lease = uplink.leases[name]
             found = count_code_seats(state, ids, [codes[n] for n in own], lease)
             for n, count in zip(own, found, strict=True):
                 counts[n] = count
@@ -219,7 +233,9 @@ def _install_leased_seats(
     state: PoolState, uplink: Uplink, new: tuple[LicenseCode, ...] | None, events: list[Event]
 ) -> None:
     """Make the site's license grant the leased seats, under the `new` codes if there are any."""
-    counted, resized, codes = [], set(), state.license.codes if new is None else new
+    counted = []
+    resized = set()
+    codes = state.license.codes if new is None else new
     for count, code in zip(_count_leased_seats(state, uplink, codes), codes, strict=False):
         if code.count == count or code.is_uncounted:
             counted.append(code)

@@ -29,7 +29,8 @@ def record_log_index_timestamp(state: PoolState) -> None:
     When there are too many samples, one is dropped. It is chosen so that recent samples stay dense
     and old ones become sparse: the gap between two samples is a few percent of their age.
     """
-    moments, now_s = [*state.waiting.moments], state.clock_s
+    moments = [*state.waiting.moments]
+    now_s = state.clock_s
     known = state.version >= ServeFirst.SINCE
     if not known or (moments and now_s < moments[-1][0] + _SAMPLE_INTERVAL_S):
         return
@@ -87,7 +88,8 @@ def update_reusable_seat_offers(
     Two servers must not both grant a group's first seat. The command is therefore refused if
     another server advertised one of its groups after log index `command.seen`.
     """
-    server, seen = state.servers.get(command.server), command.seen
+    server = state.servers.get(command.server)
+    seen = command.seen
     if server is None:
         return NO_EFFECT
     others = [other.offers for other in state.servers.values() if other is not server]

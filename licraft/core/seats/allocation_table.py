@@ -284,7 +284,8 @@ class FeatureSeats:
             return 0
         if self.is_unlimited:
             # The free pool gets some too, so that a server that joins later needs no lender.
-            given, rest = split_seats_evenly(count, [*servers, ""]), 0
+            given = split_seats_evenly(count, [*servers, ""])
+            rest = 0
         else:
             given, rest = distribute_new_seats(count, self.allocations, self.target, servers)
         for server, seats in given.items():
@@ -302,7 +303,8 @@ class FeatureSeats:
         if self.withheld:
             too_many = self.deployed + self.withheld - self.desired_seats_in_service
             count = max(0, min(self.free, too_many))
-            self.free, self.deployed = self.free - count, self.deployed - count
+            self.free = self.free - count
+            self.deployed = self.deployed - count
         elif not available and not self.excess_seats:
             return 0  # The usual case for up to 5,000 features when a license is installed.
         for source in available:
@@ -437,7 +439,8 @@ class FeatureSeats:
         """Return the effective borrowing limits for `server`."""
         if not self.limits or self.is_unlimited:
             return _NO_LIMITS
-        own, everywhere = self.limits.get(server, _NO_LIMITS), self.limits.get("", _NO_LIMITS)
+        own = self.limits.get(server, _NO_LIMITS)
+        everywhere = self.limits.get("", _NO_LIMITS)
         return BorrowingLimits(
             _first_not_none(own.enabled, everywhere.enabled),
             _first_not_none(own.threshold, everywhere.threshold),

@@ -123,7 +123,9 @@ class CheckoutLedger:
 
     def grant(self, checkout: LedgerCheckout, now_s: float) -> None:
         """Add a checkout. Its ID must not be in the ledger yet."""
-        id, token, feature = checkout.id, checkout.token, checkout.feature
+        id = checkout.id
+        token = checkout.token
+        feature = checkout.feature
         self.renew(checkout, now_s)
         ids = self._by_id.get(id[-2:])
         if ids is None:

@@ -208,7 +208,8 @@ class QuotaState:
         """Return the seats of `count_proofs` by their terms."""
         proved = self.proved_terms.get(feature, {})
         if foreign:
-            proved, signed = dict(proved), self.signed_terms.get(feature, {})
+            proved = dict(proved)
+            signed = self.signed_terms.get(feature, {})
             for key, sold in foreign:
                 _add_to_counter(proved, key.partition(" ")[2], -min(sold, signed.get(key, 0)))
         return proved
@@ -427,7 +428,8 @@ class QuotaState:
         `reserved` lists each group's counter key and its number of reserved seats. If there are too
         few seats for all reservations, the earlier ones take precedence.
         """
-        left, found = in_service, {}
+        left = in_service
+        found = {}
         for key, seats in reserved:
             own = min(seats, left)
             left -= own

@@ -19,7 +19,8 @@ from licraft.core.state_version import added_in_version
 
 MAX_SITES = 1000
 DEFAULT_LEASE_S = 72 * 3600
-MIN_LEASE_S, MAX_LEASE_S = 10, 30 * 86_400
+MIN_LEASE_S = 10
+MAX_LEASE_S = 30 * 86_400
 SITE_ID_PREFIX = "site/"
 """Starts the IDs of leased seats, and of the checkouts that gather them. Clients cannot use it."""
 MAX_LISTED_REQUESTS = 16

@@ -71,7 +71,8 @@ class CalendarAggregator:
         week = sum_by_index(self._week_hours, timeline.seat_ms_by_hour, 168).tolist()
         days = max_by_index(self._days, timeline.peak_by_hour, self._days.max() + 1)
         wanted = np.maximum(days, max_by_index(self._days, timeline.peak_demand_by_hour, len(days)))
-        demand, today = timeline.demand, licensed[0][1]
+        demand = timeline.demand
+        today = licensed[0][1]
         if is_uncounted := today == UNCOUNTED_SEATS:
             seats = today = None
         enough = _compute_seats_by_percentile(demand)
@@ -157,7 +158,8 @@ class CalendarAggregator:
         for month, maximum in zip(months, wanted.tolist(), strict=True):
             month.wanted = max(month.peak, maximum)
             if month.licensed == UNCOUNTED_SEATS:
-                month.licensed, month.uncounted = None, True
+                month.licensed = None
+                month.uncounted = True
         return months
 
     def summarize_by_hour(self, feature: str, timeline: FeatureTimeline) -> list[UsageRow]:
@@ -183,5 +185,7 @@ def _fill_usage_rows(
         sum_by_index(rows, timeline.denials_by_hour, len(group_rows)).tolist(),
         strict=True,
     ):
-        row.peak, row.seat_hours = peak, round(seat_ms / HOUR_MS, 2)
-        row.requests, row.denied = requests, denied
+        row.peak = peak
+        row.seat_hours = round(seat_ms / HOUR_MS, 2)
+        row.requests = requests
+        row.denied = denied

@@ -54,10 +54,13 @@ class DeniedDemandEstimator:
         rows = np.flatnonzero(denials.reason == self._usage_tables.reasons["no_seats"])
         streak, until = self._find_streaks(feature, Denials(*(column[rows] for column in denials)))
         order = np.lexsort((denials.asked[rows], streak))
-        streak, until, rows = streak[order], until[order], rows[order]
+        streak = streak[order]
+        until = until[order]
+        rows = rows[order]
         is_first = np.concatenate(([True], streak[1:] != streak[:-1]))
         maximum = np.maximum.reduceat(denials.seats[rows], np.flatnonzero(is_first))
-        seats, asked = maximum[np.cumsum(is_first) - 1], denials.asked[rows]
+        seats = maximum[np.cumsum(is_first) - 1]
+        asked = denials.asked[rows]
         usual_ms = usual_ms[rows]
         end = np.maximum(asked + 1, np.minimum(asked + usual_ms, until))
         counted = _exclude_retries(asked, is_first, usual_ms)
@@ -67,7 +70,8 @@ class DeniedDemandEstimator:
 
     def _find_streaks(self, feature: str, denials: Denials) -> tuple[Integers, Integers]:
         """Return a number for the streak of each denial, and the time at which the streak ends."""
-        clients, next_grants = denials.client, denials.next_grant
+        clients = denials.client
+        next_grants = denials.next_grant
         requesters = self._requesters[clients]
         until = np.full(len(clients), self._usage_tables.length_ms, np.int64)
         granted, times = self._usage_tables.read_grants(feature)
@@ -97,12 +101,14 @@ def _exclude_retries(
     # The other rows are in bursts of retries. Only a burst that lasts long enough needs a loop.
     burst_rows = np.flatnonzero(is_counted)[np.cumsum(is_counted) - 1]
     rows = np.flatnonzero(request_times - request_times[burst_rows] >= usual_ms)
-    current, free = -1, 0
+    current = -1
+    free = 0
     columns = rows, burst_rows[rows], request_times[rows], usual_ms[rows]
     for row, burst, time, usual in zip(*(column.tolist() for column in columns), strict=True):
         if burst != current or time >= free:
             is_counted[row] = True
-            current, free = burst, time + usual
+            current = burst
+            free = time + usual
     return np.flatnonzero(is_counted)
 
 

@@ -93,13 +93,12 @@ class FeatureTimeline:
         """The total seat time spent lingering after a checkin."""
         self.denied_demand: DeniedDemand | None = None
 
-        denials, loops = (
-            usage_tables.read_denials(feature, product),
-            usage_tables.read_loops(feature, product),
-        )
+        denials = usage_tables.read_denials(feature, product)
+        loops = usage_tables.read_loops(feature, product)
         self.denials_by_hour = sum_by_index(denials.asked // HOUR_MS, denials.times, hours)
         by_reason = sum_by_index(denials.reason, denials.times, len(usage_tables.reasons))
-        names, totals = list(map(name_denial_reason, usage_tables.reasons)), Counter[str]()
+        names = list(map(name_denial_reason, usage_tables.reasons))
+        totals = Counter[str]()
         for reason in dict.fromkeys(denials.reason.tolist()):
             totals[names[reason]] += int(by_reason[reason])
         self.denials_by_reason = dict(totals)
@@ -221,7 +220,8 @@ class _Sweep:
 
     def __init__(self, deltas: Integers, first_hour: int, after_hour: int, level: int) -> None:
         """Sum the sorted `deltas` in the range, starting with `level` seats."""
-        self.begin, self.end = first_hour * HOUR_MS, after_hour * HOUR_MS
+        self.begin = first_hour * HOUR_MS
+        self.end = after_hour * HOUR_MS
         self._hour_starts = np.arange(self.begin, self.end + 1, HOUR_MS, dtype=np.int64)
         edges = np.searchsorted(deltas, self._hour_starts << _TIME_SHIFT)
         self._deltas = deltas[edges[0] : edges[-1]]
@@ -306,7 +306,8 @@ def _fill_in_product_medians(
     """Set each denial's `usual_ms` to the median of its product, if that has been checked out."""
     of_client = usage_tables.product_index.of_client
     products = [of_client[some] for some in clients]
-    denied, looped = of_client[denials.client], of_client[loops.client]
+    denied = of_client[denials.client]
+    looped = of_client[loops.client]
     for product in np.unique(denied).tolist():
         own = [some[of == product] for some, of in zip(durations_s, products, strict=True)]
         brief = loops.times[looped == product]

@@ -52,8 +52,11 @@ class GroupAggregator:
 
     def summarize_feature(self, feature: str, checkouts: Iterable[Checkouts]) -> Iterable[UsageRow]:
         """Return a row for each group and product with events of a feature, the heaviest first."""
-        tables, groups, names = self._usage_tables, self._groups, self._names
-        denials, loops = tables.read_denials(feature), tables.read_loops(feature)
+        tables = self._usage_tables
+        groups = self._groups
+        names = self._names
+        denials = tables.read_denials(feature)
+        loops = tables.read_loops(feature)
         denied = sum_by_index(groups[denials.client], denials.times, len(names))
         requests = sum_by_index(groups[loops.client], loops.times, len(names))
         seat_ms = sum_by_index(groups[loops.client], loops.seats * loops.held, len(names))
@@ -98,7 +101,8 @@ def find_group_peaks(batches: list[GroupHolds], group_count: int, length_ms: int
         for some in batches:
             group = some.group - first
             rows = (group >= 0) & (group < per_pass) if group_count > per_pass else slice(None)
-            group, seats = group[rows] << group_shift, some.seats[rows]
+            group = group[rows] << group_shift
+            seats = some.seats[rows]
             packed.append(group | some.start[rows] << time_shift | zero + seats)
             packed.append(group | some.end[rows] << time_shift | zero - seats)
         deltas = np.concatenate(packed)

@@ -48,7 +48,8 @@ def cancel_false_overlaps(batches: Sequence[GroupHolds], *, by_group: bool = Fal
     )
     keys = np.searchsorted(times, holds.start) + holds.group * len(times) * by_group
     order = np.lexsort((-holds.seats * holds.is_instant, keys))
-    holds, largest = _select(holds, order), np.flatnonzero(np.diff(keys[order], prepend=-1))
+    holds = _select(holds, order)
+    largest = np.flatnonzero(np.diff(keys[order], prepend=-1))
     lasting = np.add.reduceat(holds.seats * ~holds.is_instant, largest)
     holds.seats[largest] = np.minimum(holds.seats[largest], lasting)
     return _select(holds._replace(seats=-holds.seats), holds.is_instant)

@@ -31,7 +31,8 @@ def summarize_products(
     """
     names, of_client = usage_tables.product_index
     size = len(names)
-    denials, loops = usage_tables.read_denials(feature), usage_tables.read_loops(feature)
+    denials = usage_tables.read_denials(feature)
+    loops = usage_tables.read_loops(feature)
     denied = sum_by_index(of_client[denials.client], denials.times, size)
     at_cap = denials.times * (denials.reason == usage_tables.reasons.get(CAP_REACHED, -1))
     capped = sum_by_index(of_client[denials.client], at_cap, size)
@@ -44,10 +45,8 @@ def summarize_products(
         holds.append(checkouts.to_holds(product))
         np.add.at(unit_ms, product, checkouts.seats * (checkouts.end - checkouts.start))
         np.add.at(requests, product[checkouts.is_request], 1)
-        for_units, for_cap = (
-            (checkouts.asked < checkouts.start) & checkouts.is_request,
-            usage_tables.find_capped(checkouts),
-        )
+        for_units = (checkouts.asked < checkouts.start) & checkouts.is_request
+        for_cap = usage_tables.find_capped(checkouts)
         np.add.at(waited, product[for_units | usage_tables.find_blocked(checkouts)], 1)
         np.add.at(capped, product[for_cap], 1)
         for_units &= (checkouts.asked >= busiest.start) & (checkouts.asked < busiest.stop)

@@ -195,7 +195,8 @@ class UsageTables:
         self, grant: UsageEvent, start: int, end: int, wait_ms: int = 0, site: str = ""
     ) -> None:
         """Add a checkout that was reconstructed by replaying events."""
-        client, is_request = self._add_client(grant, site), not grant.checkout.startswith(LINGERING)
+        client = self._add_client(grant, site)
+        is_request = not grant.checkout.startswith(LINGERING)
         self._replayed[grant.feature].extend(
             (client, start, max(0, end - start), wait_ms, grant.count, True, is_request)
         )
@@ -204,8 +205,10 @@ class UsageTables:
         self, grant: UsageEvent, steps: Sequence[tuple[int, int]], end: int, wait_ms: int, site: str
     ) -> None:
         """Add a replayed checkout of a product. Each step is a time and the units from then on."""
-        client, is_lingering = self._add_client(grant, site), grant.checkout.startswith(LINGERING)
-        rows, start = self._steps[grant.feature], steps[0][0]
+        client = self._add_client(grant, site)
+        is_lingering = grant.checkout.startswith(LINGERING)
+        rows = self._steps[grant.feature]
+        start = steps[0][0]
         whole = max(0, end - start), is_lingering
         # The request is the step in which the period begins, or else the first.
         first = max((n for n, (since, _) in enumerate(steps) if since <= 0), default=0)
@@ -288,7 +291,8 @@ class UsageTables:
                 yield self._clip(
                     *(self._read(batch, "grants", feature, name) for name in _CHECKOUT_COLUMNS)
                 )
-                batch, rows = [], 0
+                batch = []
+                rows = 0
         if feature in self._replayed:
             yield self._clip(*self._read_replayed(feature))
         if feature in self._steps:

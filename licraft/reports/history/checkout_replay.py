@@ -43,7 +43,8 @@ _ENDS: dict[str, CheckoutStatus] = {
 _OFFLINE_ENDS: dict[str, CheckoutStatus] = {**_ENDS, "written off": "written_off"}
 _CHANGES = ("granted", "moved", "adopted", "offline")
 _NOBODY = LoggedClient()
-_EARLIEST, _LATEST = datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)
+_EARLIEST = datetime.min.replace(tzinfo=UTC)
+_LATEST = datetime.max.replace(tzinfo=UTC)
 _LATE_EVENTS = timedelta(days=1)
 """How late a server that was partitioned from the pool may deliver its events."""
 _LATE_GAPS = timedelta(hours=1)
@@ -94,8 +95,10 @@ class CheckoutReplay(ABC):
         log is used.
         """
         self._period = period
-        self._begin, self._end = period.begin.astimezone(UTC), period.end.astimezone(UTC)
-        self._feature, self._user = feature, user
+        self._begin = period.begin.astimezone(UTC)
+        self._end = period.end.astimezone(UTC)
+        self._feature = feature
+        self._user = user
         self._current_checkouts = current_checkouts
         listed = current_checkouts.checkouts.items() if current_checkouts else ()
         self._live = {id: event for id, event in listed if not feature or event.concerns(feature)}
@@ -108,7 +111,8 @@ class CheckoutReplay(ABC):
         """The events in `_histories` that end a checkout, in log order."""
         self._open: list[ReplayedCheckout] = []
         self._repricings = RepricingLog()
-        self.licensed, self._places = LicenseChangeLog(), LicenseChangeLog()
+        self.licensed = LicenseChangeLog()
+        self._places = LicenseChangeLog()
         self._reclaims = defaultdict[str, list[datetime]](list)
         self._interruptions = defaultdict[str, list[datetime]](list)
         """The times at which each server went down or came up, and so may have lost its ledger."""
@@ -130,7 +134,9 @@ class CheckoutReplay(ABC):
 
     def process_events(self, events: Iterable[UsageEvent]) -> datetime | None:
         """Process events in log order, and return the time of the last one."""
-        feature, grants, histories = self._feature, self._grants, self._histories
+        feature = self._feature
+        grants = self._grants
+        histories = self._histories
         event = None
         for event in events:
             if (
@@ -141,7 +147,8 @@ class CheckoutReplay(ABC):
                 continue
             if event.product is not None and event.changes_running_checkout:
                 self._repricings.record_event(event)
-            id, kind = event.checkout, event.kind
+            id = event.checkout
+            kind = event.kind
             if kind == "granted" and id not in grants and id not in histories:
                 grants[id] = event
             elif kind in _ENDS:
@@ -286,7 +293,8 @@ class CheckoutReplay(ABC):
         for event in sorted(history, key=attrgetter("time")):
             if current and (lost := self._find_reclaim_time(current)) and lost < event.time:
                 self._close_checkout(current, lost, "lost")
-                current, last_end = None, lost
+                current = None
+                last_end = lost
             status = _get_checkout_end_status(event)
             if status is None:
                 current = self._apply_event_to_checkout(
@@ -310,7 +318,8 @@ class CheckoutReplay(ABC):
                 # The parent may free the seats before the site's margin for wrong clocks is over.
                 end -= min(end - (current.start or _EARLIEST), timedelta(seconds=CLOCK_MARGIN_S))
             self._close_checkout(current, end, status, event.reason)
-            current, last_end = None, event.time
+            current = None
+            last_end = event.time
         return current
 
     def _apply_event_to_checkout(
@@ -325,7 +334,8 @@ class CheckoutReplay(ABC):
                 return _checkout_from_grant(event)
             if current.start is None and current.servers[:1] == [event.server]:
                 # The move sorted before the grant, because the new server's clock is behind.
-                current.source_event, current.start = event, event.time
+                current.source_event = event
+                current.start = event.time
                 return current
             self._close_with_unknown_end(current, event.time)
             return _checkout_from_grant(event)
@@ -335,7 +345,8 @@ class CheckoutReplay(ABC):
             self._request_earlier_events_for_grant(current, _LATEST)
         current.last_seen = event.time
         if event.kind == "offline":
-            current.offline, current.offline_since = True, event.time
+            current.offline = True
+            current.offline_since = event.time
         elif current.servers[-1:] != [event.server]:
             current.servers.append(event.server)
         return current
@@ -440,10 +451,8 @@ class CheckoutReplay(ABC):
             usage_event.count,
             usage_event.checkout,
         )
-        event.client, event.product = (
-            None if self._is_nameless else usage_event.client,
-            usage_event.product,
-        )
+        event.client = None if self._is_nameless else usage_event.client
+        event.product = usage_event.product
         checkout = ReplayedCheckout(
             event,
             usage_event.time,
@@ -451,7 +460,8 @@ class CheckoutReplay(ABC):
             usage_event.time,
         )
         if not usage_event.server:
-            checkout.offline, checkout.offline_since = True, usage_event.time
+            checkout.offline = True
+            checkout.offline_since = usage_event.time
         if unix_ms(usage_event.time) <= 0:  # The pool does not know when it was granted.
             checkout.start = checkout.offline_since = None
         elif any(times[-1] > usage_event.time for times in self._interruptions.values() if times):
@@ -474,7 +484,8 @@ class CheckoutReplay(ABC):
         self, checkout: ReplayedCheckout, end: datetime, status: CheckoutStatus, reason: str = ""
     ) -> None:
         """Record a checkout that has ended, if it was held during the period."""
-        event, start = checkout.source_event, checkout.start
+        event = checkout.source_event
+        start = checkout.start
         if not self._has_names:
             self._note_checkout_and_names_seen(event)
         if event.checkout in self._live:

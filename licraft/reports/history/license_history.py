@@ -98,7 +98,8 @@ def prevailing_seat_count(history: LicensedSeatHistory, begin: int, end: int) ->
 
 def find_highest_count(history: LicensedSeatHistory, begin: int, end: int) -> int:
     """Return the highest count that is known to have applied between `begin` and `end`."""
-    highest, until = 0, math.inf
+    highest = 0
+    until = math.inf
     for since, count in history:
         if since < end and until > begin:
             highest = max(highest, count or 0)

@@ -133,5 +133,6 @@ def may_contain_any(id_set: Column, hashes: Integers) -> bool:
     """Return whether a column from `encode_id_set` may contain an ID with one of `hashes`."""
     if not len(hashes) or not id_set.length:
         return False
-    known, wanted = _decode_differences(id_set), (hashes >> _SHORT_HASH_SHIFT) - id_set.base
+    known = _decode_differences(id_set)
+    wanted = (hashes >> _SHORT_HASH_SHIFT) - id_set.base
     return bool((known.take(np.searchsorted(known, wanted), mode="clip") == wanted).any())

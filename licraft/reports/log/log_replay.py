@@ -61,7 +61,9 @@ def replay_log(
     """Pass a usage log to `builder`, and yield the Unix time that is reached after each step."""
     spanning = NO_CHECKOUTS
     for part, following in pairwise(chain(parts, [LogPart(())])):
-        ended, spanning, summary = spanning, NO_CHECKOUTS, part.summary
+        ended = spanning
+        spanning = NO_CHECKOUTS
+        summary = part.summary
         if summary is not None and builder.can_use_summary(summary):
             tracked = hash_ids(builder.list_tracked_ids())
             if not may_contain_any(summary.paired_ids, tracked):
@@ -95,10 +97,8 @@ def decode_other_events(summary: LogSummary, *omitted: Integers) -> list[UsageEv
 
 def _widen(summary: LogSummary, earlier: LogSummary) -> LogSummary:
     """Extend a summary's time range to the checkouts that it shares with an `earlier` one."""
-    first_ms, last_ms = (
-        min(summary.first_ms, earlier.first_ms),
-        max(summary.last_ms, earlier.last_ms),
-    )
+    first_ms = min(summary.first_ms, earlier.first_ms)
+    last_ms = max(summary.last_ms, earlier.last_ms)
     return replace(summary, first_ms=first_ms, last_ms=last_ms)
 
 
@@ -107,7 +107,8 @@ def _match_checkouts(first: LogSummary, second: LogSummary, tracked: Integers) -
     ends = {name: decode_column(column) for name, column in second.early_ends.items()}
     ids, grant, end = np.intersect1d(grants["id"], ends["id"], True, return_indices=True)
     is_plain = (grants["place"][grant] == ends["place"][end]) & ~np.isin(ids, tracked)
-    grant, end = grant[is_plain], end[is_plain]
+    grant = grant[is_plain]
+    end = end[is_plain]
     duration = np.maximum(ends["time"][end] - grants["time"][grant], 0)
     return SpanningCheckouts(
         ids[is_plain], grants["row"][grant], duration, grants["line"][grant], ends["line"][end]

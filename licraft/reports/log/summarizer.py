@@ -74,7 +74,9 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
     ends, others, open_grants, early_ends = _pair_events(events, replay_ids)
     clients = defaultdict[tuple[object, ...], int](count().__next__)
     reasons = defaultdict[str, int](count().__next__)
-    grants, denials, loops = _Rows(list), _Rows(list), _Rows(list)
+    grants = _Rows(list)
+    denials = _Rows(list)
+    loops = _Rows(list)
     messages: list[tuple[str, str]] = []
     open_rows: dict[str, int] = {}
     products = {(line.feature, line.product.feature) for line in events if line.product}
@@ -213,7 +215,8 @@ def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _P
     # Reports say whether the log has any checkouts of a feature or product, and any names.
     examples: dict[tuple[str, str, bool], int] = {}
     for number, event in enumerate(events):
-        kind, id = event.kind, event.checkout
+        kind = event.kind
+        id = event.checkout
         if kind == "granted":
             last_activity[event.feature] = number
             if grants.setdefault(id, number) != number:
@@ -246,7 +249,8 @@ def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _P
             if kind == "server":
                 kept.update(last_activity.values())
             elif kind == "reclaimed":
-                reclaim_number, reclaim_time = number, max(reclaim_time, event.time)
+                reclaim_number = number
+                reclaim_time = max(reclaim_time, event.time)
     irregular |= early_ends & grants.keys()
     open_grants = {
         id

@@ -154,7 +154,8 @@ def list_advice(features: Sequence[FeatureUsage]) -> list[tuple[str, str]]:
 def estimate_yearly_growth(months: Sequence[PeriodDemand]) -> int:
     """Return the yearly growth of demand in seats, or 0 if demand has not grown steadily."""
     known = {at: one.enough for at, one in enumerate(months) if one.requests >= MIN_REQUESTS}
-    places, seats = list(known), list(known.values())
+    places = list(known)
+    seats = list(known.values())
     if len(known) < _TREND_MONTHS or len(set(seats)) == 1 or correlation(places, seats) < _STEADY:
         return 0
     return round(12 * linear_regression(places, seats).slope)

@@ -35,7 +35,8 @@ def find_outdated_features(
     totals = Counter[str]()
     for feature, count in open_seats:
         totals[feature] += count
-    until, leased = datetime.fromisoformat(site.until), site.leased or {}
+    until = datetime.fromisoformat(site.until)
+    leased = site.leased or {}
     return {name: until for name, n in totals.items() if site.is_late or n > leased.get(name, 0)}
 
 
@@ -56,7 +57,8 @@ def describe_missing_usage(sites: Iterable[SiteUsageLog], period: ReportPeriod) 
     def format_time(time: str) -> str:
         return f"{datetime.fromisoformat(time).astimezone(period.zone):%Y-%m-%d %H:%M}"
 
-    late, pruned = [], []
+    late = []
+    pruned = []
     for site in sites:
         if site.is_removed and not can_affect(site, period):
             continue

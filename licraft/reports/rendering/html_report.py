@@ -77,13 +77,15 @@ figcaption .there { height: 4px; border-top: 2px dashed var(--ink); }
 
 def render_usage_html(report: UsageReport) -> str:
     """Return the report as a complete HTML document, with user-supplied text escaped."""
-    begin, end = datetime.fromisoformat(report.begin), datetime.fromisoformat(report.end)
+    begin = datetime.fromisoformat(report.begin)
+    end = datetime.fromisoformat(report.end)
     when = f"{begin:%Y-%m-%d} to {end - timedelta(seconds=1):%Y-%m-%d}"
     used = [usage for usage in report.features if usage.requests or usage.denied]
     more = optional_hour_columns(report.features)
     used.sort(key=lambda usage: (-usage.seat_hours, usage.feature))
     in_units = [usage.in_units for usage in report.features]
-    seats, footnote = name_heading("Seats", in_units), describe_unit_rows(report.features)
+    seats = name_heading("Seats", in_units)
+    footnote = describe_unit_rows(report.features)
     parts = [
         "<!doctype html>",
         '<html lang="en"><meta charset="utf-8">',
@@ -198,7 +200,8 @@ def _render_demand_chart(usage: FeatureUsage, begin: datetime) -> str:
         about = (
             f"{seats.title()} that would have been enough for 99 % of the requests in each month"
         )
-        shortfall_label, there = f"shortfall beyond the licensed {seats}", "licensed"
+        shortfall_label = f"shortfall beyond the licensed {seats}"
+        there = "licensed"
     else:
         days = [begin + timedelta(days=number) for number in range(len(usage.days))]
         bars = [
@@ -212,7 +215,8 @@ def _render_demand_chart(usage: FeatureUsage, begin: datetime) -> str:
             for day, peak, wanted in zip(days, usage.days, usage.wanted_days, strict=True)
         ]
         about = f"The most {seats} in use on each day"
-        shortfall_label, there = f"additional {seats} queued for or denied", "in service today"
+        shortfall_label = f"additional {seats} queued for or denied"
+        there = "in service today"
     key = f"<span class=use></span>{about}"
     if any(bar.shortfall for bar in bars):
         key += f" <span class=lack></span>{shortfall_label}"
@@ -222,7 +226,8 @@ def _render_demand_chart(usage: FeatureUsage, begin: datetime) -> str:
 
 
 def _make_month_bar(month: MonthUsageRow, *, first: bool) -> Bar:
-    wanted, there = month.enough["99"], month.licensed
+    wanted = month.enough["99"]
+    there = month.licensed
     shortfall = 0 if there is None else max(0, wanted - there)
     year, number = month.name.split("-")
     title = f"{month.name}: {wanted:,} wanted" + ("" if there is None else f", {there:,} licensed")

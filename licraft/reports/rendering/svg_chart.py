@@ -9,7 +9,8 @@ from typing import NamedTuple
 MAX_DAILY_BARS = 70
 """Reports that cover more days than this have one bar per month."""
 
-_WIDTH, _HEIGHT = 720, 150
+_WIDTH = 720
+_HEIGHT = 150
 _LEFT, _TOP, _BELOW = 44, 16, 34
 """The margins around the bars, for the axis, the values and the labels."""
 _BASELINE = _TOP + _HEIGHT

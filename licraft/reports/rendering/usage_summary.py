@@ -28,7 +28,8 @@ class UsageSummaryBuilder:
     """
 
     def __init__(self, period: ReportPeriod) -> None:
-        first, last = period.begin.date(), last_included_day(period.end)
+        first = period.begin.date()
+        last = last_included_day(period.end)
         days = [first + timedelta(days=number) for number in range((last - first).days + 1)]
         self._length_ms = period.length_ms
         self._by_month = len(days) > MAX_DAILY_BARS
@@ -67,7 +68,8 @@ class UsageSummaryBuilder:
         else:
             days = (prevailing_seat_count(history, begin, end) for begin, end in self._days)
             licensed = [None if seats == UNCOUNTED_SEATS else seats for seats in days]
-            wanted, enough = usage.wanted_days, []
+            wanted = usage.wanted_days
+            enough = []
         return FeatureNeed(
             feature=usage.feature,
             licensed=usage.licensed,

@@ -48,7 +48,8 @@ _LIST_AGE_PER_SITE_S, _USE_AGE_PER_SITE_S = 0.02, 0.05
 """Results are reused for this long for each site, so polling costs the same with any number."""
 _MIN_USE_AGE_S = 0.25
 _REFRESH_WAIT_S = 1.0
-_CALLS_PER_S, _GUEST_CALLS_PER_S = 100.0, 30.0
+_CALLS_PER_S = 100.0
+_GUEST_CALLS_PER_S = 30.0
 _MIN_CALLS = 3
 """A request counts as at least this many calls, which protects a few sites from many callers."""
 _BURST_S = 20.0
@@ -85,10 +86,12 @@ class CompanyHandlers:
         self, query: ListHolders, at: str = "", *, is_guest: bool = False
     ) -> AuthorizationList | Problem:
         """List the checkouts of all pools, or those `at` one site or one server of this pool."""
-        state, label = self.context.state, company_lists.label_checkouts
+        state = self.context.state
+        label = company_lists.label_checkouts
         is_site = at in state.sites and at not in state.servers
         names = [at] if is_site else [] if at else self._list_sites()
-        pending, parts = self._query(names, query, AuthorizationList, label, is_guest), []
+        pending = self._query(names, query, AuthorizationList, label, is_guest)
+        parts = []
         if not is_site:
             own = await self.views.list_checkouts(
                 query.feature,
@@ -111,7 +114,8 @@ class CompanyHandlers:
         self, feature: str = "", limit: int = DEFAULT_LIMIT, *, is_guest: bool = False
     ) -> QueueList:
         """List the requests that wait in any pool."""
-        query, label = ListWaiting(feature, limit), company_lists.label_queue
+        query = ListWaiting(feature, limit)
+        label = company_lists.label_queue
         sites = await self._query(self._list_sites(), query, QueueList, label, is_guest)
         stand_ins = await self.queue.list_stand_ins()
         own = await self.queue.list_waiting(feature, "", limit + len(stand_ins))
@@ -120,7 +124,8 @@ class CompanyHandlers:
 
     async def list_asks(self, feature: str, user: str, *, is_guest: bool = False) -> AskList:
         """List the recent release requests of all pools, newest first."""
-        query, label = ListAsks(feature, user), company_lists.label_asks
+        query = ListAsks(feature, user)
+        label = company_lists.label_asks
         sites = await self._query(self._list_sites(), query, AskList, label, is_guest)
         parts = [self.release_requests.list_active(feature, user), *sites.found.values()]
         asks = (release_request for part in parts for release_request in part.asks)
@@ -140,7 +145,8 @@ class CompanyHandlers:
         is_guest: bool,
     ) -> Awaitable[_SiteResults[_T]]:
         """Start a query, or share the result of an equal one that is running or recent."""
-        loop, key = asyncio.get_running_loop(), msgspec.json.encode((names, query))
+        loop = asyncio.get_running_loop()
+        key = msgspec.json.encode((names, query))
         if key not in self._queries:
             if not (names and self._take_allowance(len(names), is_guest)):
                 skipped: asyncio.Future[_SiteResults[_T]] = loop.create_future()

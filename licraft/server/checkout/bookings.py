@@ -145,7 +145,8 @@ class BookingManager:
         self, request: BookingRequest, client: ClientIdentity, from_s: int
     ) -> tuple[int, BookingView | Problem] | None:
         """Return the job's existing booking, or an error if the request conflicts with it."""
-        job, booking = request.id, self._state.bookings.get(request.id)
+        job = request.id
+        booking = self._state.bookings.get(request.id)
         if booking is None:
             return None
         is_own = is_same_user(client.user, _booking_user(booking))
@@ -193,7 +194,8 @@ class BookingManager:
         planned_index: int = 0,
     ) -> CommandOutcome | Problem:
         """Check out the seats of all features and commit them to the job's booking."""
-        planned, origin = planned_index > 0, capture_origin(checkout_request.client)
+        planned = planned_index > 0
+        origin = capture_origin(checkout_request.client)
 
         def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> Command:
             return KeepBooking(
@@ -300,7 +302,8 @@ class BookingManager:
 
     async def change(self, job: str, request: BookingChange) -> tuple[int, BookingView | Problem]:
         """Change the seats or the end time of a job's booking."""
-        booking, user = self._state.bookings.get(job), client_fields(request.client)[1]
+        booking = self._state.bookings.get(job)
+        user = client_fields(request.client)[1]
         if booking is None:
             return 404, Problem(404, DenialCode.NOT_FOUND, f"job {job} has no booking")
         if not is_same_user(user, _booking_user(booking)):
@@ -364,7 +367,8 @@ class BookingManager:
         if denial := self._check_site_lease(job, grown, until_s or booking.until_s):
             return denial
         for feature in booking.features:
-            used, left = self._seats_in_use(job, feature), features.get(feature, 0)
+            used = self._seats_in_use(job, feature)
+            left = features.get(feature, 0)
             if used > left:
                 detail = (
                     f"{feature}: cannot reduce the booking of job {job} to {left}: its steps "
@@ -386,7 +390,8 @@ class BookingManager:
         request: BookingRequest | BookingChange,
     ) -> Problem | None:
         """Commit a booking change, first checking out any extra seats as the booking's user."""
-        index, changed = booking.index, tuple(sorted(seats.items()))
+        index = booking.index
+        changed = tuple(sorted(seats.items()))
         booked = {
             name: holding
             for name in seats

@@ -146,7 +146,8 @@ class CheckoutHandler:
             return self._deny(seat_request or request_own_seats(request), denial)
         client = client_fields(request.client)
         grants = self._grants
-        id, sent = request.id, ""
+        id = request.id
+        sent = ""
         if id is None or is_generated_id(id):
             id = self._id_generator.next_id()
         elif client.id:
@@ -345,7 +346,8 @@ class CheckoutHandler:
             ended = self._checkin(CheckinRequest([token]))
             if not isinstance(ended, tuple):
                 await ended
-            fields, tombstones = self._grants.token_issuer.verify(token), self._grants.tombstones
+            fields = self._grants.token_issuer.verify(token)
+            tombstones = self._grants.tombstones
             if fields is not None and tombstones.end_state_for_token(fields) is EndState.LOST:
                 tombstones.mark_permanently_ended(fields.id, fields.client)
         return status, response
@@ -390,7 +392,8 @@ class CheckoutHandler:
 
     async def _add_holders(self, denied: Denied) -> Problem:
         """Extend the denial of a product with who holds the units that it was short of."""
-        request, problem = denied.request, denied.problem
+        request = denied.request
+        problem = denied.problem
         is_short = problem.code == DenialCode.NO_SEATS and problem.cause is None
         if not (is_short and request.product is not None) or self.describe_holders is None:
             return problem

@@ -137,7 +137,8 @@ class FailoverHandler:
         waited_s: float = 0.0,
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Bring a checkout to this server, or find that it is already here or has ended."""
-        known, token = self._sharing.find_by_old_token(fields), heartbeat.token
+        known = self._sharing.find_by_old_token(fields)
+        token = heartbeat.token
         if known is not None and self._grants.tombstones.is_permanently_ended(token):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if known is not None:
@@ -167,7 +168,8 @@ class FailoverHandler:
 
     def _is_paid_for(self, fields: TokenFields, server: str) -> bool:
         """Return False for a leveled checkout whose group on `server` no longer includes it."""
-        product, quotas = fields.product, self._grants.state.quotas
+        product = fields.product
+        quotas = self._grants.state.quotas
         if product is None or not product.is_leveled:
             return True
         if fields.id in quotas.claims:
@@ -326,7 +328,8 @@ class FailoverHandler:
         if self._job_steps.may_reacquire(fields):
             return self._reacquire_job_step_seats(fields)
         seats = self._grants.state.table.features.get(fields.feature)
-        ledger, id = self._grants.ledger, fields.id
+        ledger = self._grants.ledger
+        id = fields.id
         if ledger.get(id) is not None:  # Another client's checkout has the same id here.
             id = derive_unused_id(ledger, id, fields.client)
         # If the token does not record the required version, assume the newest.
@@ -371,7 +374,8 @@ class FailoverHandler:
 
     async def _reacquire_job_step_seats(self, fields: TokenFields) -> HeartbeatResult:
         """Take seats from the booking again for a job step whose checkout has expired."""
-        (feature, count), product = fields.requested, fields.product
+        feature, count = fields.requested
+        product = fields.product
         version = product.version if product else fields.needs or None
         client_request = CheckoutRequest(
             feature, count, version=version, id=fields.id, client=fields.client_info
@@ -409,7 +413,8 @@ class FailoverHandler:
         )
         acquired = await self._acquirer.acquire_all(acquire_request)
         if isinstance(acquired, Granted):
-            checkout, server = acquired.checkouts[0].checkout, acquired.checkouts[0].server
+            checkout = acquired.checkouts[0].checkout
+            server = acquired.checkouts[0].server
             if server in ("", self._server):
                 return self._build_reacquired_result(checkout)
             ttl_s = self._grants.state.ttl_s

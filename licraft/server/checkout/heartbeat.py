@@ -105,7 +105,9 @@ class HeartbeatCheckinHandler:
         results: list[HeartbeatResult | asyncio.Future[HeartbeatResult]] = []
         waiting: list[asyncio.Future[HeartbeatResult]] = []
         grants = self._grants
-        find, renew, ttl_s = grants.ledger.find_by_token, grants.renew, self._replicated.state.ttl_s
+        find = grants.ledger.find_by_token
+        renew = grants.renew
+        ttl_s = self._replicated.state.ttl_s
         ended = self._seat_modes.idle_timeouts.end_idle_checkouts(request) if request.idle else {}
         sharing = self._seat_modes.sharing
         rosters = sharing.sharers
@@ -153,7 +155,8 @@ class HeartbeatCheckinHandler:
         released: list[str] = []
         unknown: list[str] = []
         elsewhere: dict[str, TokenFields] = {}
-        grants, ledger = self._grants, self._grants.ledger
+        grants = self._grants
+        ledger = self._grants.ledger
         for token in request.tokens:
             checkout = ledger.find_by_token(token)
             if checkout is not None:

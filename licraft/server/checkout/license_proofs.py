@@ -175,7 +175,8 @@ class ProofIssuer:
         for each in _grants_in_response(response):
             # A job step's token is issued by the pool, so only a claim can record its proof.
             if is_step_checkout(each.id):
-                code_filter, seats = filter_for_request(request), each.paid or each
+                code_filter = filter_for_request(request)
+                seats = each.paid or each
                 code_filter = CodeFilter(vendors=code_filter.vendors) if each.paid else code_filter
                 await self.commit_claim(each.id, seats.feature, seats.count, code_filter)
         self._add_proofs_to_checkouts(request, response)
@@ -214,11 +215,10 @@ class ProofIssuer:
         Of a group's codes, that is the first to expire. The group's claims stay under their terms
         when a code expires, so another code takes its place only while all units in use fit.
         """
-        state, feature = self._state, fields.feature
-        provable, keys = (
-            self._proof_signer.provable_seats(feature, vendors),
-            self._group_terms(fields),
-        )
+        state = self._state
+        feature = fields.feature
+        provable = self._proof_signer.provable_seats(feature, vendors)
+        keys = self._group_terms(fields)
         if keys and parse_terms(keys[0]).expires < state.pool_day.isoformat():
             seats = state.table.features.get(feature)
             proved = state.quotas.proofs.get(feature, 0)
@@ -229,7 +229,8 @@ class ProofIssuer:
 
     def _group_terms(self, fields: TokenFields) -> list[str]:
         """Return the keys of the terms of a leveled checkout's units, by their last day."""
-        quotas, product = self._state.quotas, fields.product
+        quotas = self._state.quotas
+        product = fields.product
         if product is None or not product.is_leveled:
             return []
         group = quotas.groups.get(product.group)
@@ -250,7 +251,8 @@ class ProofIssuer:
 
         With `may_succeed`, a renewal at another price will do, because a holder keeps its price.
         """
-        product, vendors = fields.product, code_filter.vendors or ()
+        product = fields.product
+        vendors = code_filter.vendors or ()
         if product is None:
             return None
         if may_succeed:
@@ -277,7 +279,8 @@ class ProofIssuer:
         Otherwise several clients could each obtain a proof for the same seat. Checkouts that the
         license allows clients to share are exempt.
         """
-        nonce, id = request.nonce or "", granted.id
+        nonce = request.nonce or ""
+        id = granted.id
         if (group.code.named_users or granted.paid) and not self._is_named_by_vendor(
             request, granted
         ):
@@ -309,7 +312,8 @@ class ProofIssuer:
             units_code = units.code.code
             seats = add_payment(seats, units.code_signature, granted.paid.count)
         proof = granted.proof = self._proof_signer.sign_proof(nonce, (seats,))
-        proof.code, proof.units_code = group.code.code, units_code
+        proof.code = group.code.code
+        proof.units_code = units_code
         self._proof_signer.add_renewal(proof, nonce, group.code)
         if units is not None and units_code:
             self._proof_signer.add_renewal(proof, nonce, units.code)
@@ -318,7 +322,8 @@ class ProofIssuer:
         self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization
     ) -> bool:
         """Return whether the vendor's own codes have room for the user, if they name users."""
-        feature, user = (granted.paid or granted).feature, client_fields(request.client).user
+        feature = (granted.paid or granted).feature
+        user = client_fields(request.client).user
         code_filter = filter_for_request(request)
         selection = self._code_selector.select(
             feature, CodeFilter(vendors=code_filter.vendors) if granted.paid else code_filter
@@ -385,9 +390,11 @@ class ProofIssuer:
                 continue
             if denial is DenialCode.NO_SEATS:
                 self._checkin_processor.check_in(checkout, renewal.token or "")
-                renewal.status, renewal.code = "lost", denial
+                renewal.status = "lost"
+                renewal.code = denial
             else:
-                renewal.status, renewal.retry_after = "pending", _RETRY_S
+                renewal.status = "pending"
+                renewal.retry_after = _RETRY_S
             renewal.ttl = renewal.token = renewal.server = None
         self._add_proof_to_renewals(request, response, is_forwarded)
         return status, response
@@ -423,7 +430,8 @@ class ProofIssuer:
         if isinstance(response, Problem):
             return
         nonce = request.nonce or ""
-        vendors, version = parse_vendor_fingerprints(nonce), proof_version(nonce)
+        vendors = parse_vendor_fingerprints(nonce)
+        version = proof_version(nonce)
         proved: list[ProvedSeats] = []
         codes = _DeliveredCodes()
         for token, row in zip(request.tokens, response.results, strict=True):
@@ -492,7 +500,8 @@ class ProofIssuer:
     ) -> ProvedSeats:
         """Return what a proof states about one renewed checkout."""
         before = self._grants.token_issuer.verify(token) if result.status == "converted" else None
-        requested_id, ttl_ms = before.id if before is not None else result.id, round(ttl_s * 1000)
+        requested_id = before.id if before is not None else result.id
+        ttl_ms = round(ttl_s * 1000)
         return ProvedSeats(
             requested_id, result.status, result.id, *fields.requested, ttl_ms, signature
         )
@@ -547,11 +556,9 @@ class ProofIssuer:
 
         If they have no room for it, it keeps its seats under the code that it has.
         """
-        id, feature, code_filter = (
-            checkout.id,
-            checkout.feature,
-            self._filter_for_holder(checkout, nonce),
-        )
+        id = checkout.id
+        feature = checkout.feature
+        code_filter = self._filter_for_holder(checkout, nonce)
         if self._code_selector.find_proving_group(
             id, feature, code_filter, decode_trusted_token(checkout.token)
         ):
@@ -593,16 +600,19 @@ class ProofIssuer:
         """Build the command that counts existing seats as proved. Return None if none is needed."""
         if not count:
             return None
-        state, selection = self._state, self._code_selector.select(feature, code_filter)
+        state = self._state
+        selection = self._code_selector.select(feature, code_filter)
         provable = self._proof_signer.provable_seats(feature, code_filter.vendors or ())
-        claim, seats = state.quotas.claims.get(id, _NO_CLAIM), state.table.features.get(feature)
+        claim = state.quotas.claims.get(id, _NO_CLAIM)
+        seats = state.table.features.get(feature)
         new = ProposedClaim(feature, count, id, policy=state.quotas.policy, proofs=provable.seats)
         if seats is None or selection.provable is None or selection.demand is None:
             is_needed = provable.needs_counting and not claim.proved
             return new.to_command(self._server) if is_needed else None
         if is_counted_under(claim, provable, code_filter):
             return None
-        demand, moves = selection.demand, bool(code_filter.succeeds)
+        demand = selection.demand
+        moves = bool(code_filter.succeeds)
         if is_step_checkout(id) and not claim.terms:
             demand = self._code_selector.restrict_to_booking(id, demand)
         new = self._code_selector.limit_existing(new, demand, moves=moves)

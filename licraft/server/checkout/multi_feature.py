@@ -74,7 +74,8 @@ class MultiFeatureHandler:
 
     def _checkout_without_proof(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
         client = self._id_generator.ensure_client_id(client_fields(request.client))
-        parts, pricing = self._split_by_feature(request), self._admission.pricing
+        parts = self._split_by_feature(request)
+        pricing = self._admission.pricing
         has_prices = any(map(pricing.has_alternatives, parts))
         choices = pricing.list_choices(parts) if has_prices else ()
         own = [request_own_seats(part) for part in parts]
@@ -95,7 +96,8 @@ class MultiFeatureHandler:
         `lasts` returns whether a way to pay is available until the booking ends.
         """
         client = self._id_generator.ensure_client_id(client_fields(request.client))
-        choices, pricing = [], self._admission.pricing
+        choices = []
+        pricing = self._admission.pricing
         for part in self._split_by_feature(request):
             part.id = f"{BOOKING_PREFIX}{job}/{part.id}"
             if part.feature not in booked:

@@ -8,13 +8,11 @@ cannot affect them.
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass, replace
-from operator import attrgetter
+from dataclasses import replace
 from typing import Any
 
-from msgspec import UNSET, structs
+from msgspec import structs
 
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.counting import lease_admission
@@ -22,23 +20,15 @@ from licraft.core.counting.admission import Quota
 from licraft.core.counting.hold_periods import (
     check_offline_limit,
     judge_period,
-    short_signature,
 )
-from licraft.core.licenses.editions import OFFLINE, edition_of
-from licraft.core.licenses.license import LicenseCode
-from licraft.core.licenses.license_expiry import MAX_SCHEDULE_DATES, future_change_dates
+from licraft.core.licenses.editions import edition_of
 from licraft.core.licenses.license_terms import parse_terms
-from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import EndKept, EndRights, ExtendKept, KeepSeats
 from licraft.core.pool.state import PoolState
-from licraft.core.prices import Product
 from licraft.core.rules.quota import awaits_policy_recount
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
-from licraft.licensing.codes import vendor_of
 from licraft.offline.fingerprint import is_same_machine
-from licraft.offline.proof_dates import find_older_clients_end
-from licraft.offline.ticket import Ticket, TicketPeriod, sign_ticket
 from licraft.policies.policy import QuotaDemand
 from licraft.policies.rule import MAX_SEATS, PolicyRule
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
@@ -50,7 +40,7 @@ from licraft.schema.offline import (
     OfflineSeat,
     OfflineView,
 )
-from licraft.schema.problems import NAMED_USERS, PRODUCT_CAP, Problem
+from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.schema.public_client_ids import public_client_info, with_public_id
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator
@@ -63,7 +53,6 @@ from licraft.server.checkout.eligibility.client_origin import (
 from licraft.server.checkout.eligibility.named_users import (
     check_named_user,
     find_place,
-    has_proved_place,
 )
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.eligibility.pricing import Pricing
@@ -71,25 +60,20 @@ from licraft.server.checkout.hold_commits import HoldCommitter
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
-from licraft.server.checkout.model.holder_keys import derive_holder_key, is_holder_key
+from licraft.server.checkout.model.holder_keys import is_holder_key
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
+from licraft.server.checkout.offline_tickets import TicketIssuer, TicketPlan, build_no_place_denial
 from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S, QuotaClaimer
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
 from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.denials import DenialTracker
 from licraft.server.events.stream import product_view
-from licraft.server.license.code_selection import CodeFilter, CodeSelection, CodeSelector
+from licraft.server.license.code_selection import CodeFilter, CodeSelector
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.offline_coverage import Coverage, CoverageFinder, Period, describe_limit
+from licraft.server.license.offline_coverage import describe_limit
 from licraft.server.license.proof_signer import ProofSigner
-from licraft.server.license.terms import (
-    DEFAULT_MAX_OFFLINE_S,
-    DEFAULT_OFFLINE_S,
-    CodeGroup,
-    parse_duration_option,
-)
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
 from licraft.server.seats.tokens import decode_trusted_token
@@ -101,26 +85,10 @@ from licraft.util.text_input import sanitize_name
 _RESPONSE_TIMEOUT_S = 10.0
 _OFFLINE_RULE_CODES = (DenialCode.EXCLUDED, DenialCode.LIMIT_REACHED, DenialCode.NOT_LICENSED)
 """The denials that can come from the rules for offline use, which no checkout has recorded."""
-_OFFLINE_S = attrgetter("max_offline_s")
 _FINGERPRINT_MIN_VERSION = 3
 """The first state version in which `PoolHeldSeats.held_for` stores the machine fingerprint."""
-_MAX_REASON_BYTES = 255
-"""The C client's room for the reason for a shorter period, which may quote a policy rule."""
-_HANDOVER_S = 12 * 3600
-"""How long a client that cannot verify renewals keeps a seat after its renewed code has expired.
-
-It can fetch a ticket with the new code meanwhile. Every release tolerates twice as long.
-"""
 
 CheckoutFunction = Callable[[SeatRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]]
-
-
-@dataclass(frozen=True, slots=True)
-class TicketPlan:
-    """The end that a ticket can have, and the limits with which the state machine checks it."""
-
-    until_s: int
-    limits: HoldLimits
 
 
 class OfflineCheckoutHandler:
@@ -152,11 +120,19 @@ class OfflineCheckoutHandler:
         self._grants = grants
         self._policy_evaluator = policy_evaluator
         self._responses = responses
-        self._proof_signer = proof_signer
         self._proof_issuer = proof_issuer
         self._license_manager = license_manager
         self._code_selector = code_selector
         self._checkout = checkout
+        self._tickets = TicketIssuer(
+            context,
+            policy_evaluator,
+            responses,
+            proof_signer,
+            license_manager,
+            code_selector,
+            pricing,
+        )
         self._committer = HoldCommitter(context, responses)
         self._checkouts_in_progress: dict[str, asyncio.Task[tuple[int, OfflineSeat | Problem]]] = {}
 
@@ -219,7 +195,8 @@ class OfflineCheckoutHandler:
         ]
         # With the ID from `checkout_for_offline`, a denial that it has recorded counts once.
         client = with_public_id(plain.client) if plain.client else None
-        recorded, denials = structs.replace(plain, client=client), []
+        recorded = structs.replace(plain, client=client)
+        denials = []
         for seat_request in alternatives:
             status, response = await self._check_out_seats(request, seat_request)
             if not isinstance(response, Problem):
@@ -241,18 +218,20 @@ class OfflineCheckoutHandler:
     async def _check_out_seats(
         self, request: OfflineRequest, seat_request: SeatRequest
     ) -> tuple[int, OfflineSeat | Problem]:
-        feature, product = seat_request.feature, seat_request.product
+        feature = seat_request.feature
+        product = seat_request.product
         rule = self._policy_evaluator.find_rule(
             "offline", feature, request.client, product=seat_request.product_name
         )
         code_filter = CodeFilter(seat_request.version or None, tuple(seat_request.options or ()))
-        longest_s, whose = self._max_duration("", feature, product, code_filter, rule)
+        longest_s, whose = self._tickets.find_max_duration("", feature, product, code_filter, rule)
         detail = f"{request.feature}: {describe_limit(longest_s, whose)}"
         if not longest_s:
             return 403, Problem(403, DenialCode.EXCLUDED, detail)
         if request.seconds is not None and request.seconds > longest_s:
             return 403, Problem(403, DenialCode.LIMIT_REACHED, detail, field="seconds")
-        client, group = client_fields(request.client), rule.people if rule else ""
+        client = client_fields(request.client)
+        group = rule.people if rule else ""
         new = PoolHeldSeats(
             HoldPurpose.OFFLINE,
             feature,
@@ -282,7 +261,8 @@ class OfflineCheckoutHandler:
                 (status, response) if holding is None else self._respond_to_retry(holding, request)
             )
         fields = decode_trusted_token(response.token)  # The price may have changed meanwhile.
-        new.count, new.product = fields.count, fields.product
+        new.count = fields.count
+        new.product = fields.product
         return await self._take_offline(request, new, code_filter, rule, limits)
 
     async def _take_offline(
@@ -294,7 +274,7 @@ class OfflineCheckoutHandler:
         limits: HoldLimits,
     ) -> tuple[int, OfflineSeat | Problem]:
         """Move the checkout that a request has got to the pool, for as long as it fits."""
-        plan = self.plan_ticket(
+        plan = self._tickets.plan_ticket(
             request.id, new, request, code_filter, rule, replace(limits, most=None)
         )
         if isinstance(plan, Problem):
@@ -322,7 +302,7 @@ class OfflineCheckoutHandler:
         if outcome.code == DenialCode.LIMIT_REACHED:
             return 403, self._offline_limit_error(new, outcome.count, rule, limits)
         if outcome.code == DenialCode.NOT_LICENSED:
-            return 403, _no_place_error(new)
+            return 403, build_no_place_denial(new)
         if holding is None:
             problem = self._responses.failover_error(
                 DenialCode.OVERLOADED, "too many seats are offline"
@@ -331,7 +311,7 @@ class OfflineCheckoutHandler:
         # The same request was committed first by another server.
         if outcome.effect is not CommandEffect.DONE:
             return self._respond_to_retry(holding, request)
-        return 201, self._issue_offline_ticket(request.id, holding, request, plan)
+        return 201, self._tickets.issue(request.id, holding, request, plan)
 
     def _offline_limit_error(
         self, new: PoolHeldSeats, used: int, rule: PolicyRule | None, limits: HoldLimits
@@ -342,7 +322,7 @@ class OfflineCheckoutHandler:
         held = format_count(used, f"{unit} is", f"{unit}s are")
         detail = (
             f"{feature}: {held} already offline, and this request would exceed the "
-            f"limit set by {self._describe_policy_rule(rule)}"
+            f"limit set by {self._tickets.describe_policy_rule(rule)}"
         )
         return Problem(403, DenialCode.LIMIT_REACHED, detail)
 
@@ -350,7 +330,8 @@ class OfflineCheckoutHandler:
         self, request: SeatRequest, code_filter: CodeFilter
     ) -> CodeFilter:
         """Require a license proof if a seat with one is free, because applications may need it."""
-        feature, proved = request.feature, structs.replace(code_filter, vendors=())
+        feature = request.feature
+        proved = structs.replace(code_filter, vendors=())
         selection = self._code_selector.select(feature, proved)
         provable = selection.provable
         user = client_fields(request.client).user
@@ -376,37 +357,6 @@ class OfflineCheckoutHandler:
         check = self._wait_evaluator.check_quotas(waiter, request, plan)
         return check.blocker is not None and check.need not in dict(demand.reserved)
 
-    def _filter_for_ticket(self, id: str, holding: PoolHeldSeats) -> CodeFilter:
-        """Return what a license code must allow to prove offline seats for their remaining time."""
-        claim = self._state.quotas.claims.get(id)
-        left_s = max(1, holding.until_s - self._state.time_s)
-        version = (claim.version or None) if claim else None
-        key = self._code_selector.terms_of(id)
-        code_filter = CodeFilter(version, vendors=(), offline_s=left_s, succeeds=key)
-        # The machine keeps its old ticket if it distrusts the new one. While that ticket is valid,
-        # the seats must therefore not move to a code that somebody else has signed.
-        is_valid = parse_terms(key).expires >= self._state.pool_day.isoformat()
-        is_valid |= holding.until_s > self._state.time_s  # The ticket has the code's renewal.
-        if holding.vendor and is_valid:
-            pinned = structs.replace(code_filter, vendors=(holding.vendor,))
-            is_resigned = key in self._proof_signer.provable_seats(holding.feature).groups
-            has_own = (
-                key in self._proof_signer.provable_seats(holding.feature, (holding.vendor,)).groups
-            )
-            code_filter = code_filter if is_resigned and not has_own else pinned
-        if (
-            self._code_selector.select(holding.feature, code_filter).provable is None
-            and holding.vendor
-        ):
-            # The new ticket replaces the old options, so prefer the codes that include them.
-            code_filter = structs.replace(code_filter, succeeds="")
-            groups = self._code_selector.select(holding.feature, code_filter).groups
-            sold = (group.terms.options for group in groups)
-            closest = self._state.editions.list_closest(parse_terms(key).options, sold)
-            keys = (group.key for group in groups if group.terms.options in closest)
-            return structs.replace(code_filter, terms="\n".join(keys))
-        return code_filter
-
     def _respond_to_retry(
         self, existing: PoolHeldSeats, request: OfflineRequest
     ) -> tuple[int, OfflineSeat | Problem]:
@@ -425,7 +375,7 @@ class OfflineCheckoutHandler:
         asked = HoldPurpose.OFFLINE, request.feature, request.count, user
         if same != asked or not self._is_same_machine(existing, request.machine):
             return 400, Problem(400, DenialCode.INVALID_REQUEST, "another request used this id")
-        return 200, self._issue_offline_ticket(request.id, existing, request)
+        return 200, self._tickets.issue(request.id, existing, request)
 
     def _in_progress_error(self) -> Problem:
         """Build the retryable error for an offline checkout whose outcome is not yet known."""
@@ -464,7 +414,7 @@ class OfflineCheckoutHandler:
             return _ENDED_ERROR
         if not self._is_same_machine(holding, request.machine):  # Another machine renewed first.
             return _wrong_machine_error(holding)
-        return self._issue_offline_ticket(id, holding, request, plan)
+        return self._tickets.issue(id, holding, request, plan)
 
     def _is_counted(self, id: str) -> bool:
         """Return False while the counters that judge an extension of `id` are being rebuilt."""
@@ -482,7 +432,8 @@ class OfflineCheckoutHandler:
     ) -> TicketPlan | Problem:
         """Check that the holder may still have its seats, and plan a ticket under today's codes."""
         client = describe_holder(holding)  # The policy sees the address that it has now.
-        product, name = holding.product, holding.requested_feature
+        product = holding.product
+        name = holding.requested_feature
         denied = (
             self._policy_evaluator.check_access(name, client)
             if product is None
@@ -505,8 +456,8 @@ class OfflineCheckoutHandler:
             )
             return build_feature_denial(403, DenialCode.NOT_LICENSED, name, summary)
         await self._move_to_current_code(id, holding)
-        code_filter = self._filter_for_ticket(id, holding)
-        return self.plan_ticket(id, holding, request, code_filter, rule, limits)
+        code_filter = self._tickets.build_code_filter(id, holding)
+        return self._tickets.plan_ticket(id, holding, request, code_filter, rule, limits)
 
     def _would_lose_options(self, id: str, holding: PoolHeldSeats) -> bool:
         """Return whether a new ticket could be missing an option that the application requires."""
@@ -517,7 +468,7 @@ class OfflineCheckoutHandler:
             return not set(known.get(product.terms, ())).issubset(given)
         key = self._code_selector.terms_of(id)
         selection = self._code_selector.select(
-            holding.feature, self._filter_for_ticket(id, holding)
+            holding.feature, self._tickets.build_code_filter(id, holding)
         )
         options = [group.code.program_options for group in selection.groups if selection.provable]
         held = set(known.get(parse_terms(key).options, ()))
@@ -528,58 +479,11 @@ class OfflineCheckoutHandler:
 
     async def _move_to_current_code(self, id: str, holding: PoolHeldSeats) -> None:
         """Count offline seats under a code that can prove them today, if one has room."""
-        code_filter = self._filter_for_ticket(id, holding)
+        code_filter = self._tickets.build_code_filter(id, holding)
         selection = self._code_selector.select(holding.feature, code_filter)
         place = find_place(self._state, holding.feature, holding.client.user, selection, id)
         if (selection.provable or holding.vendor) and not isinstance(place, Problem):
             await self._proof_issuer.commit_claim(id, holding.feature, holding.count, code_filter)
-
-    def plan_ticket(
-        self,
-        id: str,
-        holding: PoolHeldSeats,
-        request: OfflineRequest | OfflineRenewal,
-        code_filter: CodeFilter,
-        rule: PolicyRule | None,
-        limits: HoldLimits,
-    ) -> TicketPlan | Problem:
-        """Plan as much of the requested time as fits. For new seats, `holding.until_s` is 0."""
-        state = self._state
-        name = holding.requested_feature
-        longest_s, whose = self._max_duration(
-            id, holding.feature, holding.product, code_filter, rule
-        )
-        if not longest_s:
-            detail = f"{name}: offline use is now forbidden by {whose}"
-            return Problem(403, DenialCode.EXCLUDED, detail)
-        code = self._find_proving_code(id, holding, code_filter)
-        if holding.vendor and code is None:
-            detail = f"{name}: its vendor's license codes have no seat for this checkout now"
-            return Problem(403, DenialCode.NOT_LICENSED, detail)
-        checked = self._add_license_limits(limits, id, holding, code_filter, code)
-        if isinstance(checked, Problem) and not (holding.count or holding.vendor):
-            code = None  # A named place without a proof will do.
-            checked = self._add_license_limits(limits, id, holding, code_filter, code)
-        if isinstance(checked, Problem):
-            return checked
-        wanted = Period(state.time_s + _requested_s(request))
-        period = wanted.limit_to(state.time_s + round(longest_s), describe_limit(longest_s, whose))
-        period = self._limit_to_codes(id, holding, code_filter, code, period, request)
-        verdict = judge_period(state, id, holding, period.until_s, checked)
-        if isinstance(verdict, Quota):
-            return explain_refused_period(name, verdict)
-        if verdict < period.until_s:
-            period = Period(verdict, self._explain_shortage(holding, verdict))
-        proved = self._cover_proof(id, holding, code, Period(max(verdict, holding.until_s)))
-        if proved.period.until_s < holding.until_s:  # The machine has a better ticket.
-            summary = "the seats keep their current end, and cannot be extended"
-            return build_feature_denial(
-                403, DenialCode.NOT_LICENSED, name, f"{summary}: {proved.period.shortened}"
-            )
-        shortened = period.shortened if holding.until_s < wanted.until_s else ""
-        shortened = shortened.encode()[:_MAX_REASON_BYTES].decode(errors="ignore")
-        no_write_off = checked.no_write_off or any(each.no_write_off for each in proved.renewals)
-        return TicketPlan(verdict, replace(checked, no_write_off=no_write_off, shortened=shortened))
 
     async def check_in(self, id: str, request: OfflineReturn) -> Problem | None:
         """Check in offline seats before they expire. Return None on success."""
@@ -656,128 +560,15 @@ class OfflineCheckoutHandler:
             return self._state.version < _FINGERPRINT_MIN_VERSION
         return is_same_machine(holding.held_for.split(), fingerprint)
 
-    # -- duration and seat limits -------------------------------------------------------------
-
-    def _max_duration(
-        self,
-        id: str,
-        feature: str,
-        product: Product | None,
-        code_filter: CodeFilter,
-        rule: PolicyRule | None,
-    ) -> tuple[float, str]:
-        """Return the maximum offline duration, and a description of what sets that limit.
-
-        The duration is 0 if offline checkouts are forbidden. `id` is empty for seats that have not
-        been granted yet.
-        """
-        longest_s, whose = DEFAULT_MAX_OFFLINE_S, "licraft's default limit"
-        fitting = self._code_selector.select(
-            feature, structs.replace(code_filter, vendors=None, offline_s=0.0)
-        ).groups
-        own = self._find_own_codes(id, feature, code_filter) if id else []
-        group = min(own, key=_OFFLINE_S) if own else max(fitting, key=_OFFLINE_S, default=None)
-        if group is not None and OFFLINE in group.code.program_options:
-            longest_s, whose = group.max_offline_s, "its license"
-        if (
-            OFFLINE in (options := self._license_manager.terms.options_of(feature, "", product))
-            and product
-        ):
-            allowed_s = parse_duration_option(options, OFFLINE)
-            longest_s = min(longest_s, allowed_s) if whose == "its license" else allowed_s
-            whose = "its license"
-        elif product is not None:
-            longest_s = min(longest_s, DEFAULT_MAX_OFFLINE_S)  # A client checks its price code.
-        if rule is not None and rule.time_s < longest_s:
-            longest_s, whose = rule.time_s, self._describe_policy_rule(rule)
-        if (left_s := self._lease_left_s(feature)) < longest_s:
-            longest_s, whose = left_s, "the time left on this site's lease"
-        return longest_s, whose
-
-    def _lease_left_s(self, feature: str) -> float:
-        """Return the whole seconds until a site's lease ends. Other pools have no such limit."""
-        site = self._responses.site
-        return math.inf if site is None else float(int(site.seconds_left(feature) or 0))
-
-    def _find_own_codes(self, id: str, feature: str, code_filter: CodeFilter) -> list[CodeGroup]:
-        """Return the valid license codes under which a checkout has its seats, if that is known."""
-        if code_filter.vendors is not None and (
-            group := self._code_selector.find_proving_group(id, feature, code_filter)
-        ):
-            return [group]
-        claim, licensed = (
-            self._state.quotas.claims.get(id),
-            self._license_manager.terms.groups(feature),
-        )
-        return [licensed[key] for key, _ in (claim.terms if claim else ()) if key in licensed]
-
-    def _limit_to_codes(
-        self,
-        id: str,
-        holding: PoolHeldSeats,
-        code_filter: CodeFilter,
-        shown: LicenseCode | None,
-        period: Period,
-        request: OfflineRequest | OfflineRenewal,
-    ) -> Period:
-        """Limit a period to what the seats' codes and their renewals cover."""
-        terms = self._license_manager.terms
-        finder = self._make_coverage_finder(id, holding, shown)
-        codes = [group.code for group in self._find_own_codes(id, holding.feature, code_filter)]
-        if holding.count and not codes:  # Seats without a claim can be those of any code.
-            groups = terms.groups(holding.feature).values()
-            periods = (finder.cover(group.code, period).period for group in groups)
-            period = max(periods, key=attrgetter("until_s"), default=period)
-        if holding.product and (price := terms.price_of(holding.feature, holding.product)):
-            codes.append(shown or price.code)
-        for code in codes:
-            period = finder.cover(code, period).period
-        if shown and finder.signer and not request.accepts_renewals:
-            reason = (
-                f"its license code expires on {shown.expires}, and this client is too old to "
-                "verify the renewal offline"
-            )
-            return period.limit_to(finder.find_end_s(shown) + _HANDOVER_S, reason)
-        return period
-
-    def _cover_proof(
-        self, id: str, holding: PoolHeldSeats, shown: LicenseCode | None, period: Period
-    ) -> Coverage:
-        """Return the part of a period that a ticket can prove, or all of it if it has no proof."""
-        finder = self._make_coverage_finder(id, holding, shown)
-        return finder.cover(shown, period) if shown and finder.signer else Coverage(period)
-
-    def _make_coverage_finder(
-        self, id: str, holding: PoolHeldSeats, shown: LicenseCode | None
-    ) -> CoverageFinder:
-        keys = self._license_manager.vendor_keys
-        # A site's ticket proves nothing, because its code is bound to the parent's key.
-        signer = vendor_of(shown, keys) if shown and self._state.uplink is None else ""
-        return CoverageFinder(self._state, keys, id, holding, signer)
-
-    def _explain_shortage(self, holding: PoolHeldSeats, from_s: int) -> str:
-        """Say why `judge_period` has ended a period at `from_s`."""
-        day = format_timestamp(from_s)[:10]
-        features = holding.feature, holding.requested_feature
-        codes = tuple(code for code in self._state.license.codes if code.feature in features)
-        changes = future_change_dates(codes, self._state.pool_day)
-        if sum(str(each) <= day for each in changes) > MAX_SCHEDULE_DATES:
-            return f"the license changes more than {MAX_SCHEDULE_DATES} times by {day}"
-        places = " or named users" if any(code.named_users for code in codes) else ""
-        return (
-            f"from {day}, the license has too few matching seats{places} for this checkout and "
-            "the other offline, booked and leased seats"
-        )
+    # -- seat limits --------------------------------------------------------------------------
 
     def _find_policy_limits(
         self, holding: PoolHeldSeats, client: ClientInfo | None, rule: PolicyRule | None
     ) -> HoldLimits:
         """Return the policy's limits on the seats of a holder, whose offline rule is `rule`."""
-        feature, name, policy_evaluator = (
-            holding.feature,
-            holding.requested_feature,
-            self._policy_evaluator,
-        )
+        feature = holding.feature
+        name = holding.requested_feature
+        policy_evaluator = self._policy_evaluator
         seats = self._state.table.features.get(feature)
         demands = [policy_evaluator.quota_demand(feature, client, name if holding.product else "")]
         demands += [policy_evaluator.product_demand(name, client)] if holding.product else []
@@ -786,7 +577,8 @@ class OfflineCheckoutHandler:
             return HoldLimits(policy=policy)
         # A rule for the product counts its seats, whether they are its own or paid for.
         is_own_rule = rule is policy_evaluator.find_rule("offline", name, client)
-        counts_product, total = is_own_rule and self._pricing.is_product(name), seats.deployed
+        counts_product = is_own_rule and self._pricing.is_product(name)
+        total = seats.deployed
         paid = holding.product and self._license_manager.terms.price_of(feature, holding.product)
         if counts_product and paid:
             units = paid.price.units_for(1)
@@ -804,7 +596,8 @@ class OfflineCheckoutHandler:
 
         A seat stays in the group of the rule under which it was taken.
         """
-        total, name = 0, holding.requested_feature if counts_product else holding.feature
+        total = 0
+        name = holding.requested_feature if counts_product else holding.feature
         for other in self._state.pool_held.values():
             if (
                 other.group != holding.group
@@ -818,58 +611,12 @@ class OfflineCheckoutHandler:
                         total += other.requested_count if counts_product else other.count
         return total
 
-    def _add_license_limits(
-        self,
-        limits: HoldLimits,
-        id: str,
-        holding: PoolHeldSeats,
-        code_filter: CodeFilter,
-        proving: LicenseCode | None,
-    ) -> HoldLimits | Problem:
-        """Add the holder's named place, and what follows from the code `proving` in its ticket."""
-        state, keys = self._state, self._license_manager.vendor_keys
-        vendor = vendor_of(proving, keys) if proving else ""
-        code_filter = structs.replace(code_filter, vendors=(vendor,) if vendor else None)
-        selection = self._select_for_place(holding, code_filter)
-        place = find_place(state, holding.feature, holding.client.user, selection, id)
-        if isinstance(place, Problem):
-            return place
-        if proving is None:
-            return replace(limits, place=place)
-        codes = (
-            c
-            for c in state.license.codes
-            if c.feature in (holding.feature, holding.requested_feature)
-        )
-        signed = (short_signature(code) for code in codes if vendor_of(code, keys) == vendor)
-        return replace(
-            limits,
-            signed=tuple(signed),
-            place=place,
-            no_write_off=proving.no_write_off,
-            vendor=vendor,
-        )
-
-    def _select_for_place(self, holding: PoolHeldSeats, code_filter: CodeFilter) -> CodeSelection:
-        """Return the codes in which the holder needs a named place."""
-        selection = self._code_selector.select(holding.feature, code_filter)
-        if holding.count or code_filter.vendors is None or selection.provable is not None:
-            return selection
-        # A free product takes no units offline, but its proof needs one of the vendor's places.
-        online = structs.replace(code_filter, offline_s=0.0)
-        return self._code_selector.select(holding.feature, online)
-
-    def _describe_policy_rule(self, rule: PolicyRule | None) -> str:
-        if rule is None:
-            return "the policy"
-        source = f"`{rule}` in line {rule.line} of policy {self._policy_evaluator.policy.number}"
-        return f"{source}: {rule.say}" if rule.say else source
-
     # -- committing -------------------------------------------------------------------------
 
     async def _transfer_to_pool(self, command: KeepSeats) -> CommandOutcome | Problem:
         """Move a checkout's seats from this server to the replicated state, for offline use."""
-        grants, ids = self._grants, [command.id]
+        grants = self._grants
+        ids = [command.id]
         future = transfer_checkouts(
             grants, self._context.proposer, ids, command, ends_checkouts=True
         )
@@ -877,103 +624,9 @@ class OfflineCheckoutHandler:
             return self._in_progress_error()
         return await self._committer.wait(command.id, future, None)
 
-    # -- signed tickets -----------------------------------------------------------------------
-
-    def _issue_offline_ticket(
-        self,
-        id: str,
-        holding: PoolHeldSeats,
-        request: OfflineRequest | OfflineRenewal,
-        plan: TicketPlan | None = None,
-    ) -> OfflineSeat:
-        """Sign a ticket for seats that the pool holds. A retry has no `plan`."""
-        version, options = self._license_manager.terms_for_checkout(id, holding.feature)
-        product = holding.product
-        code_filter = self._filter_for_ticket(id, holding)
-        code = self._find_proving_code(id, holding, code_filter)
-        selection = self._select_for_place(holding, code_filter)
-        if not has_proved_place(self._state, holding.feature, holding.client.user, selection, id):
-            code = None
-        if product is not None:
-            price = self._license_manager.terms.price_of(holding.feature, product)
-            version, options = (price.code.version, price.options) if price else (None, {})
-        if code is not None:
-            version, options = code.version, code.program_options
-        key = self._proof_signer.key
-        # Before state version 6, the pool does not store the reason.
-        reason = plan.limits.explain_end(plan.until_s, holding.until_s) if plan else ""
-        period = Period(holding.until_s, reason or holding.shortened)
-        # After an outage, the pool clock lags, and a site's lease does not.
-        lease_end_s = min(period.until_s, self._state.time_s + self._lease_left_s(holding.feature))
-        period = period.limit_to(int(lease_end_s), "this site's lease ends then")
-        coverage = self._cover_proof(id, holding, code, period)
-        until_s = coverage.period.until_s
-        shortened = coverage.period.shortened
-        holder_key = request.key if isinstance(request, OfflineRenewal) else ""
-        ticket = Ticket(
-            id,
-            holding.requested_feature,
-            holding.requested_count,
-            self._state.pool,
-            key.public,
-            holder_key or derive_holder_key(self._state, id),
-            holding.held_for.split() or request.machine,
-            self._state.time_s,
-            until_s,
-            holding.client.user,
-            holding.client.host,
-            version or "",
-            options,
-            code.code if code is not None else "",
-        )
-        details = TicketPeriod(shortened, _requested_s(request) if shortened else 0)
-        text = sign_ticket(ticket, key.sign, details, [each.code for each in coverage.renewals])
-        seat = OfflineSeat(id, ticket.feature, ticket.count, format_timestamp(until_s), text)
-        seat.shortened = shortened or UNSET
-        seat.older_clients_until = find_older_clients_end(text, until_s) or UNSET
-        if product is not None:
-            seat.paid = FeatureCount(holding.feature, holding.count)
-        return seat
-
-    def _find_proving_code(
-        self, id: str, holding: PoolHeldSeats, code_filter: CodeFilter
-    ) -> LicenseCode | None:
-        """Return the license code that a ticket shows: for a product, its price code."""
-        group = self._code_selector.find_proving_group(id, holding.feature, code_filter)
-        if holding.product is not None and (group or not holding.count):
-            price = self._find_proving_price(holding, holding.product, code_filter)
-            return price.code if price else None
-        return group.code if group else None
-
-    def _find_proving_price(
-        self, holding: PoolHeldSeats, product: Product, code_filter: CodeFilter
-    ) -> LicensedPrice | None:
-        """Return the price for a ticket. Seats keep an old price only under the same vendor."""
-        vendors = code_filter.vendors or ()
-        price = self._pricing.find_successor(holding.feature, product, vendors)
-        if (
-            price is None
-            or vendor_of(price.code, self._license_manager.vendor_keys) == holding.vendor
-        ):
-            return price
-        return self._pricing.find_proving_price(
-            holding.feature, holding.count, product, vendors, is_held=True
-        )
-
 
 _WRONG_KEY_ERROR = Problem(404, DenialCode.NOT_FOUND, "this pool has no such offline checkout")
 _ENDED_ERROR = Problem(409, DenialCode.REMOVED, "this offline checkout has ended")
-
-
-def _requested_s(request: OfflineRequest | OfflineRenewal) -> int:
-    return round(request.seconds or DEFAULT_OFFLINE_S)
-
-
-def _no_place_error(holding: PoolHeldSeats) -> Problem:
-    summary = f"licensed to named users, and no place is free for {holding.client.user}"
-    return build_feature_denial(
-        403, DenialCode.NOT_LICENSED, holding.feature, summary, cause=NAMED_USERS
-    )
 
 
 def _wrong_machine_error(holding: PoolHeldSeats) -> Problem:

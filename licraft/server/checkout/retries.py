@@ -253,7 +253,9 @@ class RetryResolver:
 
     async def _find_locally(self, retry: _Retry) -> _EarlierAttempt:
         """Return what has become of a request on this server. A retry withdraws it if it waits."""
-        client, waited_s, record = retry.client, 0.0, self._record_retry(retry)
+        client = retry.client
+        waited_s = 0.0
+        record = self._record_retry(retry)
         if retry.is_unmarked:
             del self.retried_ids[retry.id]  # Any further unmarked request is a new one.
         else:

@@ -66,7 +66,9 @@ class SkewTracker(msgspec.Struct, omit_defaults=True):
         if ahead_s <= SKEW_TOLERANCE_S:
             self.agreed_s += stalled_s
             if self.agreed_s >= self.ran_s or self.ran_s >= believed_after_s:
-                self.ran_s, self.agreed_s, self.shown = 0.0, 0.0, []
+                self.ran_s = 0.0
+                self.agreed_s = 0.0
+                self.shown = []
             return
         self.ran_s += stalled_s
         offset_s = wall_s - self.ran_s

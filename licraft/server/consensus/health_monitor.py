@@ -32,12 +32,16 @@ timeout.
 """
 # In lease periods. Renewals are a third of a lease apart, so the lease lapses if round trips take
 # longer than `_TIMELY`.
-_TIMELY, _PROBE_EACH, _STEP_ASIDE = 2 / 3, 1 / 3, 3.0
+_TIMELY = 2 / 3
+_PROBE_EACH = 1 / 3
+_STEP_ASIDE = 3.0
 # Also in lease periods. A server that is marked down twice within `_RELAPSE` comes up again only
 # after `_STEADY` without a late round trip.
-_RELAPSE, _STEADY = 20.0, 2.0
+_RELAPSE = 20.0
+_STEADY = 2.0
 # A leader counts as slow if `_OFTEN` of its recent round trips were, even if the last was fast.
-_RECENT_ROUND_TRIPS, _OFTEN = 8, 3
+_RECENT_ROUND_TRIPS = 8
+_OFTEN = 3
 _REASONS = {
     "slow_disk": "its disk is slow",
     "lagging": "it lags behind the pool, as on an overloaded machine or a slow network",
@@ -69,7 +73,8 @@ class HealthMonitor:
 
     def record_round_trip(self, proposed_s: float) -> None:
         """Record that this server has just applied a log entry that it proposed at `proposed_s`."""
-        now, lease_s = self._context.now(), self._context.state.lease_s
+        now = self._context.now()
+        lease_s = self._context.state.lease_s
         self._round_trips_s.append(now - proposed_s)
         if self._round_trips_s[-1] > _TIMELY * lease_s:
             self._last_late_s = now
@@ -97,7 +102,8 @@ class HealthMonitor:
         slow link, an occasional timely round trip would bring it back, and its late renewals would
         then work off the replicated penalty. A relapse is therefore also tracked locally.
         """
-        state, now = self._context.state, self._context.now()
+        state = self._context.state
+        now = self._context.now()
         me = state.servers.get(self._context.name)
         if me is None or not (self._has_relapsed or flap_damping.is_flapping(me.penalty)):
             return 0.0
@@ -150,7 +156,9 @@ class HealthMonitor:
     def _track_relapses(self, term: int, *, went_down: bool) -> None:
         """Note whether this server was marked down again under the same leader."""
         if term != self._term:  # The previous leader may have been the slow one.
-            self._term, self._went_down_s, self._has_relapsed = term, -math.inf, False
+            self._term = term
+            self._went_down_s = -math.inf
+            self._has_relapsed = False
             self._round_trips_s = deque([self._round_trips_s[-1]], maxlen=_RECENT_ROUND_TRIPS)
         if went_down:
             now = self._context.now()
@@ -176,7 +184,8 @@ class HealthMonitor:
         self._context.tasks.start(self._measure_round_trip(status.term))
 
     async def _measure_round_trip(self, term: int) -> None:
-        proposed_s, timely_s = self._context.now(), _TIMELY * self._context.state.lease_s
+        proposed_s = self._context.now()
+        timely_s = _TIMELY * self._context.state.lease_s
         if is_timely := await self._context.proposer.probe(timely_s):
             self.record_round_trip(proposed_s)
         status = self._context.raft_status()
@@ -190,8 +199,9 @@ class HealthMonitor:
 
     def _set_lagging(self, lags: bool) -> None:
         self._lags = lags
+        logged = self._logged_reason
         # A slow disk may at first look like any other delay.
-        logged, reason = self._logged_reason, self.out_of_service_reason() if lags else ""
+        reason = self.out_of_service_reason() if lags else ""
         self._logged_reason = reason
         if reason and reason != logged:
             log.warning("%s stops renewing its lease because %s", self._context.name, reason)
@@ -219,7 +229,8 @@ class HealthMonitor:
 
         This is necessary because a leader never marks itself as down.
         """
-        now, lease_s = self._context.now(), self._context.state.lease_s
+        now = self._context.now()
+        lease_s = self._context.state.lease_s
         self._unfit_leader_since_s = min(self._unfit_leader_since_s, now)
         if now >= max(self._unfit_leader_since_s + lease_s, self._step_down_due_s):
             log.warning("%s steps down as the leader: %s", self._context.name, reason)

@@ -28,7 +28,9 @@ RENEWAL_RPC: Rpc[None, RenewLease | None] = Rpc(
 _RETRY_S = 0.2
 # As fractions of a lease: the remaining time at which the leader renews all leases, the remaining
 # time at which a follower renews its own, and how long the leader waits for its peers' responses.
-_LEADER_LEFT, _OWN_LEFT, _ANSWER = 2 / 3, 1 / 2, 1 / 12
+_LEADER_LEFT = 2 / 3
+_OWN_LEFT = 1 / 2
+_ANSWER = 1 / 12
 # A renewal may start this much early, to avoid needing a tick of its own.
 _EARLY = 1 / 60
 

@@ -69,16 +69,20 @@ class PoolTimeEstimator:
 
         This must be called frequently, so that jumps of the wall clock are detected.
         """
-        state, wall_s = self._context.state, self._clock.wall()
+        state = self._context.state
+        wall_s = self._clock.wall()
         stood_s = now_s - self._checked_s
         if abs(wall_s - now_s - self._offset_s) > SKEW_TOLERANCE_S:
-            stood_s, self._license = 0.0, state.license
-        self._offset_s, self._checked_s = wall_s - now_s, now_s
+            stood_s = 0.0
+            self._license = state.license
+        self._offset_s = wall_s - now_s
+        self._checked_s = now_s
         if not state.clock_s:
             return int(wall_s)
         counted_s = self._pool_s + (now_s - self._at_s) * (1 - _SLOWER)
         if state.clock_s > counted_s:
-            self._pool_s, self._at_s = state.clock_s, now_s
+            self._pool_s = state.clock_s
+            self._at_s = now_s
             counted_s = state.clock_s
         ahead_s = wall_s + state.set_back_s - counted_s
         self._skew.record_reading(wall_s, ahead_s, stood_s, self._believed_after_s)
@@ -101,7 +105,8 @@ class PoolTimeEstimator:
             return
         if size[0] == self._written[0] and now_s < self._write_due_s:
             return
-        self._written, self._write_due_s = size, now_s + _SAVE_INTERVAL_S
+        self._written = size
+        self._write_due_s = now_s + _SAVE_INTERVAL_S
         self._writing = log_task_failure(asyncio.create_task(self._save_skew_tracker()))
 
     async def _save_skew_tracker(self) -> None:

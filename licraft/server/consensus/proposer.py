@@ -117,7 +117,8 @@ class Proposer:
     async def _propose_batches_after_delay(self) -> None:
         await asyncio.sleep(_BATCH_DELAY_S)  # Let more commands arrive.
         self._batch_timer = None
-        commands, self._batched_idempotent = self._batched_idempotent, []
+        commands = self._batched_idempotent
+        self._batched_idempotent = []
         for start in range(0, len(commands), _MAX_COMMANDS):
             self.try_commit_once(*commands[start : start + _MAX_COMMANDS])
         self._move_batch_to_queue()
@@ -136,7 +137,8 @@ class Proposer:
         if len(self._queue) >= _MAX_QUEUE:
             future.set_exception(Overloaded("too many commands are waiting to be committed"))
             return future
-        name, version = type(unwrap_audited(command)).__name__, self._version()
+        name = type(unwrap_audited(command)).__name__
+        version = self._version()
         if (needed := _minimum_state_version(command)) > version:
             reason = f"the pool does not support {name} yet: first {self._describe_upgrade(needed)}"
             future.set_exception(NotExecuted(reason))
@@ -233,7 +235,8 @@ class Proposer:
         """Propose the queued commands, unless an entry is in flight or this server is not up."""
         if self._entry or not self._queue or not self._incarnation:
             return
-        size, version = 0, self._queue[0].version
+        size = 0
+        version = self._queue[0].version
         while self._queue and len(self._entry) < _MAX_COMMANDS:
             size += len(self._queue[0].encoded) + 1
             if self._entry and (size > _MAX_BYTES or self._queue[0].version != version):
@@ -282,7 +285,8 @@ class Proposer:
             self._idempotent_proposed_s.remove(proposed_s)
 
     def _resolve_command_futures(self, outcomes: tuple[CommandOutcome, ...]) -> None:
-        entry, self._entry = self._entry, []
+        entry = self._entry
+        self._entry = []
         self._cancel_commit_attempts()
         for each, outcome in zip(entry, outcomes, strict=True):
             if not each.future.done():
@@ -298,7 +302,8 @@ class Proposer:
 
     def _fail_current_entry(self, kind: type[ProposalError], reason: str) -> None:
         """Fail the commands in the entry that is being proposed."""
-        entry, self._entry = self._entry, []
+        entry = self._entry
+        self._entry = []
         for each in entry:
             _fail_command(each, kind, reason)
 

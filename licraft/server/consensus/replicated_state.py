@@ -122,7 +122,8 @@ class ReplicatedState:
         `pool_key` is the pool fingerprint in that server's data. It is "" if the server has no
         data, and None if the server did not report it.
         """
-        state, member = self.state, MemberId.parse(member_id)
+        state = self.state
+        member = MemberId.parse(member_id)
         server = member.name
         if pool_key and self.pool_key and pool_key != self.pool_key:
             return (
@@ -195,7 +196,8 @@ class ReplicatedState:
         faults = check_invariants(state)
         if faults:
             raise InvariantBroken(f"snapshot of log index {index}: {'; '.join(faults)}")
-        self.index_before_snapshot, self.state = self.state.index, state
+        self.index_before_snapshot = self.state.index
+        self.state = state
         self.notify_restored()
 
     def notify_restored(self) -> None:

@@ -58,7 +58,8 @@ class RpcBatcher(Generic[_Item, _Result]):
         return result
 
     async def _send_queued(self, server: str) -> None:
-        queued, context = self._queued[server], self._context
+        queued = self._queued[server]
+        context = self._context
         try:
             while queued:
                 items = [queued[index][0] for index in range(min(len(queued), _MAX_BATCH))]

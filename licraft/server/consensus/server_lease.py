@@ -230,12 +230,11 @@ class ServerLease:
     ) -> RenewLease:
         """Build the next `RenewLease` command, which also reports usage and waiting requests."""
         now = self._now()
-        serial, time_s = self._lease.record_proposal(now), self._pool_time.time_to_report_s(now)
-        name, real_s, slow_disk = (
-            self._config.server,
-            self._pool_time.wall_s,
-            self.health_monitor.slow_disk,
-        )
+        serial = self._lease.record_proposal(now)
+        time_s = self._pool_time.time_to_report_s(now)
+        name = self._config.server
+        real_s = self._pool_time.wall_s
+        slow_disk = self.health_monitor.slow_disk
         until_s = math.ceil(lease_expiry_time(now, self.state.lease_s))
         return RenewLease(
             name,
@@ -383,11 +382,9 @@ class ServerLease:
             return
         self._up_due_s = now + _UP_RETRY_S
         self._up_proposed_s = min(self._up_proposed_s, now)
-        incarnation, knows, real_s = (
-            me.next_incarnation,
-            state_version.LATEST_STATE_VERSION,
-            self._pool_time.wall_s,
-        )
+        incarnation = me.next_incarnation
+        knows = state_version.LATEST_STATE_VERSION
+        real_s = self._pool_time.wall_s
         self._proposer.try_commit_once(
             ServerUp(config.server, incarnation, config.threshold, self._nonce, knows, real_s)
         )

@@ -92,7 +92,8 @@ class AuditLog:
     async def _write_pending(self) -> None:
         try:
             while self._waiting:
-                lines, self._waiting = self._waiting, []
+                lines = self._waiting
+                self._waiting = []
                 self._end = await asyncio.to_thread(self._append_lines, lines)
         except OSError as error:
             # The records are still in the replicated state, and are written after the next log

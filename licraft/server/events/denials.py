@@ -92,7 +92,8 @@ class _DenialTotal:
 
     def add_requester(self, refusal: _PendingRefusal) -> int:
         """Count a denial for its user and host. Return by how many bytes the list has grown."""
-        who, seats = refusal.event.client or ClientInfo(), (refusal.paid or refusal.request).count
+        who = refusal.event.client or ClientInfo()
+        seats = (refusal.paid or refusal.request).count
         key = (who.user, who.host) if who.user or who.host else len(self.requesters)
         if key in self.requesters:
             known, since_s = self.requesters[key]
@@ -105,13 +106,15 @@ class _DenialTotal:
 
     def list_requesters(self, now: float) -> Iterator[list[DeniedRequester]]:
         """Yield the requesters in batches that fit into an event."""
-        batch, size = list[DeniedRequester](), 0
+        batch = list[DeniedRequester]()
+        size = 0
         for requester, since_s in self.requesters.values():
             batch.append(structs.replace(requester, seconds=round(now - since_s, 3)))
             size += _measure_size(requester)
             if size >= _EVENT_LIST_BYTES:
                 yield batch
-                batch, size = [], 0
+                batch = []
+                size = 0
         if batch:
             yield batch
 
@@ -184,9 +187,11 @@ class DenialTracker:
             # Without client information, there is no way to tell whether two requests are the same.
             self._unknown += 1
             asker = (request.id or f"?{self._unknown}", *asker[1:])
-        now, waited_s = self._clock.now(), self.wait_times.record_refused_request(request)
+        now = self._clock.now()
+        waited_s = self.wait_times.record_refused_request(request)
         blocked_s = 0.0 if demand_s is None else max(0.0, waited_s - demand_s)
-        limit, no_demand = None, False
+        limit = None
+        no_demand = False
         if problem.code == DenialCode.NO_SEATS:
             seats = paid or request
             limit = self.find_limit(seats.feature, request.client, request.feature if paid else "")
@@ -197,8 +202,12 @@ class DenialTracker:
                 no_demand = not is_seat_shortage(before)  # One client's requests count as one.
             elif not is_seat_shortage(before):
                 before.demand_since_s = max(before.began_s, now - waited_s + blocked_s)
-            before.problem, before.request, before.last_s = problem, request, now
-            before.paid, before.no_demand, before.limit = paid, no_demand, limit
+            before.problem = problem
+            before.request = request
+            before.last_s = now
+            before.paid = paid
+            before.no_demand = no_demand
+            before.limit = limit
         elif len(self._pending) < _MAX_OPEN:
             told = self._events.emit(
                 EventKind.REFUSED,
@@ -282,7 +291,8 @@ class DenialTracker:
 
     def close(self) -> None:
         """Emit summary events for this minute's denials that got no event of their own."""
-        rest, self._aggregated = self._aggregated, {}
+        rest = self._aggregated
+        self._aggregated = {}
         self._individual_counts.clear()
         self._listed_bytes = 0
         for total in rest.values():
@@ -292,7 +302,8 @@ class DenialTracker:
                 self._emit_denial(total.latest, sum(each.times for each in requesters), requesters)
 
     def _record_denial(self, refusal: _PendingRefusal) -> None:
-        request, problem = refusal.request, refusal.problem
+        request = refusal.request
+        problem = refusal.problem
         # Anyone can request arbitrary feature names, so unknown features share one counter.
         named = "" if problem.code == DenialCode.UNKNOWN_FEATURE else request.feature
         self.counts[refusal.paid.feature if refusal.paid else named, problem.code] += 1
@@ -324,7 +335,8 @@ class DenialTracker:
         times: int = 1,
         requesters: list[DeniedRequester] | None = None,
     ) -> None:
-        request, problem = refusal.request, refusal.problem
+        request = refusal.request
+        problem = refusal.problem
         is_single = times == 1 and requesters is None
         self._events.emit(
             EventKind.DENIED,
@@ -381,7 +393,8 @@ def _as_units(request: CheckoutRequest, paid: FeatureCount | None) -> CheckoutRe
 
 def _describe_seats(request: CheckoutRequest, paid: FeatureCount | None) -> dict[str, Any]:
     """Return the fields of an event that say what a request needed."""
-    seats, product = paid or request, paid and FeatureCount(request.feature, request.count)
+    seats = paid or request
+    product = paid and FeatureCount(request.feature, request.count)
     return {"feature": seats.feature, "count": seats.count, "product": product}
 
 

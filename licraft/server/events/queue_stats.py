@@ -73,7 +73,8 @@ class QueueStats:
         if len(waits) < _MIN_WAITS:
             return None
         # Count only the time during which a request was waiting, and count overlapping waits once.
-        busy_s, until_s = 0.0, float("-inf")
+        busy_s = 0.0
+        until_s = float("-inf")
         for wait in sorted(waits, key=lambda wait: wait.end_s - wait.seconds):
             busy_s += max(0.0, min(wait.seconds, wait.end_s - until_s))
             until_s = max(until_s, wait.end_s)

@@ -154,7 +154,8 @@ class EventStream:
             if isinstance(end, _BacklogEntry) and end.checkout.client.id == client.id:
                 return end.kind is not EventKind.EXPIRED
         if len(self._skipped_index) >= _MAX_SKIPPED_IDS:
-            self._older_skipped_index, self._skipped_index = self._skipped_index, set()
+            self._older_skipped_index = self._skipped_index
+            self._skipped_index = set()
         self._skipped_index.update(self.skipped_ids)
         self.skipped_ids.clear()
         return id in self._skipped_index or id in self._older_skipped_index
@@ -167,7 +168,8 @@ class EventStream:
             self.backlog[id] = copy(checkout)
         elif isinstance(noted := self.backlog.get("+" + id), _BacklogEntry):
             noted.checkout = copy(noted.checkout)
-        previous, checkout.leveled_units = checkout.leveled_units, units
+        previous = checkout.leveled_units
+        checkout.leveled_units = units
         self._repricings += 1
         at_s = self._clock.wall()
         if units < previous:  # A peer may have granted the freed units already.

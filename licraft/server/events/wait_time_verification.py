@@ -90,7 +90,8 @@ class WaitTimeTracker:
         until_s = now + min(wait_s, SLICE_S) + MAX_GAP_S
         known = self._observed.pop(key, None)
         if known is not None and now <= known.until_s:
-            since_s, until_s = min(since_s, known.since_s), max(until_s, known.until_s)
+            since_s = min(since_s, known.since_s)
+            until_s = max(until_s, known.until_s)
             if demand_since_s is None:
                 demand_since_s = known.demand_since_s
         self._observed[key] = _ObservedWait(
@@ -126,7 +127,8 @@ class WaitTimeTracker:
             self._record_request(wish, since_s, 0.0, demand_since_s)
         elif event.kind is EventKind.GRANTED and wish in self._observed:
             # The client may have requested more seats since this grant.
-            known, at_s = self._observed[wish], self._monotonic_time_s(event)
+            known = self._observed[wish]
+            at_s = self._monotonic_time_s(event)
             self._observed[wish] = known._replace(
                 since_s=max(known.since_s, at_s), demand_since_s=max(known.demand_since_s, at_s)
             )

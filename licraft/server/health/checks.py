@@ -247,7 +247,9 @@ class HealthChecks:
 
     def _configuration_alerts(self) -> Iterator[Concern]:
         """Yield alerts where this server's addresses or timings differ from the pool's."""
-        own_name, state, config = self._context.name, self._context.state, self._context.config
+        own_name = self._context.name
+        state = self._context.state
+        config = self._context.config
         if not state.is_formed:
             return
         known = state.servers.get(own_name)
@@ -286,13 +288,12 @@ class HealthChecks:
 
     def _clock_alerts(self) -> Iterator[Concern]:
         """Yield an alert if this server's wall clock and the pool clock disagree."""
-        own_name, pool_time = self._context.name, self._pool_time
+        own_name = self._context.name
+        pool_time = self._pool_time
         if not self._context.state.clock_s:
             return
-        clock, offset = (
-            format_timestamp(self._context.state.time_s),
-            _format_rounded_duration(abs(pool_time.pool_clock_lag_s())),
-        )
+        clock = format_timestamp(self._context.state.time_s)
+        offset = _format_rounded_duration(abs(pool_time.pool_clock_lag_s()))
         if pool_time.is_pool_clock_ahead():
             settable = can_set_clock_back(self._context.state)
             text = f"the pool clock reads {clock}, {offset} ahead of the clock on {own_name}: " + (
@@ -335,10 +336,8 @@ class HealthChecks:
         for name in sorted(tokens):
             alike.setdefault(tokens[name], []).append(name)
         if len(alike) > 1:
-            groups, names = (
-                " and ".join(map(format_truncated_list, alike.values())),
-                ",".join(sorted(tokens)),
-            )
+            groups = " and ".join(map(format_truncated_list, alike.values()))
+            names = ",".join(sorted(tokens))
             text = (
                 f"{groups} have different access tokens: copy the same token files to all "
                 "servers, then reload the servers"
@@ -378,7 +377,8 @@ class HealthChecks:
                 )
 
     def _local_certificate_alerts(self) -> Iterator[Concern]:
-        own_name, ends = self._context.name, self._context.raft_status().certificate_ends_s
+        own_name = self._context.name
+        ends = self._context.raft_status().certificate_ends_s
         if own_name in ends:
             yield from self._certificate_expiry_alerts(own_name, "peer_tls", ends[own_name])
         for setting, ends_s in self._certificates.items():

@@ -23,11 +23,9 @@ class DegradationAlerts:
 
     def current_alerts(self) -> Iterator[Concern]:
         """Yield the slow-disk and out-of-service alerts that currently apply."""
-        own_name, health_monitor, fsync_latency = (
-            self._context.name,
-            self._health_monitor,
-            self._context.raft_status().syncs,
-        )
+        own_name = self._context.name
+        health_monitor = self._health_monitor
+        fsync_latency = self._context.raft_status().syncs
         if health_monitor.slow_disk and fsync_latency is not None:
             # Rounded down to a bucket, because each change of an alert is sent to all peers.
             seconds = max(

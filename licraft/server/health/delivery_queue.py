@@ -34,7 +34,8 @@ from licraft.system.notifications import (
 
 log = logging.getLogger(__name__)
 
-FIRST_RETRY_S, MAX_RETRY_S = 10.0, 300.0
+FIRST_RETRY_S = 10.0
+MAX_RETRY_S = 300.0
 GIVE_UP_S = 86_400.0
 """How long resolutions and advice are retried. An open alert is retried until it is resolved."""
 STALLED_S = 50.0
@@ -123,7 +124,8 @@ class ChannelQueue:
 
     def update(self, notifications: Iterable[Notification]) -> None:
         """Replace the queue's contents, and start sending the notifications that are due."""
-        now_s, entries = self._context.now(), {}
+        now_s = self._context.now()
+        entries = {}
         for notification in notifications:
             id = notification.alert.id
             entry = entries[id] = self._entries.get(id) or _QueuedNotification(notification, now_s)
@@ -153,20 +155,24 @@ class ChannelQueue:
         Call this when this server stops sending through the channel, and so would not notice a
         change.
         """
-        self.error, self.is_working = None, False
+        self.error = None
+        self.is_working = False
 
     async def send_test(self, message: NotificationMessage) -> DeliveryError | None:
         """Send a test message immediately, without retries. Return the delivery error, if any."""
         error = await self._await_delivery(self._start_delivery(message, None), STALLED_S)
         if error is None:
-            self.error, self.is_working, self._paused_until_s = None, True, float("-inf")
+            self.error = None
+            self.is_working = True
+            self._paused_until_s = float("-inf")
             self._retry_now()
         else:
             self._record_failure(error)
         return error
 
     def _should_skip_notification(self, entry: _QueuedNotification) -> bool:
-        state, alert = entry.notification.state, entry.notification.alert
+        state = entry.notification.state
+        alert = entry.notification.alert
         # Do not report a channel's failure through that channel: on arrival it would be untrue.
         if state == "begun":
             return (alert.code, alert.subject) == ("channel_failing", self._name)
@@ -203,7 +209,8 @@ class ChannelQueue:
     async def _send_due_notifications(self) -> None:
         context = self._context
         while batch := self._next_batch():
-            first, pool = batch[0], context.state.shown_as or context.config.pool
+            first = batch[0]
+            pool = context.state.shown_as or context.config.pool
             contents = tuple(entry.notification.alert for entry in batch)
             message = NotificationMessage(
                 pool,
@@ -227,7 +234,8 @@ class ChannelQueue:
     def _start_delivery(
         self, message: NotificationMessage, only_to: tuple[str, ...] | None
     ) -> asyncio.Future[DeliveryError | None]:
-        channel, loop = self.channel, asyncio.get_running_loop()
+        channel = self.channel
+        loop = asyncio.get_running_loop()
         if isinstance(channel, MailChannel):
             # Validate the addresses, because those of a restored pool come from a backup file.
             more = [to for to in self._context.state.mail_to if re.match(MAIL_ADDRESS, to)]
@@ -266,7 +274,8 @@ class ChannelQueue:
             return
         if self.error is not None:
             log.info("notifications by %s work again", self._name)
-        self.error, self.is_working = None, True
+        self.error = None
+        self.is_working = True
 
     def _record_failure(
         self, error: DeliveryError, *, is_probe: bool = True, is_retry: bool = False
@@ -277,7 +286,8 @@ class ChannelQueue:
         if is_retry and self.error is not None and self.error.refused:
             return  # A retry for some recipients says nothing about the refused ones.
         if is_probe:
-            self.error, self.is_working = error, False
+            self.error = error
+            self.is_working = False
 
     def _schedule_retry(self, batch: list[_QueuedNotification], error: DeliveryError) -> None:
         now_s = self._context.now()

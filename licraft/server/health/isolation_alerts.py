@@ -48,7 +48,9 @@ class IsolationAlerter:
 
         Return the latest notification about it, or None if there is none.
         """
-        context, latest, current_alert = self._context, self._latest, self._find_alert()
+        context = self._context
+        latest = self._latest
+        current_alert = self._find_alert()
         if current_alert is not None and not alerts.needs_attention(current_alert):
             current_alert = None
         is_raised = latest is not None and latest.state == "begun"
@@ -63,7 +65,8 @@ class IsolationAlerter:
         time = format_timestamp(context.clock.wall() - lasted_s)
         if current_alert is None and latest is not None:
             alert = replace(latest.alert, id=f"{latest.alert.id}.over", time=time)
-            self._latest, self._changed_s = Notification("over", alert), None
+            self._latest = Notification("over", alert)
+            self._changed_s = None
         elif (
             current_alert
             and current_alert.topic not in context.state.muted
@@ -76,7 +79,8 @@ class IsolationAlerter:
             alert = to_outgoing_alert(pool, current_alert, id, time, time)
             if current_alert.code == "quorum_lost":  # One incident, whichever server reports it.
                 alert = replace(alert, key=f"{pool}.{current_alert.code}")
-            self._latest, self._changed_s = Notification("begun", alert), None
+            self._latest = Notification("begun", alert)
+            self._changed_s = None
         return self._latest
 
     def _is_designated_sender(self, status: EngineStatus) -> bool:

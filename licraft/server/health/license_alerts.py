@@ -139,7 +139,8 @@ def policy_alerts(policy_evaluator: PolicyEvaluator) -> Iterator[Concern]:
         *policy.errors,
         *policy.ambiguities,
     ]:
-        first, more = found[0], len(found) - 1
+        first = found[0]
+        more = len(found) - 1
         text = f"policy {policy.number}, {first}" + (f", and {more} more" if more else "")
         yield make_alert(
             "policy_problem",

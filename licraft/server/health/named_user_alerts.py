@@ -52,7 +52,8 @@ class NamedUserAlerts:
 
     def advice(self) -> Iterator[Concern]:
         """Yield advice about the full features that have not turned anyone away."""
-        lists, alerted = self._context.state.named_users, self._count_turned_away()
+        lists = self._context.state.named_users
+        alerted = self._count_turned_away()
         full = {name for name, names in lists.items() if names.limit and not names.has_room}
         if features := sorted(full - alerted.keys()):
             text = (

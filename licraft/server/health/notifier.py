@@ -181,7 +181,8 @@ class Notifier:
         notices = []
         for tracked in context.state.tracked_alerts.values():
             c = alert_from_notice(tracked)
-            since, is_advice = format_timestamp(tracked.since_s), alerts.alert_type_of(c).advice
+            since = format_timestamp(tracked.since_s)
+            is_advice = alerts.alert_type_of(c).advice
             notices.append(
                 NoticeView(
                     c.text,
@@ -192,7 +193,8 @@ class Notifier:
                     c.code,
                 )
             )
-        muted, mail_to = list(context.state.muted), list(context.state.mail_to)
+        muted = list(context.state.muted)
+        mail_to = list(context.state.mail_to)
         return NoticeList(
             context.name, context.raft_status().leader, channels, notices, muted, mail_to
         )
@@ -292,7 +294,8 @@ class Notifier:
         return f"{id}.over" if tracked.is_resolved else id
 
     def _select_due_alert_changes(self, diff: AlertDiff) -> tuple[list[RaisedAlert], list[str]]:
-        now_s, tracked_alerts = self._context.now(), self._context.state.tracked_alerts
+        now_s = self._context.now()
+        tracked_alerts = self._context.state.tracked_alerts
         by_urgency = sorted(diff.new, key=lambda i: diff.new[i].concern.severity != "critical")
         resolved_keys = diff.resolved_keys
         if any(queue.error for queue in self._queues.values()):
@@ -354,7 +357,8 @@ class Notifier:
         self, raised: list[RaisedAlert], resolved: list[str]
     ) -> NoteTrouble | None:
         """Return the Raft command that raises and resolves the given alerts, if there are any."""
-        context, tracked_alerts = self._context, self._context.state.tracked_alerts
+        context = self._context
+        tracked_alerts = self._context.state.tracked_alerts
         added = [each for each in raised if each.key not in tracked_alerts][
             : MAX_TRACKED_ALERTS - len(tracked_alerts)
         ]

@@ -49,7 +49,8 @@ class ServerAlerts:
 
     def local_alert(self) -> Concern | None:
         """Return an alert about this server's state, or None if it is serving normally."""
-        own_name, (code, predicate) = self._context.name, self._local_alert_code_and_text()
+        own_name = self._context.name
+        code, predicate = self._local_alert_code_and_text()
         text = f"server {own_name} {predicate}"
         match code:
             case "":
@@ -73,7 +74,8 @@ class ServerAlerts:
 
     def isolation_alert(self) -> Concern | None:
         """Return an alert that says why this server is cut off from the pool, if it is."""
-        own_name, state = self._context.name, self._lease.state_name()
+        own_name = self._context.name
+        state = self._lease.state_name()
         if state in ("refused", "removed"):
             return self.local_alert()
         if state not in ("starting", "no_quorum"):
@@ -187,7 +189,8 @@ class ServerAlerts:
 
         They are based on the peer's last health report and on a test connection to its port.
         """
-        last, status = self._gossip.last_report(server), self._context.raft_status()
+        last = self._gossip.last_report(server)
+        status = self._context.raft_status()
         if last.lacks_room:
             yield "its disk was nearly full"
         if server in status.silent and server not in status.connected:

@@ -87,7 +87,8 @@ def _is_ending(age_s: float, length_s: float) -> bool:
 
 
 def _describe_silence(state: PoolState, name: str, site: Site) -> Concern:
-    now_s, since = state.median_wall_clock_s, format_timestamp(site.contact_at_s)
+    now_s = state.median_wall_clock_s
+    since = format_timestamp(site.contact_at_s)
     usable = {f: each for f, each in list_site_seats(state, site).items() if each.until_s > now_s}
     rest = f"runs on its own with {_format_seats_until(usable)}" if usable else "has no seats"
     text = f"site {name}: no contact since {_format_time(site.contact_at_s)}; {rest}"
@@ -105,7 +106,8 @@ def _describe_lease_end(state: PoolState, name: str, site: Site) -> Concern:
 
 
 def _describe_write_off(_: PoolState, name: str, site: Site) -> Concern:
-    count, until_s = site.written_off, site.written_off_until_at_s
+    count = site.written_off
+    until_s = site.written_off_until_at_s
     text = (
         f"{count} {'seat' if count == 1 else 'seats'} may be in use beyond the license until "
         f"{_format_time(until_s)}, because the site {name} was written off"
@@ -151,7 +153,8 @@ class ParentAlerts:
         uplink = self._context.state.uplink
         if uplink is None or self._context.state.site_membership.has_left:
             return
-        parent, state = uplink.connection.parent, find_parent_state(self._leased_seats)
+        parent = uplink.connection.parent
+        state = find_parent_state(self._leased_seats)
         reason = f" ({uplink.error})" if uplink.error else ""
         if state in (ParentState.REVOKED, ParentState.SUPERSEDED):
             yield self._describe_refusal(state)
@@ -170,7 +173,8 @@ class ParentAlerts:
 
     def local_alerts(self) -> Iterator[Concern]:
         """Yield an alert if this server cannot tell how old the lease is, and cannot find out."""
-        own_name, uplink = self._context.name, self._context.state.uplink
+        own_name = self._context.name
+        uplink = self._context.state.uplink
         if uplink and uplink.accepted and uplink.error and self._leased_seats.clock.age_s() is None:
             text = (
                 f"server {own_name} grants no seats until the parent pool "
@@ -193,7 +197,8 @@ class ParentAlerts:
         return make_alert("parent_refused", text, link.parent, reason=state.value)
 
     def _describe_remaining_seats(self) -> str:
-        uplink, age_s = self._leased_seats.uplink, self._leased_seats.clock.age_s()
+        uplink = self._leased_seats.uplink
+        age_s = self._leased_seats.clock.age_s()
         if age_s is None:
             return ""
         began_s = self._context.clock.wall() - age_s
@@ -205,13 +210,16 @@ class ParentAlerts:
         return f"; this site runs on its own with {_format_seats_until(usable)}" if usable else ""
 
     def _lease_end_alerts(self) -> Iterator[Concern]:
-        uplink, age_s = self._leased_seats.uplink, self._leased_seats.clock.age_s()
+        uplink = self._leased_seats.uplink
+        age_s = self._leased_seats.clock.age_s()
         lengths = list_lease_lengths(uplink)
         if age_s is None or not _is_ending(age_s, min(lengths)):
             return
-        end_s, has_ended = self._context.clock.wall() - age_s + min(lengths), age_s >= min(lengths)
+        end_s = self._context.clock.wall() - age_s + min(lengths)
+        has_ended = age_s >= min(lengths)
         end = _format_lease_end(end_s, is_partial=len(set(lengths)) > 1, has_ended=has_ended)
-        parent, until = uplink.connection.parent, format_timestamp(end_s)
+        parent = uplink.connection.parent
+        until = format_timestamp(end_s)
         text = f"this site's {end.removeprefix('its ')}; restore the link to {parent}"
         yield make_alert("parent_lease_expiry", text, parent, until=until, expired=int(has_ended))
 

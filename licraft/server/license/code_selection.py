@@ -151,7 +151,8 @@ class CodeSelector:
             self._replicated.state.members_index,
         )
         if source != self._cached_for:
-            self._cached_for, self._latest = source, None
+            self._cached_for = source
+            self._latest = None
             self._cache.clear()
 
     def _compute_selection(self, feature: str, code_filter: CodeFilter) -> CodeSelection:
@@ -209,7 +210,8 @@ class CodeSelector:
 
     def _list_foreign_seats(self, feature: str, provable: ProvableSeats) -> SeatsByTerms:
         """Return the bound seats of other keys, unless they have replaced any provable ones."""
-        own, foreign = 0, dict[str, int]()
+        own = 0
+        foreign = dict[str, int]()
         for code in self._license_manager.terms.valid_codes(feature):
             signer = vendor_of(code, self._license_manager.vendor_keys) if code.pool_key else ""
             if signer in provable.signers:
@@ -303,8 +305,10 @@ class CodeSelector:
         If the checkout's own code has been renewed, that is the renewal, unless the seats must
         first be counted under it.
         """
-        state, selection = self._replicated.state, self.select(feature, code_filter)
-        provable, claim = selection.provable, state.quotas.claims.get(id)
+        state = self._replicated.state
+        selection = self.select(feature, code_filter)
+        provable = selection.provable
+        claim = state.quotas.claims.get(id)
         if provable is None:
             return None
         key = self.terms_of(id, fields)
@@ -327,7 +331,8 @@ class CodeSelector:
 
     def _is_plain_renewal(self, feature: str, key: str, group: CodeGroup) -> bool:
         """Return whether all holders under the terms `key` can move to `group` without a claim."""
-        state, old = self._replicated.state, parse_terms(key)
+        state = self._replicated.state
+        old = parse_terms(key)
         seats = state.table.features.get(feature)
         is_same = old.version == group.terms.version and state.editions.can_succeed(
             group.terms, old
@@ -344,7 +349,8 @@ class CodeSelector:
         """Limit a job step to the options of those booked seats that no other step has proved."""
         state = self._replicated.state
         booking = state.find_lending_entry(id)
-        claim, holding = state.quotas.claims.get(booking), state.pool_held.get(booking)
+        claim = state.quotas.claims.get(booking)
+        holding = state.pool_held.get(booking)
         if claim is None or holding is None or not claim.terms:
             return replace(demand, licensed=())
         left: Counter[str] = Counter()
@@ -371,7 +377,8 @@ class CodeSelector:
 
         Return None if its terms are already recorded or do not matter.
         """
-        state, terms = self._replicated.state, self._license_manager.terms
+        state = self._replicated.state
+        terms = self._license_manager.terms
         seats = state.table.features.get(feature)
         if claim.terms or seats is None or state.version < COUNTING_MIN_VERSION:
             return None

@@ -27,5 +27,6 @@ class EndWarning:
             return
         rounded_s = max(1, int(left_s if left_s < 120 else left_s // 60 * 60))
         note = f"{self.text} in {format_duration(rounded_s)}; save your work"
-        result.ends_in, result.cause = round(left_s, 3), self.cause
+        result.ends_in = round(left_s, 3)
+        result.cause = self.cause
         result.ask = AskNote(f"{self.cause}.{self.occasion}", self.sender, note, TIME_LIMIT)

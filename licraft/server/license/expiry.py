@@ -93,7 +93,8 @@ class ExpiryMonitor:
         state = self.state
         which = (state.license, state.pool, state.pool_day, state.pool_key)
         self._expiring = find_upcoming_expiries(*which, state.version)
-        today, codes = state.pool_day, state.license.codes
+        today = state.pool_day
+        codes = state.license.codes
         self._ends = self._find_ends().keep_within(today, 0)
         self._expired = {
             name: day
@@ -112,13 +113,14 @@ class ExpiryMonitor:
         self.invalid_products = find_invalid_products(*which)
         later = {code.feature for code in codes if code.starts and code.starts > today}
         renewed = tuple(code for code in codes if code.feature in later)
-        self._codes_of_renewed_features, self._last_days = (
-            group_codes_by_feature(replace(state.license, codes=renewed)),
-            {},
+        self._codes_of_renewed_features = group_codes_by_feature(
+            replace(state.license, codes=renewed)
         )
+        self._last_days = {}
         soon = {(e.feature, e.day, e.warning_days): e for e in self._list_upcoming()}
         gone = {(feature, day, _EXPIRED): feature for feature, day in self._expired.items()}
-        logged, self._logged = self._logged, soon.keys() | gone.keys()
+        logged = self._logged
+        self._logged = soon.keys() | gone.keys()
         for alert in self._expiring_alerts(soon[key] for key in soon.keys() - logged):
             log.warning("%s", alert.text)
         for alert in self._expired_alerts({gone[key]: key[1] for key in gone.keys() - logged}):
@@ -127,7 +129,8 @@ class ExpiryMonitor:
     def _find_ends(self) -> LicenseEnds:
         """Find the last days. A site relies on its parent's, because it may be missing codes."""
         state = self.state
-        catalog, today = state.uplink.catalog if state.uplink else None, state.pool_day
+        catalog = state.uplink.catalog if state.uplink else None
+        today = state.pool_day
         names = {c.feature for c in state.license.codes if c.expires and c.expires <= today}
         codes = [code for code in state.license.codes if code.feature in names]
         if catalog is not None and catalog.ends is None:
@@ -150,7 +153,8 @@ class ExpiryMonitor:
 
         Installed license codes that start later, such as renewals, are taken into account.
         """
-        feature, state = seats.feature, self.state
+        feature = seats.feature
+        state = self.state
         if state.uplink is not None and feature in state.uplink.catalog.renewed:
             day = state.uplink.catalog.renewed[feature]
             return date.fromisoformat(day) if day else None
@@ -198,7 +202,8 @@ class ExpiryMonitor:
         )
 
     def _grace_end_s(self, name: str, last_day: date) -> float:
-        uplink, grace_s = self.state.uplink, self._grace_s
+        uplink = self.state.uplink
+        grace_s = self._grace_s
         if uplink is not None and uplink.grace_s is not None:
             grace_s = uplink.grace_s
         elif uplink is not None and name in self._ends.seats:
@@ -256,7 +261,8 @@ class ExpiryMonitor:
         self, response: HeartbeatsResult, ends_s: dict[int, float]
     ) -> HeartbeatsResult:
         """Announce the ends of the renewed checkouts, which are given by their position."""
-        body, text = response[1], "the license has not been renewed, so this seat ends"
+        body = response[1]
+        text = "the license has not been renewed, so this seat ends"
         if isinstance(body, HeartbeatAnswer):
             for index, end_s in ends_s.items():
                 if body.results[index].ttl is not None:
@@ -282,7 +288,8 @@ class ExpiryMonitor:
         for day, group in groupby(by_day, lambda e: e.day):
             rows = list(group)
             names = [f"{e.feature} ({self._describe_expiring_seats(e)})" for e in rows]
-            days, features = rows[0].days, [e.feature for e in rows]
+            days = rows[0].days
+            features = [e.feature for e in rows]
             when = "today" if days == 0 else "tomorrow" if days == 1 else f"in {days} days"
             text = (
                 f"{format_truncated_list(names)}: expires on {day}, {when}, at the end of the day "

@@ -30,7 +30,8 @@ _ASK_AGAIN_S = 1.0
 _SAVE_INTERVAL_S = 30.0
 _WALL_JUMP_S = 2.0
 _POOL_CLOCK_TOLERANCE_S = 120.0
-_ASK_TASK, _SAVE_TASK = "ask for the lease's age", "save the lease's age"
+_ASK_TASK = "ask for the lease's age"
+_SAVE_TASK = "save the lease's age"
 
 
 class _Age(msgspec.Struct, array_like=True):
@@ -128,7 +129,8 @@ class LeaseClock:
 
     def follow_wall_clock(self) -> None:
         """Keep the checkpoint true if the wall clock is set back. This needs no quorum."""
-        context, saved = self._context, self._on_disk
+        context = self._context
+        saved = self._on_disk
         if saved is None or context.tasks.is_running(_SAVE_TASK):
             return
         set_back_s = max(0.0, self._saved[1] - (context.clock.wall() - context.now()))
@@ -139,7 +141,9 @@ class LeaseClock:
 
     def tick(self) -> None:
         """Find out the age if necessary, and save it. Call this while the server has its lease."""
-        context, accepted, origin = self._context, self._accepted_serial, self._find_origin()
+        context = self._context
+        accepted = self._accepted_serial
+        origin = self._find_origin()
         if not accepted:
             return
         now = context.now()
@@ -155,18 +159,21 @@ class LeaseClock:
         if age is None or context.tasks.is_running(_SAVE_TASK):
             return
         if self._save_timer.start_if_due(now) or is_outdated:
-            self._saved, state = (origin, offset_s), context.state
+            self._saved = (origin, offset_s)
+            state = context.state
             saved = _Checkpoint(
                 state.instances[-1].id, age, self._boot, now, now + offset_s, state.clock_s
             )
-            self._on_disk, self._set_back_s = saved, 0.0
+            self._on_disk = saved
+            self._set_back_s = 0.0
             context.tasks.start(self._save_checkpoint(saved), _SAVE_TASK)
 
     async def _recover_age(self) -> None:
         context = self._context
         peers = sorted(set(context.raft_status().connected) - {context.name})
         ages = await asyncio.gather(*map(self._ask_peer, peers))
-        checkpoint, self._checkpoint = self._checkpoint, None
+        checkpoint = self._checkpoint
+        self._checkpoint = None
         # A peer's wall clock is no better than this server's, and must not spread its errors.
         for origin in (self._continue_from(checkpoint) if checkpoint else None, *ages):
             if origin is not None:
@@ -184,13 +191,16 @@ class LeaseClock:
 
     def _continue_from(self, saved: _Checkpoint) -> _Origin | None:
         """Return the origin that a checkpoint implies, or None if the clocks cannot be trusted."""
-        context, age = self._context, saved.age
-        now, state = context.now(), context.state
+        context = self._context
+        age = saved.age
+        now = context.now()
+        state = context.state
         if saved.instance != state.instances[-1].id:
             return None
         if saved.boot and saved.boot == self._boot and now >= saved.now_s:
             return _Origin(age.serial, saved.now_s - age.age_s, age.is_exact)
-        passed_s, by_pool_s = context.clock.wall() - saved.wall_s, state.clock_s - saved.pool_s
+        passed_s = context.clock.wall() - saved.wall_s
+        by_pool_s = state.clock_s - saved.pool_s
         if passed_s < max(0.0, by_pool_s - _POOL_CLOCK_TOLERANCE_S):
             log.error("the clock has gone backward, so the lease from the parent may have ended")
             return None

@@ -47,7 +47,8 @@ class VendorLeaseLimits:
 
     def of_checkout(self, state: PoolState, feature: str, token: str) -> float:
         """Return the shortest limit among the codes under which a checkout has its seats."""
-        limits, seats = self._by_options.get(feature), state.table.features.get(feature)
+        limits = self._by_options.get(feature)
+        seats = state.table.features.get(feature)
         if limits is None or seats is None:
             return inf
         fields = decode_trusted_token(token)

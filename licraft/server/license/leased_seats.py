@@ -82,7 +82,8 @@ class LeasedSeats:
         return uplink
 
     def _catalog_key(self) -> object:
-        catalog, today = self.uplink.catalog, self._context.state.pool_day
+        catalog = self.uplink.catalog
+        today = self._context.state.pool_day
         return catalog.digest, catalog.is_complete, today, self.membership.is_leaving
 
     @property
@@ -91,7 +92,8 @@ class LeasedSeats:
         return self._context.state.site_membership
 
     def _index_catalog(self) -> dict[str, LeasableFeature]:
-        state, catalog = self._context.state, self.uplink.catalog
+        state = self._context.state
+        catalog = self.uplink.catalog
         found: dict[str, dict[str, LeasedClass]] = {}
         statuses = list_statuses(state, state.license.codes, state.pool_day)
         for entry, code, status in zip(
@@ -119,7 +121,8 @@ class LeasedSeats:
 
     def count_obtainable(self, feature: str) -> int:
         """Return how many more seats the parent would lease, judging by its last answer."""
-        uplink, found = self.uplink, self.features().get(feature)
+        uplink = self.uplink
+        found = self.features().get(feature)
         seats = self._context.state.table.features.get(feature)
         if found is None or seats is None or uplink.error or feature in uplink.scarce:
             return 0
@@ -131,7 +134,8 @@ class LeasedSeats:
 
         Spare seats that a site is returning are an excess for a moment, but not a problem.
         """
-        excess, uplink = seats.excess_seats, self._context.state.uplink
+        excess = seats.excess_seats
+        uplink = self._context.state.uplink
         if not excess or uplink is None:
             return excess
         lease = uplink.leases.get(seats.feature)
@@ -151,7 +155,8 @@ class LeasedSeats:
         return left_s if not left_s or self._is_kept_by_parent(feature) else None
 
     def _lease_left_s(self, feature: str, limit_s: float) -> float | None:
-        uplink, age_s = self.uplink, self.clock.age_s()
+        uplink = self.uplink
+        age_s = self.clock.age_s()
         if age_s is None:
             return None
         left_s = uplink.length_for(feature) - age_s
@@ -170,7 +175,8 @@ class LeasedSeats:
 
     def list_lapsing_classes(self) -> dict[str, dict[str, int]]:
         """Return the `ShrinkLease` for classes that are about to end before the rest of a lease."""
-        age_s, found = self.clock.age_s() or 0.0, dict[str, dict[str, int]]()
+        age_s = self.clock.age_s() or 0.0
+        found = dict[str, dict[str, int]]()
         for name, feature in self.features().items():
             lease = self.uplink.leases.get(name)
             if lease is None or len(feature.classes) < 2:
@@ -186,7 +192,8 @@ class LeasedSeats:
 
         This works in any pool.
         """
-        now, promised = self._context.now(), self._promised_s
+        now = self._context.now()
+        promised = self._promised_s
         due = [feature for feature, end_s in promised.items() if end_s < now]
         lapsed = {name for name in due if self.seconds_left(name) == 0 and promised[name] < now}
         for feature in lapsed:
@@ -210,10 +217,12 @@ class LeasedSeats:
 
     def list_overdrawn(self) -> Set[str]:
         """Return the features with more seats in service than the parent keeps for the site."""
-        state, uplink = self._context.state, self.uplink
+        state = self._context.state
+        uplink = self.uplink
         key = uplink.accepted, state.pool_day, self.clock.is_up_to_date
         if key != self._surveyed:
-            self._surveyed, features = key, state.table.features
+            self._surveyed = key
+            features = state.table.features
             self._overdrawn = set(filter(self._is_overdrawn, features))
             if (age_s := self.clock.age_s()) is not None:
                 began_s = self._context.now() - age_s
@@ -323,8 +332,10 @@ class LeasedSeats:
 
     def explain_shortage(self, feature: str, count: int) -> str:
         """Return the end of a `no_seats` denial, which says why the site did not get more."""
-        uplink, found = self.uplink, self.features().get(feature)
-        site, parent = uplink.connection.site, uplink.connection.parent
+        uplink = self.uplink
+        found = self.features().get(feature)
+        site = uplink.connection.site
+        parent = uplink.connection.parent
         seats = self._context.state.table.features.get(feature)
         leased = seats.entitled if seats and not seats.is_unlimited else 0
         if found is not None and max(count, 1 + leased) > found.limits.cap:
@@ -344,7 +355,8 @@ class LeasedSeats:
 
     def limit_renewals(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
         """Shorten or withdraw the renewals in a heartbeat response, and warn of the lease's end."""
-        state, limits = self._context.state, self._vendor_limits()
+        state = self._context.state
+        limits = self._vendor_limits()
         for index, result in enumerate(results):
             if result.ttl is None:
                 continue

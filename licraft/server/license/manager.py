@@ -184,7 +184,8 @@ class LicenseManager:
         self._is_reconcile_due = self._is_reconcile_due or (has_lease and not self._had_lease)
         self._had_lease = has_lease
         if self._is_upgrade_awaited and self.state.version >= LIMITS_SINCE:
-            self._is_upgrade_awaited, self._is_reconcile_due = False, True
+            self._is_upgrade_awaited = False
+            self._is_reconcile_due = True
         if has_lease and self._is_reconcile_due and self._reconcile_task is None:
             self._is_reconcile_due = False
             self._reconcile_task = asyncio.get_running_loop().create_task(
@@ -612,7 +613,8 @@ class LicenseManager:
         self._is_copy_stale = self._is_copy_stale or keys is not self._keys
         self._alerts.pop("keys", None)
         if self._unverified_features:
-            me, features = self._server, sorted(self._unverified_features)
+            me = self._server
+            features = sorted(self._unverified_features)
             text = (
                 f"{format_truncated_list(features)}: {me} cannot verify the license codes with "
                 "its vendor_keys, so it grants none of these seats; add the vendor's public key "

@@ -81,7 +81,8 @@ def merge_file(
     If the pool has only ever had one vendor, there is nothing to merge. `file` is then returned
     unchecked, and the caller must verify that it is newer.
     """
-    changed, numbers = {vendor_of(code, keys) for code in file.codes}, file_numbers(installed)
+    changed = {vendor_of(code, keys) for code in file.codes}
+    numbers = file_numbers(installed)
     others = [
         (code, number)
         for code, number in zip(installed.codes, numbers, strict=True)
@@ -258,7 +259,8 @@ def _compare_by_vendor(
 
     Return the overall result, and the installed sequence number of the vendor that determined it.
     """
-    installed, found = _split_by_vendor(pools, keys), []
+    installed = _split_by_vendor(pools, keys)
+    found = []
     for vendor, part in _split_by_vendor(file, keys).items():
         has = installed.get(vendor, _VendorSection())
         # Codes that no key verifies may come from several vendors, so use the pool's sequence

@@ -89,13 +89,18 @@ def preview_license_change(
     """
     new = plan.file
     description = plan.description
-    pool, today, key, rules = state.pool, state.pool_day, state.pool_key, state.version
+    pool = state.pool
+    today = state.pool_day
+    key = state.pool_key
+    rules = state.version
     before = licensed_seat_schedules(state.license, pool, today, key, rules)
     after = licensed_seat_schedules(new, pool, today, key, rules)
     old_prices, prices = (price_schedules(file, pool, today, key) for file in (state.license, new))
-    had, has = _licensed_today(before, old_prices, today), _licensed_today(after, prices, today)
+    had = _licensed_today(before, old_prices, today)
+    has = _licensed_today(after, prices, today)
     newly_counted = find_newly_counted_at_sites(state, new)
-    less, later = [], []
+    less = []
+    later = []
     for feature in sorted(before.keys() | after.keys()):
         old, its = (_cap_schedule(each.get(feature, ((today, 0),))) for each in (before, after))
         if _reduces_seats(old, its):
@@ -178,7 +183,8 @@ def seats_in_use(
     state: PoolState, current: Mapping[str, Mapping[str, int]] | None = None
 ) -> Counter[str]:
     """Return the seats in use or booked by feature. `current` replaces servers' last reports."""
-    pool_held, found = sum_pool_held_seats(state), Counter[str]()
+    pool_held = sum_pool_held_seats(state)
+    found = Counter[str]()
     for name, seats in state.table.features.items():
         use = list_reported_use(state, seats)
         for server, own in (current or {}).items():
@@ -217,10 +223,12 @@ def _describe_fewer_named_users(
         part = replace(file, codes=codes)
         return licensed_seat_schedules(part, state.pool, state.pool_day, state.pool_key)
 
-    before, after = schedule_users(state.license), schedule_users(new)
+    before = schedule_users(state.license)
+    after = schedule_users(new)
     for feature, old in sorted(before.items()):
         for day in sorted({day for day, _ in (*old, *after[feature])}):
-            had, has = seats_on_date(old, day), seats_on_date(after[feature], day)
+            had = seats_on_date(old, day)
+            has = seats_on_date(after[feature], day)
             if 0 < has < min(had, UNCOUNTED_SEATS):
                 since = f" from {day} on" if day > state.pool_day else ""
                 yield (
@@ -235,9 +243,11 @@ def _describe_worse_prices(
 ) -> Iterator[str]:
     """Yield a line for each product that would cost more, or lose a price code, on some day."""
     for product, old in before.items():
-        new, today = after.get(product, ()), old[0][0]
+        new = after.get(product, ())
+        today = old[0][0]
         for day in sorted({day for day, _ in (*old, *new)}):
-            had, has = prices_on_date(old, day), prices_on_date(new, day)
+            had = prices_on_date(old, day)
+            has = prices_on_date(new, day)
             if _is_worse(has, had):
                 was, now = (format_prices(each) or "no price" for each in (had, has))
                 if day == today:
@@ -312,7 +322,8 @@ def _describe_reduction(
     feature: str, old: SeatSchedule, new: SeatSchedule, used: int, description: str, unit: str
 ) -> str:
     """Describe how a feature loses seats, now or later."""
-    had, has = old[0][1], new[0][1]
+    had = old[0][1]
+    has = new[0][1]
     if has >= had:
         return (
             f"{feature}: {_format_seat_schedule(new)}; without this {description} "

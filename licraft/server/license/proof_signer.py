@@ -105,7 +105,9 @@ class ProofSigner:
 
     def sign_proof(self, nonce: str, seats: Sequence[ProvedSeats]) -> Proof:
         """Sign a license proof for `seats`, in the newest format that the client reads."""
-        key, server, uplink = self.key, self._server, self._context.replicated.state.uplink
+        key = self.key
+        server = self._server
+        uplink = self._context.replicated.state.uplink
         licensed = key.public if uplink is None else uplink.connection.parent_key
         text = encode_signed_message(proof_version(nonce), nonce, server, licensed, seats)
         if uplink is None:
@@ -125,7 +127,8 @@ class ProofSigner:
         """The pool's key pair."""
         secret = self._context.replicated.state.secret
         if self._key is None or secret != self._key_secret:
-            self._key, self._key_secret = PoolKey(secret), secret
+            self._key = PoolKey(secret)
+            self._key_secret = secret
         return self._key
 
     def counts_proved_seats(self, feature: str) -> bool:
@@ -217,7 +220,8 @@ class ProofSigner:
         bound to a pool key. A feature without any bound seats is reported only if it
         `pays_for_bound` price codes, whose applications expect a proof.
         """
-        own, keys = self._context.state.pool_key, self._vendor_keys()
+        own = self._context.state.pool_key
+        keys = self._vendor_keys()
         bound = [code for code in codes if code.pool_key == own and code.price is None]
         if (bound and len(codes) == 1) or not (bound or pays_for_bound):
             return None
@@ -258,7 +262,8 @@ class ProofSigner:
         When a vendor rotates its signing key, its new codes supersede the old ones. The old codes
         still count here, so that clients that know only the old key can still get license proofs.
         """
-        state, keys = self._context.state, self._vendor_keys()
+        state = self._context.state
+        keys = self._vendor_keys()
         signers = {code.code: vendor_of(code, keys) for code in codes}
         if not vendors:
             statuses = _evaluate_codes_in_isolation(state, codes)

@@ -28,7 +28,8 @@ def backup_path(path: Path) -> Path:
 
 def write_with_backup(path: Path, text: str) -> None:
     """Replace a file atomically and durably, keeping its old content in a `.previous` file."""
-    new, old = text.encode(), None
+    new = text.encode()
+    old = None
     with contextlib.suppress(OSError):
         old = path.read_bytes()
     if old == new:

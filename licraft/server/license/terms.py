@@ -80,7 +80,8 @@ def group_codes(
     for code in codes:
         terms = terms_of_code(code)
         before = groups[terms.key].seats if terms.key in groups else 0
-        seats, signature = add_code_seats(before, code), code.code.rpartition(".")[2]
+        seats = add_code_seats(before, code)
+        signature = code.code.rpartition(".")[2]
         groups[terms.key] = CodeGroup(terms.key, terms, seats, code, signature)
     for code in (*codes, *others):
         edition = edition_of(code.program_options)
@@ -88,7 +89,8 @@ def group_codes(
         editions[edition] = add_code_seats(total, code), users + code.named_users, position
 
     def rank(group: CodeGroup) -> tuple[object, ...]:
-        is_bound, last = group.code.pool_key is not None, group.code.expires or date.max
+        is_bound = group.code.pool_key is not None
+        last = group.code.expires or date.max
         version = version_coverage_sort_key(group.terms.version)
         total, users, position = editions[edition := edition_of(group.code.program_options)]
         scarcity = bool(edition), -total, -users
@@ -166,7 +168,8 @@ class LicensedTerms:
         codes = tuple(code for code in state.license.codes if code.feature in features)
         part = LicensedTerms(replace(state, license=replace(state.license, codes=codes)))
         terms = copy(self)
-        terms._valid, terms._in_force = self._valid | part._valid, self._in_force | part._in_force
+        terms._valid = self._valid | part._valid
+        terms._in_force = self._in_force | part._in_force
         terms._groups = {}
         return terms
 
@@ -232,7 +235,8 @@ class LicensedTerms:
 
         If it combines seats with different terms, it gets what they have in common.
         """
-        versions, claim = self.by_version.get(feature), state.quotas.claims.get(id)
+        versions = self.by_version.get(feature)
+        claim = state.quotas.claims.get(id)
         if versions is None:
             return None, {}
         has_own = claim and (claim.terms or claim.version)

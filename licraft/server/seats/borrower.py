@@ -161,10 +161,8 @@ class Borrower:
         later arrivals first.
         """
         now = self._context.now()
-        allocation, headroom = (
-            seats.allocations.get(self._context.name, 0),
-            seats.borrowable_seats(self._context.name),
-        )
+        allocation = seats.allocations.get(self._context.name, 0)
+        headroom = seats.borrowable_seats(self._context.name)
         former_need = self._count_former_holders_need(queue, seats)
         headroom = former_need or headroom
         elsewhere = min(seats.deployed - seats.pool_held - allocation, headroom)

@@ -75,7 +75,8 @@ def locate_checkout(state: PoolState, fields: TokenFields) -> str:
 
     Return "" if its seats are now pool-held, that is, offline or booked.
     """
-    servers, at = state.servers, fields.server
+    servers = state.servers
+    at = fields.server
     for _ in servers:
         if at not in servers or fields.id not in servers[at].moved_checkouts:
             break

@@ -71,7 +71,8 @@ class GrantManager:
         self._replicated = replicated
         self.may_grant = may_grant
         self._clock = clock
-        self._started_s, self._started_wall_s = self._clock.now(), self._clock.wall()
+        self._started_s = self._clock.now()
+        self._started_wall_s = self._clock.wall()
         self._ledger_file = ledger_file
         self._saved = ledger_file.load()
         self._log_retry_timer = IntervalTimer(_LEDGER_FILE_RETRY_S)
@@ -150,7 +151,8 @@ class GrantManager:
             queue.may_owe = False
             return
         own = max(0, self._usable_allocation(queue.feature))
-        had_excess, queue.has_excess = queue.has_excess, bool(seats.excess_seats)
+        had_excess = queue.has_excess
+        queue.has_excess = bool(seats.excess_seats)
         if had_excess and not queue.has_excess and queue.ready:
             peers = [each for each in state.servers.values() if each.name != self._server]
             if any(queue.feature in each.waiting for each in peers):
@@ -160,7 +162,8 @@ class GrantManager:
         owes = seats.pending or seats.above_target or seats.retiring or seats.excess_seats
         queue.may_owe = bool(owes)
         queue.is_resuming = any(queue.feature in each.resuming for each in state.servers.values())
-        uplink, queue.turns = state.uplink, None
+        uplink = state.uplink
+        queue.turns = None
         if uplink is not None and queue.feature in uplink.turns and not seats.is_unlimited:
             floor = resolve_limits(uplink.catalog.limits, queue.feature).floor
             if not floor or seats.deployed > floor:  # A floor is for the site's own users.
@@ -205,10 +208,12 @@ class GrantManager:
         seats = self.state.table.features.get(feature)
         if seats is None:
             return LendableSeats(0, 0, 0)
-        queue, in_use = self.queue(feature), self.ledger.in_use.get(feature, 0)
+        queue = self.queue(feature)
+        in_use = self.ledger.in_use.get(feature, 0)
         bound = seats.lendable_seats(self._server) - queue.set_aside
         spare = max(0, min(self.grantable_seats(queue), bound)) if self.may_grant() else 0
-        waiting, moving = len(queue.waiters), queue.set_aside + queue.placeholder_seats
+        waiting = len(queue.waiters)
+        moving = queue.set_aside + queue.placeholder_seats
         if queue.ready:
             return LendableSeats(in_use, 0, waiting, moving, spare, queue.first_queue_key)
         return LendableSeats(in_use, spare, waiting, moving)
@@ -395,7 +400,8 @@ class GrantManager:
 
     def update_leveled_units(self, id: str) -> None:
         """Record and report a leveled checkout's part of its group's charge, if it has changed."""
-        checkout, claim = self.ledger.get(id), self.state.quotas.claims.get(id)
+        checkout = self.ledger.get(id)
+        claim = self.state.quotas.claims.get(id)
         if checkout is None or claim is None or not claim.group or checkout.count:
             return
         if checkout.leveled_units != claim.count:
@@ -427,7 +433,8 @@ class GrantManager:
     def pop_ledger_changes(self) -> list[dict[str, LedgerCheckout | None]]:
         """Return and clear the ledger changes since the last call, in batches, oldest first."""
         changes = [*self._older_changes, self.changed]
-        self.changed, self._older_changes = {}, []
+        self.changed = {}
+        self._older_changes = []
         return changes
 
     def renew(self, checkout: LedgerCheckout) -> None:
@@ -660,7 +667,8 @@ class GrantManager:
 
         Also return None if it may be missing checkouts from this server's last period of service.
         """
-        saved, self._saved = self._saved, None
+        saved = self._saved
+        self._saved = None
         if saved is not None:
             self._loaded_ledger = saved
             self._is_loaded_ledger_complete = saved.is_trustworthy(

@@ -111,7 +111,9 @@ class LedgerFile:
                 header = decode_header(first)
                 if not first.endswith(b"\n"):
                     return None
-                incarnation, boot, moved_index = header.incarnation, header.boot, header.moved_index
+                incarnation = header.incarnation
+                boot = header.boot
+                moved_index = header.moved_index
                 self._loaded_bytes = len(first)
                 # An unterminated last line is a torn write, so its response was never sent.
                 for block in split_into_whole_line_chunks(
@@ -139,7 +141,8 @@ class LedgerFile:
                             case MovedIndexEntry():
                                 moved_index = line.index
                             case IncarnationEntry():
-                                incarnation, boot = line.incarnation, line.boot
+                                incarnation = line.incarnation
+                                boot = line.boot
                                 moved_index = line.moved_index
         except FileNotFoundError:
             return None
@@ -252,7 +255,8 @@ class LedgerFile:
             self._rename_thread.join()
         self._rename_thread = self._uncopied = None
         if self._rename_error is not None:
-            error, self._rename_error = self._rename_error, None
+            error = self._rename_error
+            self._rename_error = None
             self._discard_after_error(error)
             return
         for old in self._files[:-1]:
@@ -363,7 +367,8 @@ class LedgerFile:
             self._rename_thread = self._rename_error = None
         self._unwritten = []
         self._uncopied = None
-        files, self._files = self._files, []
+        files = self._files
+        self._files = []
         for file in files:
             os.close(file)
 

@@ -182,7 +182,8 @@ class LedgerSync:
 
         This is used when too many have ended to announce each one in its own event.
         """
-        grants, servers = self._grants, self._grants.state.servers
+        grants = self._grants
+        servers = self._grants.state.servers
         me = servers.get(self._context.name)
         if me is None:
             return
@@ -214,7 +215,8 @@ class LedgerSync:
 
         The work is done in steps, so that it does not block the event loop.
         """
-        records, self._peer_ledgers = self._peer_ledgers, {}
+        records = self._peer_ledgers
+        self._peer_ledgers = {}
         for ledger in records.values():
             while ledger.shards:
                 ledger.shards.popitem()
@@ -425,7 +427,9 @@ async def _select_matches(
     returns the oldest of the largest matches.
     """
     chosen: list[CheckoutT] = []
-    in_order, total, limit = 0, 0, query.limit
+    in_order = 0
+    total = 0
+    limit = query.limit
     is_for_all = not (query.user or query.text)
     newest_s = float("inf")
     while some := list(islice(ledger, _CHUNK)):
@@ -438,7 +442,8 @@ async def _select_matches(
             and (is_for_all or query.matches_client(a.client))
         ]
         if isinstance(query, LargestCheckoutQuery):
-            chosen, found = nlargest(1, chosen + found, key=rank_by_size), []
+            chosen = nlargest(1, chosen + found, key=rank_by_size)
+            found = []
         total += len(found)
         chosen += [a for a in found if a.granted_at_s <= newest_s]
         if len(chosen) > in_order + _SORT_BATCH_SIZE:

@@ -182,7 +182,8 @@ class Lender:
             self._grants.seat_shortfall(queue),
             queue.first_queue_key,
         )
-        grants, incarnation = self._grants, self._grants.incarnation
+        grants = self._grants
+        incarnation = self._grants.incarnation
         return propose_seat_transfer(
             self._context.proposer,
             command,

@@ -68,6 +68,7 @@ class LogIndexTimeline:
         after = bisect_right(self._times, time_s)
         if not 0 < after < len(self._times):
             return self._indexes[max(0, after - 1)] if self._times else 0
-        begin_s, begin = self._times[after - 1], self._indexes[after - 1]
+        begin_s = self._times[after - 1]
+        begin = self._indexes[after - 1]
         part = (time_s - begin_s) / (self._times[after] - begin_s)
         return begin + int(part * (self._indexes[after] - begin))

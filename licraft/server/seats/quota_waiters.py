@@ -119,7 +119,8 @@ class QuotaWaiterRegistry:
             if not alternatives:
                 del self._alternatives[waiter.entry.serial]
         for quota in waiter.condition.quotas:
-            by_size, size = self._waiters[quota], waiter.condition.seats_of(quota)
+            by_size = self._waiters[quota]
+            size = waiter.condition.seats_of(quota)
             remove_sorted(by_size[size], waiter)
             if not by_size[size]:
                 del by_size[size]

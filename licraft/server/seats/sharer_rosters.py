@@ -80,7 +80,8 @@ def mark_of(fields: TokenFields) -> SharerMark:
 
 def sent_identity(fields: TokenFields) -> ClientIdentity:
     """Return a token's client without the suffix that it has for servers of earlier releases."""
-    client, mark = fields.client, fields.sharer
+    client = fields.client
+    mark = fields.sharer
     return client._replace(id=client.id.removesuffix(_suffix(mark))) if mark else client
 
 
@@ -108,7 +109,9 @@ class SharerRosters:
         """Called with a checkout's ID after its roster has changed or ended."""
         self.newly_ended: list[str] = []
         """The IDs of the sharers whose end the other servers have yet to be notified of."""
-        grants.watched, grants.on_end, grants.on_revoke = self.by_id, self._close, self._end_all
+        grants.watched = self.by_id
+        grants.on_end = self._close
+        grants.on_revoke = self._end_all
 
     @property
     def timeout_s(self) -> float:
@@ -182,7 +185,8 @@ class SharerRosters:
 
         One with a license proof is preferred, because a recount of the proved seats reads it.
         """
-        listed, newest = self.by_token.get(checkout.token), next(reversed(roster.sharers.values()))
+        listed = self.by_token.get(checkout.token)
+        newest = next(reversed(roster.sharers.values()))
         if listed is None or (newest.fields.is_proved and not listed.fields.is_proved):
             chosen = max(roster.sharers.values(), key=lambda each: each.fields.is_proved)
             self._replace_ledger_token(checkout, chosen.token)
@@ -198,7 +202,8 @@ class SharerRosters:
         self, seat: LedgerCheckout, client: ClientIdentity, details: TokenDetails
     ) -> str:
         """Return a token for one more client of a seat."""
-        grants, mark = self._grants, details.sharer
+        grants = self._grants
+        mark = details.sharer
         if mark is not None and grants.state.version < ROSTER_MIN_VERSION:
             # Servers of earlier releases distinguish sharers by their client IDs, and recognize
             # them only if they spell their user and host in the same way.
@@ -227,7 +232,8 @@ class SharerRosters:
     def add(self, roster: Roster, token: str, policy: int = 0, keys: tuple[str, ...] = ()) -> None:
         """Add the client that holds `token`, and matches the counters `keys` of a policy."""
         sharer = self._enter(roster, token)
-        sharer.policy, sharer.keys = policy, keys
+        sharer.policy = policy
+        sharer.keys = keys
         self._record_change(roster, (sharer.token,))
 
     def _enter(self, roster: Roster, token: str) -> Sharer:
@@ -256,8 +262,9 @@ class SharerRosters:
         if (sharer := roster.sharers.get(mark_of(fields).id)) is not None:
             self._drop(roster, sharer)
         if not (roster.sharers or roster.is_complete):
+            grants = self._grants
+            seat = checkout
             # No known client is left, so the ledger gets a token that nobody holds.
-            grants, seat = self._grants, checkout
             unheld = grants.token_issuer.issue(
                 seat.id, seat.feature, seat.count, grants.server, 0, fields.client, fields.details
             )
@@ -315,7 +322,8 @@ class SharerRosters:
         """Drop silent clients, complete rebuilt rosters, and end the seats that nobody uses."""
         if not self.by_id:
             return
-        now, ledger = self._clock.now(), self._grants.ledger
+        now = self._clock.now()
+        ledger = self._grants.ledger
         silent_s = now - self.timeout_s
         for _ in range(_MAX_DROPPED_PER_TICK):
             sharer = next(iter(self.by_token.values()), None)

@@ -78,7 +78,8 @@ class TokenIssuer:
             data = urlsafe_b64decode(token + "=" * (-len(token) % 4))
         except ValueError:
             return None
-        mac, body = data[:_MAC_BYTES], data[_MAC_BYTES:]
+        mac = data[:_MAC_BYTES]
+        body = data[_MAC_BYTES:]
         if not hmac.compare_digest(mac, self._compute_mac(body)):
             return None
         try:

@@ -206,7 +206,8 @@ class Tombstones:
 
         The rest have ended permanently.
         """
-        noted, earlier = self._current, self._previous
+        noted = self._current
+        earlier = self._previous
         return [id for id in ids if (noted.get(id) or earlier.get(id, 0.0)) <= 0]
 
     # -- updates ------------------------------------------------------------------------------
@@ -279,7 +280,8 @@ class Tombstones:
         if self._previous and self._clock.wall() - self._generation_started_s < _DAY_S:
             # The dropped tombstones may still be needed.
             self._record_missed_events(self._replicated.state.servers)
-        self._previous, self._current = self._current, {}
+        self._previous = self._current
+        self._current = {}
         self._reacquired &= self._previous.keys()
         self._generation_started_s = self._clock.wall()
         self._unwritten.append(
@@ -302,7 +304,8 @@ class Tombstones:
 
     def _on_event(self, stored_event: StoredEvent) -> None:
         """Update the tombstones when a checkout on any server ends or starts again."""
-        event, own = stored_event.event, stored_event.event.server == self._server
+        event = stored_event.event
+        own = stored_event.event.server == self._server
         client_key = (event.client.id if event.client else "") or _ANONYMOUS
         noted = f"{event.checkout} {client_key}"
         if event.kind in _FINAL_END_EVENTS:
@@ -360,7 +363,8 @@ class Tombstones:
         """
         if not self._unwritten:
             return
-        lines, self._unwritten = self._unwritten, []
+        lines = self._unwritten
+        self._unwritten = []
         if self._is_writable:
             self._modify_file_or_delete_on_error(lambda: self._append_to_file(_encode_lines(lines)))
 
@@ -381,11 +385,14 @@ class Tombstones:
         """Load the current and the previous tombstone file; return whether the current exists."""
         try:
             self._load_file(self._previous_path)
-            self._previous, self._current = self._current, {}
+            self._previous = self._current
+            self._current = {}
             return self._load_file(self._path)
         except (OSError, msgspec.MsgspecError) as error:
             log.warning("%s: cannot be read (%s); starting a new file", self._path, error)
-            self._previous, self._current, self._covered_from = {}, {}, {}
+            self._previous = {}
+            self._current = {}
+            self._covered_from = {}
             for path in (self._path, self._previous_path):
                 self._modify_file_or_delete_on_error(partial(path.unlink, missing_ok=True))
             return False
@@ -404,7 +411,8 @@ class Tombstones:
                     elif isinstance(line, _TombstoneBatch):
                         self._current.update(dict.fromkeys(line.ids, -line.at_s))
                     else:
-                        self._covered_from, self._generation_started_s = line.starts, line.since_s
+                        self._covered_from = line.starts
+                        self._generation_started_s = line.since_s
         os.truncate(path, whole)
         return whole > 0
 

@@ -145,7 +145,8 @@ class WaitQueue:
         The request normally counts as arriving now. To backdate it, pass the seconds that it has
         already waited (`waited_s`), or the Raft log index at which it began to wait (`since`).
         """
-        state, now = self._replicated.state, self._clock.now()
+        state = self._replicated.state
+        now = self._clock.now()
         if waited_s and not since:
             self.timeline.record_sample(now, state)  # This may be the first request since startup.
             since = self.timeline.index_at(now - waited_s) + 1
@@ -205,10 +206,8 @@ class WaitQueue:
         Return False if the queue is full.
         """
         if not waiter.entry.alternatives:
-            own, length = (
-                self._per_user[_user_key(waiter)],
-                len(self.queue(condition.feature).waiters),
-            )
+            own = self._per_user[_user_key(waiter)]
+            length = len(self.queue(condition.feature).waiters)
             if (
                 length >= (MAX_QUEUE if own < _LIGHT_USER_LIMIT else MAX_PER_USER)
                 or own >= MAX_PER_USER
@@ -218,7 +217,8 @@ class WaitQueue:
         is_resumed = waiter.wait_list is not None
         if is_resumed:
             self._cancel_wait_timeout(waiter)
-        waiter.timeouts, waiter.decision = timeouts, asyncio.get_running_loop().create_future()
+        waiter.timeouts = timeouts
+        waiter.decision = asyncio.get_running_loop().create_future()
         if is_resumed:
             self._start_wait_timeout(waiter)
         self._move_to_wait_list(waiter, condition)
@@ -349,7 +349,8 @@ class WaitQueue:
 
     def tick(self) -> None:
         """Mark timed-out requests as overdue, and re-evaluate those that may be unblocked."""
-        now, state = self._clock.now(), self._replicated.state
+        now = self._clock.now()
+        state = self._replicated.state
         due = bisect_left(self._by_deadline, (now, self._serial + 1), key=_deadline_sort_key)
         for waiter in self._by_deadline[:due]:
             self.queue(waiter.condition.feature).overdue[waiter] = None
@@ -486,7 +487,8 @@ class WaitQueue:
 
     def _move_to_wait_list(self, waiter: Waiter, condition: WaitCondition) -> None:
         """Give a request a new wait condition, and move it to the corresponding wait list."""
-        order, old = self.sort_key_for(waiter, condition.priority), waiter.condition
+        order = self.sort_key_for(waiter, condition.priority)
+        old = waiter.condition
         if waiter.wait_list is not None and (condition, order) == (old, waiter.order):
             return
         queue = self.busy[condition.feature] = self.queue(condition.feature)
@@ -503,7 +505,8 @@ class WaitQueue:
                 waiter.held_until_s = self._clock.now()
         elif old.feature and condition.reason in NON_COMPETING_REASONS:
             waiter.interrupted_s = self._clock.now()
-        waiter.condition, waiter.order = condition, order
+        waiter.condition = condition
+        waiter.order = order
         insort(waiter.entry.alternatives, waiter, key=_rank)
         insort(queue.waiters.setdefault(waiter.entry, []), waiter, key=_rank)
         self.quota_waiters.add(waiter)
@@ -553,7 +556,8 @@ class WaitQueue:
         waiter.wait_list = None
 
     def _remove_from_feature_queue(self, waiter: Waiter) -> None:
-        entry, waiters = waiter.entry, self.queue(waiter.condition.feature).waiters
+        entry = waiter.entry
+        waiters = self.queue(waiter.condition.feature).waiters
         entry.alternatives.remove(waiter)
         waiters[entry].remove(waiter)
         if not waiters[entry]:

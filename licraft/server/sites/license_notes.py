@@ -52,7 +52,8 @@ def announce_codes(
     codes: Sequence[LicenseCode], sites: LimitsBySite, before: Sequence[LicenseCode] = ()
 ) -> list[str]:
     """Return a line for each exception that `codes` cause at `sites`, and `before` did not."""
-    known, lines = set(_find_exceptions(before)), list[str]()
+    known = set(_find_exceptions(before))
+    lines = list[str]()
     leases_s = (resolve_limits(own, key).lease_s for own in sites.values() for key in ("", *own))
     longest_s = max(leases_s, default=0)
     for each in dict.fromkeys([*_find_newly_counted(before, codes), *_find_exceptions(codes)]):
@@ -112,7 +113,8 @@ def _find_exceptions(codes: Sequence[LicenseCode]) -> Iterator[_Finding]:
             subject = f"the cap of {code.feature}"
             yield _Finding(SiteException.NOT_COUNTED, subject, code.price.paid_with)
     for code in (code for code in codes if code.feature not in refused):
-        name, options = code.feature, code.program_options
+        name = code.feature
+        options = code.program_options
         leased = code.price.paid_with if code.price else name
         if OFFLINE in options:
             lease_s = longest_lease_s(code)

@@ -91,7 +91,8 @@ def list_lease_lengths(uplink: Uplink) -> list[int]:
 
 def find_parent_state(leased_seats: LeasedSeats) -> ParentState:
     """Return the state of this site's connection to its parent."""
-    uplink, age_s = leased_seats.uplink, leased_seats.clock.age_s()
+    uplink = leased_seats.uplink
+    age_s = leased_seats.clock.age_s()
     if leased_seats.membership.has_left:
         return ParentState.LEFT
     if uplink.error and uplink.error_code in _REFUSALS:

@@ -55,7 +55,8 @@ _BUSY_UPLOAD_S, _BURST = 30.0, 10
 _WRITTEN_S, _SUMMED_S = 5, 20.0
 """How long an event may take to reach the log: normally, and if it is one of many brief ones."""
 _BATCH_PAUSE_S = 0.25
-_FIRST_RETRY_S, _LAST_RETRY_S = 2.0, 60.0
+_FIRST_RETRY_S = 2.0
+_LAST_RETRY_S = 60.0
 _TIMEOUT_S = 60.0
 _MAX_COMPRESSED_LIST_BYTES = 400 * 1024
 """With a batch, and in Base64, this fits into a `SiteMessage`."""
@@ -103,7 +104,8 @@ class UsageUploader:
 
     def tick(self, *, is_leader: bool) -> None:
         """Start an upload if one is due."""
-        context, uplink = self._context, self._context.state.uplink
+        context = self._context
+        uplink = self._context.state.uplink
         if uplink is None or context.tasks.is_running(self):
             return
         if self._note_event not in self._events.listeners:
@@ -112,7 +114,9 @@ class UsageUploader:
             uplink.error or context.state.site_membership.has_left
         )
         if not is_leader or not is_connected or context.state.restore_parts:
-            self._answer, self._not_before_s, self._listed_s = None, 0.0, -math.inf
+            self._answer = None
+            self._not_before_s = 0.0
+            self._listed_s = -math.inf
             return
         now = context.now()
         if now >= self._not_before_s and (
@@ -133,17 +137,20 @@ class UsageUploader:
         try:
             pause_s = await self._upload(serial)
         except ParentChanged:
-            self._answer, pause_s = None, _BATCH_PAUSE_S
+            self._answer = None
+            pause_s = _BATCH_PAUSE_S
         except (ParentError, PeerUnreachable, msgspec.MsgspecError) as error:
             pause_s = min(_FIRST_RETRY_S * 2 ** min(self._failures // 2, 10), _LAST_RETRY_S)
-            self._answer, self._failures = None, self._failures + 1
+            self._answer = None
+            self._failures += 1
             if self._failures == _BURST:
                 log.warning("cannot upload the usage log to the parent, will retry: %s", error)
         self._not_before_s = self._context.now() + pause_s
 
     async def _upload(self, serial: int) -> float:
         """Upload the next batch if there is reason to, and return the pause before the next."""
-        now, is_due = self._context.now(), self._answer is None
+        now = self._context.now()
+        is_due = self._answer is None
         if self._answer is None:
             query = UploadRequest(serial, next(self._query_numbers))
             self._answer = await self._parent_client.call("usage", query, UploadAnswer, _TIMEOUT_S)
@@ -173,7 +180,8 @@ class UsageUploader:
             # On a slow link, this leaves half of the time to other traffic.
             return max(_BATCH_PAUSE_S, self._context.now() - now)
         if is_listing:
-            self._listed_s, self._listed_servers = now, servers
+            self._listed_s = now
+            self._listed_servers = servers
         self._read_s = self._uploaded_s = now
         await self._finish_leaving()
         self._busy_until_s = max(self._busy_until_s, now) + _BUSY_UPLOAD_S
@@ -190,7 +198,8 @@ class UsageUploader:
 
     async def _read_batch(self, progress: CopyProgress) -> LogBatch:
         """Read the log of the server that has been running longest, which has missed the least."""
-        context, latest = self._context, self._events.latest
+        context = self._context
+        latest = self._events.latest
         connected = context.raft_status().connected
         peers = [name for name in sorted(connected) if context.peers.supports(name, BATCH_RPC)]
 
@@ -273,10 +282,12 @@ class UsageReceiver:
 
     async def _store(self, site: str, request: UploadRequest, batch: LogBatch) -> Problem | None:
         async with self._turn:
-            context, status = self._context, self._site_logs.get_status(site)
+            context = self._context
+            status = self._site_logs.get_status(site)
             version = max(status.version + 1, int(context.clock.wall() * 1000))
             listed = status.checkouts_version if request.checkouts is None else version
-            update, begun_s = CopyUpdate(batch, version, request.checkouts, listed), context.now()
+            update = CopyUpdate(batch, version, request.checkouts, listed)
+            begun_s = context.now()
             try:
                 return (
                     None

@@ -41,7 +41,8 @@ class EventAnonymizer:
         """Return a copy of `event` without user or host names."""
         client = event.client
         if event.time[:10] > self._day:
-            self._day, self._key = event.time[:10], os.urandom(16)
+            self._day = event.time[:10]
+            self._key = os.urandom(16)
             self._denied.clear()
             self._awaited_limits.clear()
         asker = self._name_requester(client) if client is not None else ""

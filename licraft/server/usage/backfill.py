@@ -27,9 +27,11 @@ from licraft.util.clock import format_timestamp
 
 log = logging.getLogger(__name__)
 
-_BEGIN_S, _RETRY_S = 10.0, 60.0
+_BEGIN_S = 10.0
+_RETRY_S = 60.0
 _RPC_TIMEOUT_S = 10.0
-_FETCHED, _RESTORED = f"{EARLIER}.fetched", f"{EARLIER}.restored"
+_FETCHED = f"{EARLIER}.fetched"
+_RESTORED = f"{EARLIER}.restored"
 _PAUSE_S = 0.05
 """The pause between chunks, which share a connection with Raft traffic."""
 
@@ -117,7 +119,8 @@ class UsageBackfill:
             return Problem(
                 409, DenialCode.INVALID_REQUEST, "this pool was not restored from a backup"
             )
-        expected, self._restoring = self._restoring, None
+        expected = self._restoring
+        self._restoring = None
         try:
             if not saved.part:
                 append = await asyncio.to_thread(self._create_staging_directory, _RESTORED)
@@ -168,7 +171,8 @@ class UsageBackfill:
             for name in peers
         }
         oldest = min(peers, key=begins.__getitem__)
-        append, number = await asyncio.to_thread(self._create_staging_directory, _FETCHED), 0
+        append = await asyncio.to_thread(self._create_staging_directory, _FETCHED)
+        number = 0
         while begins[oldest] < own and (
             lines := await self._request_chunk(oldest, _ChunkRequest(own, number))
         ):

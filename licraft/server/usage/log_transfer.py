@@ -92,23 +92,27 @@ class LogBatch(Struct, frozen=True):
 def read_batch(directory: Path, sender: str, progress: CopyProgress, until_s: int) -> LogBatch:
     """Read the next events of a log that is complete up to `until_s`. Raises OSError."""
     files = {file.name: file.path for file in select_files(directory, "", "")}
-    position, lines = progress.position, list[bytes]()
+    position = progress.position
+    lines = list[bytes]()
     if position.sender != sender or (position.file and position.file not in files):
         since = format_timestamp(progress.until_s - _LOOK_BACK_S)
         first = next((file.name for file in select_files(directory, since, "")), "")
         position = LogPosition(sender, first, 0, progress.marks, since)
         lines.append(_encode_missing_start(files.values(), progress))
     names = list(files)
-    file, offset = position.file, position.offset
+    file = position.file
+    offset = position.offset
     size = scanned = invalid = 0
-    reached_s, is_last = progress.until_s, True
+    reached_s = progress.until_s
+    is_last = True
     for file in names[names.index(position.file) if position.file else 0 :]:
         offset = position.offset if file == position.file else 0
         for line in _read_lines(files[file], offset):
             if size >= BATCH_BYTES or scanned >= _SCAN_BYTES:
                 is_last = False
                 break
-            offset, scanned = offset + len(line or b""), scanned + len(line or b"")
+            offset = offset + len(line or b"")
+            scanned = scanned + len(line or b"")
             if line is None:
                 text = f"{files[file].name} cannot be read"
                 lines.append(_encode_gap(format_timestamp(reached_s or until_s), text))
@@ -116,7 +120,8 @@ def read_batch(directory: Path, sender: str, progress: CopyProgress, until_s: in
                 invalid += not position.since  # The previous sender may have had this event.
             elif _is_wanted(event, position, progress):
                 lines.append(line)
-                size, reached_s = size + len(line), int(event_time_s(event))
+                size = size + len(line)
+                reached_s = int(event_time_s(event))
         if not is_last:
             break
     if invalid:

@@ -157,7 +157,8 @@ class RepeatedCheckoutSummarizer:
 
 def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
     """Yield the usage log events that stand for the brief checkouts of a ten-second window."""
-    holds, cuts = sorted(window.checkouts, key=_checkout_sort_key), sorted(window.other_event_times)
+    holds = sorted(window.checkouts, key=_checkout_sort_key)
+    cuts = sorted(window.other_event_times)
     by_program = defaultdict[_ApplicationKey, list[_BriefCheckout]](list)
     for checkout in holds:
         by_program[_application_key(checkout.grant)].append(checkout)
@@ -233,7 +234,9 @@ def _assign_concurrent_seat_counts(checkouts: list[_BriefCheckout]) -> list[_Bri
             level -= ends[ended][1]
             ended += 1
         if checkout.start != start:
-            start, earlier, lasting = checkout.start, level, 0
+            start = checkout.start
+            earlier = level
+            lasting = 0
         lasting += 0 if checkout.is_instant else checkout.grant.count
         checkout.certain_level = earlier + max(lasting, checkout.grant.count)
         checkout.level = level = level + checkout.grant.count

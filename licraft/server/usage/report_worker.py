@@ -57,10 +57,12 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
 
     `on_progress` is called with the fraction that is done, from 0 to 1.
     """
-    days, directory = job.days, Path(job.folder)
+    days = job.days
+    directory = Path(job.folder)
     zone = ZoneInfo(days.zone) if days.zone else None
     now = datetime.fromtimestamp(job.now_s, zone).astimezone(zone)
-    begin, end = start_of_day(days.first, zone), period_end(days.last, now, zone)
+    begin = start_of_day(days.first, zone)
+    end = period_end(days.last, now, zone)
     zone_name = days.zone or now.tzname() or ""
     result = UseSheet(
         job.server, format_timestamp(job.now_s), zone_name, str(days.first), str(days.last), []
@@ -104,7 +106,8 @@ def _fill_report(
 ) -> None:
     """Add the usage of `period` to a report, and the denials of the period `denied`."""
     days = job.days
-    has_own, by_site = days.site in ("", OWN_USAGE), bool(sites) and not days.site
+    has_own = days.site in ("", OWN_USAGE)
+    by_site = bool(sites) and not days.site
     sites = [site for site in sites if days.site in ("", site.site)]
     current_checkouts = (
         collect_held_checkouts(job.listed, job.offline) if job.listed and has_own else None
@@ -131,10 +134,8 @@ def _fill_report(
         result.sites_csv = render_usage_csv(replace(report, by="site"))
     sheet = UsageSummaryBuilder(period)
     result.notes += usage.gaps
-    result.steps, result.features = (
-        sheet.steps,
-        sheet.summarize_features(report, usage.licensed.history_for),
-    )
+    result.steps = sheet.steps
+    result.features = sheet.summarize_features(report, usage.licensed.history_for)
     result.csv = render_usage_csv(report)
     if any(feature_usage.products for feature_usage in report.features):
         result.products_csv = render_product_csv(report)
@@ -152,8 +153,11 @@ def _replay_logs(
     on_progress: Callable[[float], None],
 ) -> UsageLogReader:
     """Pass the logs of the pool and its sites to `usage`, and return their reader."""
-    directory, has_own = Path(job.folder), job.days.site in ("", OWN_USAGE)
-    log, begin_s, done = UsageLogReader(), period.begin.timestamp(), 0.0
+    directory = Path(job.folder)
+    has_own = job.days.site in ("", OWN_USAGE)
+    log = UsageLogReader()
+    begin_s = period.begin.timestamp()
+    done = 0.0
     since = format_timestamp(begin.timestamp())
     simulated = LogPart(read_simulated_usage(directory, since))
     parts = chain([simulated], read_log_parts(directory, since))

@@ -59,7 +59,8 @@ MAX_CHECKOUT_LIST_BYTES = 3 * 1024 * 1024
 LATE_S = 900
 """A site is late if it has not uploaded for this long. Even an idle one does so more often."""
 
-_STATUS, _CHECKOUTS = "status.json", "checkouts.z"
+_STATUS = "status.json"
+_CHECKOUTS = "checkouts.z"
 _DISK_BLOCK_BYTES = 4096
 _MAX_CLOCK_ERROR_S = 86_400
 _MAX_PSEUDONYMS = 20_000
@@ -100,8 +101,10 @@ class SiteLogCopy:
 
     def __init__(self, directory: Path, *, names: bool, daily: bool) -> None:
         self.directory = directory
-        self._names, self._daily = names, daily
-        self._anonymizer, self._anonymized = EventAnonymizer(), 0
+        self._names = names
+        self._daily = daily
+        self._anonymizer = EventAnonymizer()
+        self._anonymized = 0
         self._files = self._open_files()
         self.status = _read_status(directory)
         self._recover()
@@ -112,7 +115,8 @@ class SiteLogCopy:
         Return False if the batch does not fit, because the files have changed unexpectedly. Raises
         ValueError, and stores nothing, if it is malformed.
         """
-        batch, checkouts = update.batch, update.checkouts
+        batch = update.batch
+        checkouts = update.checkouts
         events = [event for event in decode_batch(batch) if event.kind in COPIED_KINDS]
         if checkouts:
             checkouts = encode_checkouts(decode_checkouts(checkouts), names=self._names)
@@ -124,12 +128,14 @@ class SiteLogCopy:
         if shutil.disk_usage(self.directory).free < SITE_RESERVE_BYTES:
             raise OSError(errno.ENOSPC, f"less than {SITE_RESERVE_BYTES >> 20} MB are free")
         # An event from the future would be exempt from the retention period.
-        latest, earliest = format_timestamp(now_s + _MAX_CLOCK_ERROR_S), first_day.isoformat()
+        latest = format_timestamp(now_s + _MAX_CLOCK_ERROR_S)
+        earliest = first_day.isoformat()
         retained = [event for event in events if earliest <= event.time < latest]
         if dropped := sum(event.time >= latest for event in events):
             text = f"{dropped} events were dated in the future"
             gap = make_gap_event(format_timestamp(now_s), text, dropped)
-            events, retained = [*events, gap], [*retained, gap]
+            events = [*events, gap]
+            retained = [*retained, gap]
         if retained:
             self._files.append([msgspec.json.encode(self._anonymize(event)) for event in retained])
         if checkouts is not None:
@@ -182,7 +188,8 @@ class SiteLogCopy:
         newest = self._describe_newest_file()
         if newest == self.status.newest_file:
             return False
-        marks, until_s = dict[str, int](), 0
+        marks = dict[str, int]()
+        until_s = 0
         for path in list_usage_files(self.directory):
             events = list(read_events(path))
             marks = advance_marks(marks, map(split_event_id, events))
@@ -207,7 +214,8 @@ def describe_site_logs(
     """
     for name in sorted({*(path.name for path in list_site_directories(usage)), *(leased or ())}):
         directory = usage / SITES / name
-        until_s, files = _read_status(directory).progress.until_s, list_usage_files(directory)
+        until_s = _read_status(directory).progress.until_s
+        files = list_usage_files(directory)
         begin = first_event_time(directory)
         seats = None if leased is None else leased.get(name)
         yield SiteUsageLog(

@@ -104,7 +104,8 @@ class SiteLogs:
             try:
                 if site not in self._copies:
                     self._copies[site] = await asyncio.to_thread(self._open_copy, site)
-                now_s, day = self._context.clock.wall(), self._find_first_day()
+                now_s = self._context.clock.wall()
+                day = self._find_first_day()
                 is_stored = await asyncio.to_thread(self._copies[site].store, update, now_s, day)
             except OSError as error:
                 self._log_error(error)

@@ -22,7 +22,8 @@ from licraft.server.usage.site_replay import decode_held
 
 def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None]) -> MonthlyUsage:
     """Compute the figures and gaps of a statement. `on_progress` gets a fraction from 0 to 1."""
-    directory, now = Path(job.folder), datetime.fromtimestamp(job.now_s, UTC)
+    directory = Path(job.folder)
+    now = datetime.fromtimestamp(job.now_s, UTC)
     begin, month_end = (_start_of_day(f"{add_months(job.month, n)}-01") for n in (0, 1))
     end = min(month_end, now)
     last_heartbeats = {
@@ -41,7 +42,8 @@ def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None
             directory / SITES / site.site, site, meter, ReportPeriod(begin, month_end, UTC), now
         )
     for gap in job.site_gaps:
-        since_s, until_s = max(gap.begin_s, begin.timestamp()), min(gap.end_s, job.now_s)
+        since_s = max(gap.begin_s, begin.timestamp())
+        until_s = min(gap.end_s, job.now_s)
         if since_s <= until_s:
             since, until = (datetime.fromtimestamp(time_s, UTC) for time_s in (since_s, until_s))
             meter.declare_gap(gap.kind, since, until, gap.count)
@@ -104,7 +106,8 @@ def _replay_with_gaps(
         meter.declare_gap("log_file_missing", _start_of_day(before), until)
 
     # A checkout that was lost with its server has only a grant, which may be months old.
-    reader, steps = UsageLogReader(), [(begun, 0)]
+    reader = UsageLogReader()
+    steps = [(begun, 0)]
     for reached_s in replay_log(read_log_parts(directory), reader, meter):
         steps.append((datetime.fromtimestamp(reached_s, UTC), reader.damaged))
         on_progress((reached_s - begun.timestamp()) / max((now - begun).total_seconds(), 1.0))

@@ -84,7 +84,8 @@ def compute_fingerprint(log: Path) -> Fingerprint:
     size = checksum = 0
     with log.open("rb", buffering=0) as file:
         while block := file.read(BLOCK_BYTES):
-            size, checksum = size + len(block), crc32c(block, checksum)
+            size = size + len(block)
+            checksum = crc32c(block, checksum)
     return Fingerprint(size, checksum)
 
 
@@ -96,7 +97,8 @@ def encode_summary(summary: FileSummary, log: Fingerprint) -> bytes:
 
 def decode_summary(content: bytes) -> FileSummary | None:
     """Decode the content of a summary file. Return None if it is damaged or of another version."""
-    header, body = _parse_header(content), memoryview(content)[_HEADER.size :]
+    header = _parse_header(content)
+    body = memoryview(content)[_HEADER.size :]
     if header is None or (header.body_bytes, header.body_checksum) != (len(body), crc32c(body)):
         return None
     try:
@@ -110,7 +112,8 @@ def read_summary(log: Path) -> bytes:
     if not _has_plausible_summary(log):
         return b""
     try:
-        content, fingerprint = summary_path(log).read_bytes(), compute_fingerprint(log)
+        content = summary_path(log).read_bytes()
+        fingerprint = compute_fingerprint(log)
     except OSError:
         return b""
     header = _parse_header(content)
@@ -124,7 +127,8 @@ def write_summary(log: Path, content: bytes) -> None:
     """
     if is_disk_nearly_full(log.parent):
         return
-    path, model = summary_path(log), log.stat()
+    path = summary_path(log)
+    model = log.stat()
     with atomic_write(path, suffix=f".{os.getpid()}.new") as file:
         copy_permissions(model, file.fileno())
         file.write(content)
@@ -190,7 +194,8 @@ def _has_plausible_summary(log: Path) -> bool:
     try:
         with summary_path(log).open("rb") as file:
             header = _parse_header(file.read(_HEADER.size))
-            own, model = os.fstat(file.fileno()), log.stat()
+            own = os.fstat(file.fileno())
+            model = log.stat()
     except OSError:
         return False
     return (

@@ -208,7 +208,8 @@ class UsageLog:
 
         The function blocks, and writes the lines in this log's format.
         """
-        files, nameless = UsageFiles(directory, daily=self._keep_s is not None), EventAnonymizer()
+        files = UsageFiles(directory, daily=self._keep_s is not None)
+        nameless = EventAnonymizer()
 
         def append(lines: list[bytes]) -> None:
             # Validate the date, because it becomes part of a file name.
@@ -231,7 +232,8 @@ class UsageLog:
             self.is_disk_full = error.errno == errno.ENOSPC
             self._raise_alert("usage_log_unwritable", "written", error)
         else:
-            self._unwritten, self.is_disk_full = [], False
+            self._unwritten = []
+            self.is_disk_full = False
             if self._alert:
                 log.info("%s: the usage log is writable again", self._directory)
             self._alert = None

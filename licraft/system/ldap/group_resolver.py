@@ -72,7 +72,10 @@ class GroupResolver:
 
     def resolve(self, query: GroupQuery) -> dict[str, GroupReading]:
         """Return the members of each group. Raises DirectoryError or LimitExceeded."""
-        found, members, size, subgroups = {}, 0, 0, 0
+        found = {}
+        members = 0
+        size = 0
+        subgroups = 0
         for name, known in query.groups.items():
             found[name] = group = self._read_group(name, set(known.split()))
             members += group.members.count("\n") + bool(group.members)
@@ -95,8 +98,12 @@ class GroupResolver:
         return self._expand(dns[0], group, known_subgroups)
 
     def _expand(self, root: str, group: _Group, known_subgroups: set[str]) -> GroupReading:
-        names, subgroups, unresolved, lost = set[str](), set[str](), 0, ""
-        todo, seen = [group], {_normalize_dn(root)}
+        names = set[str]()
+        subgroups = set[str]()
+        unresolved = 0
+        lost = ""
+        todo = [group]
+        seen = {_normalize_dn(root)}
         while todo:
             group = todo.pop()
             names.update(group.names)

@@ -59,7 +59,8 @@ class _Session:
     def __init__(self, directory: LdapDirectory, url: str) -> None:
         self._directory = directory
         parts = urlsplit(url)
-        host, is_ldaps = parts.hostname or "", parts.scheme == "ldaps"
+        host = parts.hostname or ""
+        is_ldaps = parts.scheme == "ldaps"
         self._needs_starttls = directory.starttls and not is_ldaps
         server = ldap3.Server(
             host,

@@ -51,7 +51,8 @@ class _CapturingAdapter(HTTPAdapter):
 
     def __init__(self, job: dict[str, Any]) -> None:
         super().__init__()
-        self._url, self._headers = job["url"], job["headers"]
+        self._url = job["url"]
+        self._headers = job["headers"]
         self._is_slack = job["service"] == "slack"
         self._context = tls_context(Path(job["ca_file"]) if job["ca_file"] else None)
         self.result: dict[str, Any] = {"error": "Apprise sent no request"}

@@ -22,7 +22,8 @@ DATA_TIMEOUT_S = 600.0
 """
 _MAX_SUBJECT = 150
 _MAX_REPLY = 150
-_AUTHENTICATED, _CONTINUE = 235, 334
+_AUTHENTICATED = 235
+_CONTINUE = 334
 
 _RecipientErrors = Mapping[str, tuple[int, bytes]]
 
@@ -62,9 +63,11 @@ class MailChannel:
         """Email a notification. Raise DeliveryError on failure, even for only some recipients."""
         place = f"{self.host}:{self.port}"
         try:
-            refusals, is_sent = self._send_over_smtp(self._compose_email(message)), True
+            refusals = self._send_over_smtp(self._compose_email(message))
+            is_sent = True
         except smtplib.SMTPRecipientsRefused as error:
-            refusals, is_sent = error.recipients, False
+            refusals = error.recipients
+            is_sent = False
         except smtplib.SMTPResponseException as error:
             reason = f"{place}: {_format_smtp_reply(error.smtp_code, error.smtp_error)}"
             raise DeliveryError(reason, is_permanent=error.smtp_code >= 500) from None

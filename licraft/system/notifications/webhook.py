@@ -47,7 +47,8 @@ class WebhookChannel:
 
     def send(self, message: NotificationMessage) -> None:
         """Post a notification to the webhook as JSON. Raises DeliveryError."""
-        endpoint, body = WebhookEndpoint.from_secret(self.url), _encode_webhook_body(message)
+        endpoint = WebhookEndpoint.from_secret(self.url)
+        body = _encode_webhook_body(message)
         headers = {"Content-Type": "application/json", **endpoint.headers()}
         headers |= self._make_signature_headers(message.id, body)
         handlers = [_NoRedirectHandler(), HTTPSHandler(context=tls_context(self.ca_file))]
@@ -65,7 +66,8 @@ class WebhookChannel:
 
     def _make_signature_headers(self, message_id: str, body: bytes) -> dict[str, str]:
         # Dots separate the signed parts, so the ID must have none.
-        id, now = re.sub(r"[^A-Za-z0-9-]", "_", message_id), str(int(time.time()))
+        id = re.sub(r"[^A-Za-z0-9-]", "_", message_id)
+        now = str(int(time.time()))
         headers = {"webhook-id": id, "webhook-timestamp": now}
         if self.secret_file is not None:
             secret = read_secret(self.secret_file, "secret_file")

@@ -87,7 +87,8 @@ class EngineProcess(SimulatedProcess):
         self._term = self._led = 0
         self._watched_at = 0.0
         self._transport = SimulatedTransport(self._queue_message)
-        self._joins, self._file = host.joins, host.file
+        self._joins = host.joins
+        self._file = host.file
         self._address_book = AddressBook(host.name, fake_peer_addresses(host.file))
         self._nodes: dict[str, Any] = {}
         self._listens = False
@@ -108,7 +109,8 @@ class EngineProcess(SimulatedProcess):
 
     def _restore_from_disk(self) -> None:
         """Build the engine from its journal and snapshot, and restore its state."""
-        world, conditions = self.world, self.world.conditions
+        world = self.world
+        conditions = self.world.conditions
         self.journal = ObservedJournal(self.member_id, world.checker, self.host.disk)
         world.checker.check_restart(
             self.member_id, self.journal.getCurrentTerm(), self.journal.getVotedForNodeId()
@@ -144,7 +146,8 @@ class EngineProcess(SimulatedProcess):
 
     def _build_sync_obj(self) -> GuardedSyncObj:
         """Build the guarded SyncObj in the same way as `PySyncObjEngine` does."""
-        world, conditions = self.world, self.world.conditions
+        world = self.world
+        conditions = self.world.conditions
         conf = build_syncobj_conf(
             # PySyncObj only checks that this file exists; the snapshot is in the store.
             Path(__file__ if self.store.current is not None else os.devnull),
@@ -195,8 +198,10 @@ class EngineProcess(SimulatedProcess):
         if self.paused:
             self._backlog.append(action)
             return
-        clock, host = self.world.clock, self.host
-        clock.rate, clock.passed_s = host.clock_rate, -host.slept_s
+        clock = self.world.clock
+        host = self.host
+        clock.rate = host.clock_rate
+        clock.passed_s = -host.slept_s
         try:
             action()
         except PowerCut as cut:
@@ -217,7 +222,8 @@ class EngineProcess(SimulatedProcess):
     def resume(self) -> None:
         """Resume after a pause, as SIGCONT does, and run the actions deferred in the meantime."""
         self.paused = False
-        backlog, self._backlog = self._backlog, []
+        backlog = self._backlog
+        self._backlog = []
         self._resuming = True
         for action in backlog:
             self.run_action(action)
@@ -234,14 +240,16 @@ class EngineProcess(SimulatedProcess):
     def finish_disk_work(self) -> None:
         """Complete pending background disk writes, as in a graceful shutdown."""
         if self._sync is not None:
-            work, self._sync = self._sync, None
+            work = self._sync
+            self._sync = None
             work()
         if self._writing is not None:
             self._writing.finish()
 
     def interrupt_disk_work(self) -> None:
         """Perform a random part of the pending disk writes, as if the process were killed."""
-        rng, disk = self.world.rng, self.host.disk
+        rng = self.world.rng
+        disk = self.host.disk
         works: list[Callable[[], object]] = []
         if self._sync is not None:
             works.append(self._sync)
@@ -312,7 +320,8 @@ class EngineProcess(SimulatedProcess):
         The checker gets the voter list from before the step, which is the one that elected this
         server.
         """
-        node, voters = self.node, self.node.voters
+        node = self.node
+        voters = self.node.voters
         node.doTick(0.0)
         term = node.raftCurrentTerm
         if self._led != term and node._isLeader():
@@ -358,7 +367,8 @@ class EngineProcess(SimulatedProcess):
         world = self.world
         for link in self.links.values():
             if link.sealed:
-                frames, link.sealed = link.sealed, []
+                frames = link.sealed
+                link.sealed = []
                 for _, message in frames:
                     world.checker.check_sent_message(self.member_id, link.peer_node.id, message)
                 link.sent_at = world.clock()
@@ -392,7 +402,8 @@ class EngineProcess(SimulatedProcess):
             raise self.world.checker.record_violation(
                 f"{self.name} goes back from term {self._term}, index {self._applied_index}"
             )
-        self._term, self._applied_index = term, node.raftLastApplied
+        self._term = term
+        self._applied_index = node.raftLastApplied
         if self._led != term and node._isLeader():
             self._led = term
             self.world.checker.check_new_leader(self.member_id, term, self.journal[:])
@@ -427,7 +438,8 @@ class EngineProcess(SimulatedProcess):
         """Connect to newly added servers and disconnect from removed ones."""
         if not self._listens:
             return
-        others, node_of = self._address_book.peer_names, type(self.node.selfNode)
+        others = self._address_book.peer_names
+        node_of = type(self.node.selfNode)
         for name in sorted(self._nodes.keys() - others):
             link = self.links.get(name)
             if link is not None:
@@ -500,7 +512,8 @@ class EngineProcess(SimulatedProcess):
 
     def receive(self, link: SimulatedLink, frames: list[Frame]) -> None:
         """Handle incoming messages, then run a loop iteration."""
-        on_message, stale = self._transport._onMessageReceived, link.closed
+        on_message = self._transport._onMessageReceived
+        stale = link.closed
         self._in_turn = True
         for body, message in frames:
             if link.peer not in self._nodes or (link.closed and not stale):

@@ -179,12 +179,14 @@ class SimulatedNetwork:
 
     def send_frames(self, link: SimulatedLink, frames: list[Frame]) -> None:
         """Send frames over a connection. They arrive after everything sent on it earlier."""
-        scheduler, rng = self.scheduler, self._rng
+        scheduler = self.scheduler
+        rng = self._rng
         self.frames += len(frames)
         while len(frames) > 1 and rng.random() < SPLIT_PROBABILITY:
             # The bytes of one write may arrive in several reads.
             middle = rng.randrange(1, len(frames))
-            first, frames = frames[:middle], frames[middle:]
+            first = frames[:middle]
+            frames = frames[middle:]
             link.arrives_at = max(link.arrives_at, scheduler.now + self.latency_s(link.direction))
             scheduler.at(link.arrives_at, self._deliver_frames, link, first)
         link.arrives_at = max(link.arrives_at, scheduler.now + self.latency_s(link.direction))
@@ -244,7 +246,8 @@ class SimulatedNetwork:
 
     def reset(self, a: str, b: str) -> None:
         """Reset the connection between two servers. Each end notices after a random delay."""
-        rng, now = self._rng, self.scheduler.now
+        rng = self._rng
+        now = self.scheduler.now
         for direction in ((a, b), (b, a)):
             link = self._links.get(direction)
             if link is None or link.closed:
@@ -311,7 +314,8 @@ class SimulatedNetwork:
             self.scheduler.after(delay_s, dialing.process.run_action, told)
             return
         accepted = SimulatedLink(acceptor, dialing.process.name, None)
-        accepted.other, dialing.other = dialing, accepted
+        accepted.other = dialing
+        dialing.other = accepted
         self._complete_handshake(accepted)
         self.send_frames(accepted, [HELLO])
 
@@ -333,7 +337,8 @@ class SimulatedNetwork:
 
         Frames are held back while a network partition blocks traffic to that end.
         """
-        now, end = self.scheduler.now, link.other
+        now = self.scheduler.now
+        end = link.other
         if end is None or now > link.lost_at:
             return
         if now < link.stalled_until:

@@ -216,7 +216,8 @@ class RaftSafetyChecker:
             raise self.record_violation(f"{server} and {known} lead term {term}")
         self.leaders[term] = server
         self._allowed_candidates.add(server)  # A leader may run again after it sees a higher term.
-        first, last = log[0][1], log[-1][1]
+        first = log[0][1]
+        last = log[-1][1]
         # Consider only entries committed in earlier terms: a paused leader may be observed after
         # its successors have committed more.
         committed = len(self.history)

@@ -138,7 +138,8 @@ class CheckedStateMachine:
                 f"{self._server} goes back from {self.index} to {index}"
             )
         end = 1 + snapshot[0]
-        self.index, self.digest = index, snapshot[1:end]
+        self.index = index
+        self.digest = snapshot[1:end]
         self._checker.check_snapshot_restore(self._server, index, self.digest)
         self._replicated.restore(index, snapshot[end:])
         self._report_members()

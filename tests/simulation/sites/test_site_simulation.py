@@ -12,7 +12,7 @@ from licraft.core.rules import sites as site_rules
 from licraft.core.rules import uplink as uplink_rules
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher
 from licraft.server.checkout.bookings import BookingManager
-from licraft.server.checkout.offline import OfflineCheckoutHandler
+from licraft.server.checkout.offline_tickets import TicketIssuer
 from licraft.server.license.end_warnings import EndWarning
 from licraft.server.license.lease_clock import LeaseClock, _Origin
 from licraft.server.license.leased_seats import LeasedSeats
@@ -103,7 +103,7 @@ BY_SCENARIO = {
     "sites-offline": [
         mutant(
             "6-offline-seat-outlasts-the-lease",
-            {(OfflineCheckoutHandler, "_lease_left_s"): lambda self, feature: math.inf},
+            {(TicketIssuer, "_lease_left_s"): lambda self, feature: math.inf},
             3,
         ),
         mutant(

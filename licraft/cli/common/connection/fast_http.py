@@ -192,7 +192,8 @@ def _read_response_with_h11(received: bytes, receive: Callable[[], bytes]) -> tu
     parser = h11.Connection(h11.CLIENT)
     parser.send(h11.Request(method="GET", target="/", headers=[("host", "")]))
     parser.receive_data(received)
-    status, body = 0, bytearray()
+    status = 0
+    body = bytearray()
     try:
         while not isinstance(event := parser.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:

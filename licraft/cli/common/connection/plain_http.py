@@ -51,7 +51,8 @@ class PlainHttp:
                     return
 
     def _create_connection(self, url: str) -> HTTPConnection:
-        parts, proxy = urlsplit(url), resolve_proxy(None)
+        parts = urlsplit(url)
+        proxy = resolve_proxy(None)
         host, port = (proxy.host, proxy.port) if proxy else (parts.netloc, None)
         if parts.scheme == "http":
             return HTTPConnection(host, port, timeout=self.connect_timeout_s)
@@ -66,9 +67,12 @@ class PlainHttp:
 def _send(
     http: HTTPConnection, method: str, url: str, path: str, token: str | None
 ) -> HTTPResponse:
-    parts, proxy = urlsplit(url), resolve_proxy(None)
-    target, headers = parts.path + path, {"authorization": f"Bearer {token}"} if token else {}
+    parts = urlsplit(url)
+    proxy = resolve_proxy(None)
+    target = parts.path + path
+    headers = {"authorization": f"Bearer {token}"} if token else {}
     if proxy and parts.scheme == "http":
-        target, headers = url + path, headers | proxy.headers
+        target = url + path
+        headers = headers | proxy.headers
     http.request(method, target, headers=headers)
     return http.getresponse()

@@ -20,7 +20,9 @@ from licraft.util.portable.shells import enable_escape_sequences
 from licraft.util.value_parsing import format_duration
 
 _DEFAULT_INTERVAL = "2s"
-_HOME, _REST_OF_LINE, _REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
+_HOME = "\x1b[H"
+_REST_OF_LINE = "\x1b[K"
+_REST_OF_SCREEN = "\x1b[J"
 _CUT, _WRAP = "\x1b[?7l", "\x1b[?7h"
 """Escape sequences that turn the terminal's line wrapping off and back on."""
 

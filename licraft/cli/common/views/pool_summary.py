@@ -67,7 +67,8 @@ def format_use(features: Sequence[FeatureView]) -> str:
         groups.setdefault((not counts.is_counted, counts.unit), []).append(counts)
     parts = []
     for (is_uncounted, unit), group in sorted(groups.items()):
-        used, total = sum(each.in_use for each in group), sum(each.total or 0 for each in group)
+        used = sum(each.in_use for each in group)
+        total = sum(each.total or 0 for each in group)
         counted = f"{used} of {format_count(total, unit)}"
         parts.append(format_count(used, f"uncounted {unit}") if is_uncounted else counted)
     return f"{join_names(parts)} in use"
@@ -88,7 +89,8 @@ def format_pool_summary(pool: PoolView, features: Sequence[FeatureView]) -> str:
     """
     if outage := _describe_outage(pool, features):
         return outage
-    verdict, figures = read_verdict(pool), f"{_format_servers(pool)}, {format_use(features)}"
+    verdict = read_verdict(pool)
+    figures = f"{_format_servers(pool)}, {format_use(features)}"
     if verdict.code == "server_down":
         return f"{verdict.summary}, the pool is still serving: {figures}"
     if verdict.severity == "critical":

@@ -15,7 +15,8 @@ def format_local_time(timestamp: str | None) -> str:
     """Format an API timestamp in this machine's time zone: `09:12 CET`, or `Monday 09:12 CET`."""
     if timestamp is None:
         return "an unknown time"
-    time, now = datetime.fromisoformat(timestamp).astimezone(), datetime.now().astimezone()
+    time = datetime.fromisoformat(timestamp).astimezone()
+    now = datetime.now().astimezone()
     day = "%A " if abs(time - now) < timedelta(days=6) else "%Y-%m-%d "
     return time.strftime(f"{'' if time.date() == now.date() else day}%H:%M %Z")
 
@@ -62,7 +63,8 @@ def _describe_uncertain_seats(site: SiteView) -> Iterator[str]:
 
 def describe_parent(link: ParentView) -> str:
     """Describe a site as it sees itself, in one line."""
-    alone, since = _describe_time_alone(link.features), format_local_time(link.last_contact)
+    alone = _describe_time_alone(link.features)
+    since = format_local_time(link.last_contact)
     match link.state:
         case "joining":
             text = "waiting for the first lease"
@@ -98,6 +100,7 @@ def _describe_time_alone(features: Sequence[SiteFeatureView]) -> str:
     if not usable:
         return "has no seats"
     ends = sorted(each.until or "" for each in usable)
-    first, last = format_local_time(ends[0]), format_local_time(ends[-1])
+    first = format_local_time(ends[0])
+    last = format_local_time(ends[-1])
     until = first if first == last else f"{first}, and with some until {last}"
     return f"runs on its own with {format_leased_seats(usable)} until {until}"

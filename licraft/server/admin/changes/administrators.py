@@ -79,7 +79,8 @@ class AdministratorRegistry:
 
     async def add(self, request: AdministratorRequest) -> AdministratorToken | Problem:
         """Create a personal token for a new administrator."""
-        name, token = normalize_nfc(request.name).strip(), secrets.token_hex(32)
+        name = normalize_nfc(request.name).strip()
+        token = secrets.token_hex(32)
         if problem := self._validate_name(name):
             return Problem(400, DenialCode.INVALID_REQUEST, problem, field="name")
         if known := self._matching_names(name):

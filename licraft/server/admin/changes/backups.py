@@ -83,7 +83,8 @@ class BackupHandler:
         head, *parts = [part for part, _ in encoded]
         fits = sum(len(data) for _, data in encoded) <= PART_BYTES
         if fits or self._context.state.version < RestorePart.SINCE:
-            head, parts = saved, []
+            head = saved
+            parts = []
         begun = await self._change_handlers.commit(
             RestorePool(head, _backup_time_s(request), len(parts))
         )
@@ -110,7 +111,8 @@ class BackupHandler:
         The commit is retried, so that a transient error does not abort the restore.
         """
         for _ in range(_ATTEMPTS):
-            outcome, state = await self._change_handlers.commit(command), self._context.state
+            outcome = await self._change_handlers.commit(command)
+            state = self._context.state
             if state.restore_index != command.index:
                 return Problem(
                     409, DenialCode.INVALID_REQUEST, "another restore has replaced this one"

@@ -279,7 +279,8 @@ class AdminChangeHandlers:
         A peer that does not respond parses the policy when it is committed.
         """
         if self._context.state.version >= POLICY_RPC.since:
-            body, names = text.encode(), self._context.raft_status().connected
+            body = text.encode()
+            names = self._context.raft_status().connected
             asked = (self._context.peers.call(name, POLICY_RPC, body, _READ_S) for name in names)
             await asyncio.gather(*asked, return_exceptions=True)
 
@@ -328,7 +329,8 @@ class AdminChangeHandlers:
 
     async def update_pool_settings(self, request: PoolSettings) -> PoolView | Problem:
         """Change pool-wide settings."""
-        state, named = self._context.state, request.contacts or {}
+        state = self._context.state
+        named = request.contacts or {}
         for feature, text in named.items():
             is_known = (
                 feature in state.table.features
@@ -379,7 +381,8 @@ class AdminChangeHandlers:
             return outcome
         if outcome.effect is not CommandEffect.DONE:
             return self._cannot_lead_error(server)
-        context, index = self._context, self._context.state.index
+        context = self._context
+        index = self._context.state.index
 
         def may_lead() -> bool:
             member = context.state.servers.get(server)
@@ -621,9 +624,11 @@ class AdminChangeHandlers:
             return Problem(
                 400, DenialCode.INVALID_REQUEST, "the number of seats must not be 0", field="count"
             )
-        server, uplink = request.to or "", self._context.state.uplink
+        server = request.to or ""
+        uplink = self._context.state.uplink
         if uplink is not None:
-            site, parent = uplink.connection.site, uplink.connection.parent
+            site = uplink.connection.site
+            parent = uplink.connection.parent
             detail = (
                 f"this pool is the site {site}, whose seats follow its demand: set its floor or "
                 f"cap in the pool {parent}, with `licraft site set {site}`"

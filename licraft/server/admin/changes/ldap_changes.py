@@ -41,11 +41,14 @@ def compare_groups(
 
     The groups in `accept` are not checked for suspicious removals.
     """
-    changes, lines = LdapChanges(), {}
+    changes = LdapChanges()
+    lines = {}
     members = size = subgroups = 0
     for name in {**stored, **readings}:
-        group, reading = stored.get(name, LdapGroup()), readings.get(name)
-        status, old = group.status, set(group.names)
+        group = stored.get(name, LdapGroup())
+        reading = readings.get(name)
+        status = group.status
+        old = set(group.names)
         new = old
         if reading is not None and reading.error:
             status = replace(status, problem=reading.error[:_MAX_PROBLEM_CHARS])
@@ -56,7 +59,8 @@ def compare_groups(
         lines[name] = [f"+{n}" for n in sorted(new - old)] + [f"-{n}" for n in sorted(old - new)]
         if status != group.status or name not in stored:
             changes.statuses[name] = status
-        members, size = members + len(new), size + len("\n".join(new).encode())
+        members = members + len(new)
+        size = size + len("\n".join(new).encode())
         subgroups += len(status.subgroups.split())
     check_limits(members, size, subgroups)
     changes.parts = list(_split_into_parts(lines))
@@ -67,7 +71,8 @@ def _check_removals(
     group: LdapGroup, reading: GroupReading, removed: int, *, is_accepted: bool
 ) -> LdapGroupStatus:
     """Return a group's new status, which has a `problem` if nobody may be removed."""
-    old, is_many = group.status, removed > _FEW_REMOVALS
+    old = group.status
+    is_many = removed > _FEW_REMOVALS
     if is_accepted or not removed:
         reason = ""
     elif not reading.members:
@@ -99,6 +104,7 @@ def _split_into_parts(lines: Mapping[str, list[str]]) -> Iterator[tuple[tuple[st
             part.setdefault(group, []).append(line)
             if size >= MAX_PART_BYTES:
                 yield tuple((name, "\n".join(some)) for name, some in part.items())
-                part, size = {}, 0
+                part = {}
+                size = 0
     if part:
         yield tuple((name, "\n".join(some)) for name, some in part.items())

@@ -75,7 +75,8 @@ class _PreviewReading:
 
     def is_reusable(self, names: Collection[str], requested_s: float) -> bool:
         """Return whether this also answers a preview that was requested at `requested_s`."""
-        reading, age_s = self.reading, requested_s - self.read_s
+        reading = self.reading
+        age_s = requested_s - self.read_s
         if reading.error and age_s < 0:  # Edits must not queue up for one timeout each.
             return True
         has_fault = reading.error or any(map(_is_faulty, reading.groups.values()))
@@ -128,13 +129,15 @@ class LdapSynchronizer:
 
     def tick(self) -> None:
         """Start a synchronization if it is this server's turn."""
-        context, state = self._context, self._context.state
+        context = self._context
+        state = self._context.state
         self._login.tick()
         if self._directory is None or not state.policy.ldap_groups or state.is_restore_pending:
             return
         if state.uplink is not None:
             return  # The groups come from the parent pool.
-        now, interval_s = context.now(), self._directory.interval_s
+        now = context.now()
+        interval_s = self._directory.interval_s
         if self._due_s is None or state.ldap.synced_s != self._synced_s:
             self._synced_s = state.ldap.synced_s
             age_s = max(0, state.median_wall_clock_s - self._synced_s)
@@ -178,7 +181,8 @@ class LdapSynchronizer:
     async def _sync_once(self, accept: tuple[str, ...] = ()) -> Problem | bool:
         """Read and commit all groups. Return False if another change was committed first."""
         ldap = self._context.state.ldap
-        revision, stored = ldap.revision, dict(ldap.groups)
+        revision = ldap.revision
+        stored = dict(ldap.groups)
         reading, changes = await self._read_and_compare(stored, stored, accept)
         if reading.error:
             if reading.error != self._context.state.ldap.error:
@@ -233,7 +237,8 @@ class LdapSynchronizer:
         members out, and a `deny` rule would let them in. A preview may get a recent reading, and
         gets no `changes`.
         """
-        state, lines = self._context.state, policy.ldap_groups
+        state = self._context.state
+        lines = policy.ldap_groups
         if lines and state.version < SyncLdapGroups.SINCE:
             steps = describe_upgrade_steps(state, SyncLdapGroups.SINCE)
             return _refusal(
@@ -245,7 +250,8 @@ class LdapSynchronizer:
             return NewGroups(members, [], LdapChanges(), state.ldap.interval_s)
         names = [name for name in lines if name not in retained]
         if is_preview:
-            reading, changes = await self._read_for_preview(retained, names), LdapChanges()
+            reading = await self._read_for_preview(retained, names)
+            changes = LdapChanges()
         else:
             reading, changes = await self._read_and_compare(retained, names)
         if reading.error:

@@ -55,7 +55,8 @@ class NamedUserHandlers:
         checkouts = await self._views.list_checkouts(feature, None, None)
         if isinstance(checkouts, Problem):
             return checkouts
-        state, in_use = self._context.state, Counter[str]()
+        state = self._context.state
+        in_use = Counter[str]()
         for each in checkouts.authorizations:
             if each.feature == feature and not each.id.startswith(LINGERING):
                 # A product may cost no units, and its user is active nonetheless.

@@ -99,7 +99,8 @@ class OwnCheckoutsHandler:
     async def release(self, request: ReleaseRequest) -> OwnSeat | Problem:
         """Release a checkout on whichever server has it. The request is idempotent."""
         await self._policy_evaluator.wait_until_loaded()
-        id, state = request.checkout, self._context.state
+        id = request.checkout
+        state = self._context.state
         holding = state.pool_held.get(id)
         if holding is not None and holding.purpose is HoldPurpose.OFFLINE:
             return Problem(
@@ -127,15 +128,11 @@ class OwnCheckoutsHandler:
         return self._build_own_seat_view(checkout)
 
     def _build_own_seat_view(self, checkout: ReportedCheckout) -> OwnSeat:
-        refusal, releasing = (
-            self._check_releasable(checkout),
-            self._released.is_released(checkout.id, checkout.granted_at_s),
-        )
+        refusal = self._check_releasable(checkout)
+        releasing = self._released.is_released(checkout.id, checkout.granted_at_s)
         reason = refusal.detail if refusal is not None and not releasing else ""
-        client, product = (
-            public_client_info(checkout.client),
-            product_view(checkout.product) or UNSET,
-        )
+        client = public_client_info(checkout.client)
+        product = product_view(checkout.product) or UNSET
         return OwnSeat(
             checkout.id, checkout.feature, checkout.count, client, reason, releasing, product
         )
@@ -144,10 +141,8 @@ class OwnCheckoutsHandler:
         self, checkout: ReportedCheckout, *, is_shared: bool = False
     ) -> Problem | None:
         """Return an error if the checkout's user may not release it, otherwise None."""
-        product, client = (
-            checkout.product.feature if checkout.product else "",
-            public_client_info(checkout.client),
-        )
+        product = checkout.product.feature if checkout.product else ""
+        client = public_client_info(checkout.client)
         feature = product or checkout.feature
         if (
             self._policy_evaluator.find_rule(
@@ -185,7 +180,8 @@ class OwnCheckoutsHandler:
         Return an error if the caller's IP address has reached the limit. Otherwise count the
         request.
         """
-        now, address = self._context.now(), CLIENT_ADDRESS.get()
+        now = self._context.now()
+        address = CLIENT_ADDRESS.get()
         while self._callers and self._callers[0][0] <= now:
             self._callers.popleft()
         own = [until_s for until_s, each in self._callers if each == address]

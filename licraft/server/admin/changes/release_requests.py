@@ -65,7 +65,9 @@ class ReleaseRequests:
 
     async def create(self, request: AskRequest) -> Ask | Problem:
         """Ask the holder of a checkout to release its seats."""
-        id, by, servers = request.checkout, to_safe_line(request.by), self._context.state.servers
+        id = request.checkout
+        by = to_safe_line(request.by)
+        servers = self._context.state.servers
         if not by:
             return Problem(
                 400, DenialCode.INVALID_REQUEST, "the requester's name is required", field="by"
@@ -84,7 +86,8 @@ class ReleaseRequests:
         if (refusal := self._check_rate_limits(id)) is not None:
             return refusal
         self._callers.append((self._expiry_time_s(), CLIENT_ADDRESS.get()))
-        client, note = public_client_info(held.client), to_safe_line(request.note)
+        client = public_client_info(held.client)
+        note = to_safe_line(request.note)
         wanted = requested_feature(held.feature, held.product)
         text = f"{by} asks {client.user or client.host or 'its holder'} for {wanted}"
         event = self._events.emit(
@@ -150,14 +153,14 @@ class ReleaseRequests:
         self._drop_expired()
         own = [end_s for end_s, address in self._callers if address == CLIENT_ADDRESS.get()]
         if id in self._requests:
-            end_s, reason = self._requests[id][0], "this holder has already been asked"
+            end_s = self._requests[id][0]
+            reason = "this holder has already been asked"
         elif len(own) >= MAX_PER_ADDRESS:
-            end_s, reason = own[0], f"this machine has already asked {MAX_PER_ADDRESS} holders"
+            end_s = own[0]
+            reason = f"this machine has already asked {MAX_PER_ADDRESS} holders"
         elif len(self._requests) >= MAX_REQUESTS:
-            end_s, reason = (
-                next(iter(self._requests.values()))[0],
-                "too many release requests are pending",
-            )
+            end_s = next(iter(self._requests.values()))[0]
+            reason = "too many release requests are pending"
         else:
             return None
         left_s = max(1, ceil(end_s - self._context.now()))

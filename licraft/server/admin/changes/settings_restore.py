@@ -124,7 +124,8 @@ def _diff_site_limits(state: PoolState, saved_state: PoolState) -> Iterator[_Set
             continue
         current = state.sites[name].limits
         for feature in sorted(site.limits.keys() | current.keys()):
-            new, old = site.limits.get(feature, SiteLimits()), current.get(feature, SiteLimits())
+            new = site.limits.get(feature, SiteLimits())
+            old = current.get(feature, SiteLimits())
             what = f"site {name}, limits for {to_safe_line(feature) or 'all features'}"
             command = SetSiteLimits(name, {feature: new})
             yield from _diff_if_changed(what, _describe_limits(new), _describe_limits(old), command)
@@ -180,7 +181,8 @@ def _diff_pool_settings(
         yield from _diff_if_changed("grace", *grace, SetPool(grace_s=saved_state.grace_s))
     for name in sorted(saved_state.contacts.keys() | current.contacts.keys()):
         what = f"contact for {name}" if name else "contact"
-        new, old = to_safe_line(saved_state.contacts.get(name, "")), current.contacts.get(name, "")
+        new = to_safe_line(saved_state.contacts.get(name, ""))
+        old = current.contacts.get(name, "")
         if name and new and new != old and name not in licensed:
             yield _SettingDiff(f"{what}: the feature is not licensed", None)
         else:
@@ -205,7 +207,8 @@ def _diff_feature_settings(
     if unknown := [server for server, _ in target if server not in state.voters]:
         yield _SettingDiff(f"{what}: no server {unknown[0]} is in this pool", None)
     elif saved.own_target or current.own_target:
-        new, old = format_distribution(target), format_distribution(before)
+        new = format_distribution(target)
+        old = format_distribution(before)
         yield from _diff_if_changed(what, new, old, SetDistribution(name, target))
     for server in sorted(saved.limits.keys() | current.limits.keys()):
         what = f"borrowing of {name} at {server}" if server else f"borrowing of {name}"

@@ -40,7 +40,8 @@ class SiteHandlers:
 
     async def add(self, name: str, settings: SiteSettings) -> SiteFile | Problem:
         """Add a site, or give a revoked one a new credential. Only its public half is stored."""
-        limits, credential = _read_limits(settings), secrets.token_hex(32)
+        limits = _read_limits(settings)
+        credential = secrets.token_hex(32)
         if isinstance(limits, Problem):
             return limits
         reason = f"there is a site {name} already: to replace its credential, revoke that first"
@@ -117,7 +118,8 @@ class SiteHandlers:
 
     async def leave(self) -> SiteChange | Problem:
         """Stop granting seats at this site, and return them as their holders finish."""
-        uplink, reason = self._context.state.uplink, "this pool is not a site, so it has no parent"
+        uplink = self._context.state.uplink
+        reason = "this pool is not a site, so it has no parent"
         if uplink is None:
             return Problem(409, DenialCode.INVALID_REQUEST, reason)
         return await self._commit(uplink.connection.site, LeaveParent(), reason)

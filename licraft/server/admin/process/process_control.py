@@ -30,7 +30,8 @@ from licraft.server.context import ServerContext
 
 log = logging.getLogger(__name__)
 
-_ASK_S, _FILES_S = 3.0, 8.0
+_ASK_S = 3.0
+_FILES_S = 8.0
 _AUDIT_RETRY_S = 2.0
 _STOP_GRACE_S = 10.0
 """How long a server is assumed to be going down after a stop or restart request.
@@ -196,7 +197,8 @@ class ProcessControl:
         return await asyncio.shield(self.files.reload())
 
     def _run_local_action(self, action: str) -> _ProcessStatus:
-        log_and_signals, now_s = self.log_and_signals, self._context.now()
+        log_and_signals = self.log_and_signals
+        now_s = self._context.now()
         orders = log_and_signals.supported_actions() if log_and_signals else []
         if log_and_signals and action in orders:
             log.warning("an administrator requested that %s %s", self._context.name, action)

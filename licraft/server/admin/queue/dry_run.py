@@ -120,10 +120,8 @@ class CheckoutDryRun:
         request = CheckoutRequest(feature, count, version=version or None, client=client)
         if options:
             request.options = options.split("\n")
-        alternatives, claim_cache = (
-            self._admission.pricing.list_alternatives(request),
-            self._quota_claimer.claim_cache,
-        )
+        alternatives = self._admission.pricing.list_alternatives(request)
+        claim_cache = self._quota_claimer.claim_cache
         check = await self._simulate(request, alternatives, client)
         if isinstance(check, Check) and check.reason == DenialCode.NO_SEATS:
             # A real checkout would recall the units that busy servers keep for ended programs.
@@ -160,7 +158,8 @@ class CheckoutDryRun:
         self, client_request: CheckoutRequest, alternatives: list[SeatRequest], client: ClientInfo
     ) -> Check | Problem:
         """Simulate each way to pay for a product, and report the one that a checkout would take."""
-        checks, quotes = [], []
+        checks = []
+        quotes = []
         for seat_request in alternatives:
             if seat_request.is_leveled:  # A lingering member of its group may change its cost.
                 await self._remote_seats.find_lingering_ids(seat_request)
@@ -175,7 +174,8 @@ class CheckoutDryRun:
             quote = Quote(
                 request.feature, request.count, client_request.count, check.granted, check.unused
             )
-            quote.reason, quote.detail = check.reason, check.summary or check.detail
+            quote.reason = check.reason
+            quote.detail = check.summary or check.detail
             quote.uncounted = check.uncounted
             if request.price is not None:
                 quote.price = request.price.price.units_for(client_request.count) or 0
@@ -183,7 +183,8 @@ class CheckoutDryRun:
                 quote.unused = await self._count_obtainable_units(request, client)
                 check.unused = self._count_affordable_seats(request, client, quote.unused)
                 if self._is_unlimited(request.feature):
-                    quote.unused, quote.uncounted = min(quote.unused, MAX_COUNT), True
+                    quote.unused = min(quote.unused, MAX_COUNT)
+                    quote.uncounted = True
                 if check.cause != PRODUCT_CAP:
                     check.paid = FeatureCount(request.feature, request.count)
             checks.append(check)
@@ -239,7 +240,8 @@ class CheckoutDryRun:
 
     def _count_affordable_seats(self, request: SeatRequest, client: ClientInfo, units: int) -> int:
         """Return the most seats that one checkout could get; of a product, at a request's price."""
-        key, who = request.price.key if request.price else "", client_fields(client)
+        key = request.price.key if request.price else ""
+        who = client_fields(client)
         pricing = self._admission.pricing
         waiter = self._grants.wait_queue.create_waiter("", who, BorrowReason.REQUEST)
 
@@ -283,7 +285,8 @@ class CheckoutDryRun:
         waiter = self._grants.wait_queue.create_waiter(
             "", client_fields(client), BorrowReason.REQUEST
         )
-        is_blocked, refusal = await self._is_blocked_by_quota(waiter, request, plan), None
+        is_blocked = await self._is_blocked_by_quota(waiter, request, plan)
+        refusal = None
         can_fit = request.count <= self._admission.count_obtainable_seats(request.feature)
         if plan.demand is not None and is_blocked and can_fit:
             refusal = self._wait_evaluator.quota_checker.find_denial(request, plan)
@@ -304,8 +307,10 @@ class CheckoutDryRun:
         self, request: SeatRequest, client: ClientInfo, seats: FeatureSeats, refusal: Problem
     ) -> Check:
         """Return the result for a request that the policy refuses, with the feature's counts."""
-        check, counts = _denied_result(request, refusal), self._views.seat_counter.count(seats)
-        check.in_use, check.taken = counts.online + counts.leveled, counts.taken
+        check = _denied_result(request, refusal)
+        counts = self._views.seat_counter.count(seats)
+        check.in_use = counts.online + counts.leveled
+        check.taken = counts.taken
         check.in_service = seats.shown_in_service
         if request.price is None and request.count > 1:  # The caller does this for a product.
             unused = await self._count_obtainable_units(request, client)
@@ -342,7 +347,8 @@ class CheckoutDryRun:
         is_blocked: bool,
     ) -> Check | Problem:
         """Count the seats that a request could get from this server, its peers and other pools."""
-        feature, count = request.feature, request.count
+        feature = request.feature
+        count = request.count
         (needed,) = list_needed_seats([(request, plan)])
         if self._would_borrow_seats(seats, needed.count) and not self._can_commit_borrow():
             detail = (
@@ -408,7 +414,8 @@ class CheckoutDryRun:
             away=self._describe_away_seats(seats),
         )
         check = _denied_result(request, denied)
-        check.unused, check.waiting = result.unused, result.waiting
+        check.unused = result.unused
+        check.waiting = result.waiting
         if result.elsewhere and refusal is None:  # The seats that sites would return count too.
             rest = replace(denied, in_use=check.in_use - result.elsewhere)
             check.help = _denied_result(request, rest).help
@@ -426,7 +433,8 @@ class CheckoutDryRun:
 
     def _explain_missing_feature(self, request: SeatRequest) -> Problem:
         """Return the denial for a feature that has no seats: no price fits, or it is unknown."""
-        feature, state = request.feature, self._context.state
+        feature = request.feature
+        state = self._context.state
         if self._admission.pricing.is_product(feature):
             return self._admission.pricing.explain_denial(request.client_request)
         unknown = self._responses.unknown_feature_error(feature, state)
@@ -454,7 +462,8 @@ class CheckoutDryRun:
         That seat is either shared with another checkout, or lingering (still reserved for its last
         holder after a checkin). A product that costs no further units needs neither.
         """
-        feature, count = request.feature, request.count
+        feature = request.feature
+        count = request.count
         waiter = self._grants.wait_queue.create_waiter(
             "", client_fields(client), BorrowReason.REQUEST
         )
@@ -576,7 +585,8 @@ class CheckoutDryRun:
             if name not in available:
                 goes_first = (order[0], self._context.name) < (other.queue_key, name)
                 lent += other.lendable + (other.collected if goes_first else 0)
-        obtainable, room = seats.free + lent, seats.borrowable_seats(self._context.name)
+        obtainable = seats.free + lent
+        room = seats.borrowable_seats(self._context.name)
         # Without a cap, only each single borrow is limited.
         return own + (obtainable if room >= MAX_SEATS else min(obtainable, room))
 
@@ -614,7 +624,9 @@ class CheckoutDryRun:
 
         Return "" if there are none.
         """
-        state, feature, said = self._context.state, seats.feature, []
+        state = self._context.state
+        feature = seats.feature
+        said = []
         for purpose, how in ((HoldPurpose.BOOKING, "booked"), (HoldPurpose.OFFLINE, "offline")):
             found = [
                 holding
@@ -622,10 +634,8 @@ class CheckoutDryRun:
                 if (holding.feature, holding.purpose) == (feature, purpose) and holding.idle_count
             ]
             if found:
-                count, first = (
-                    sum(each.idle_count for each in found),
-                    min(found, key=lambda k: k.until_s),
-                )
+                count = sum(each.idle_count for each in found)
+                first = min(found, key=lambda k: k.until_s)
                 whose = first.client.user or "somebody"
                 if purpose is HoldPurpose.BOOKING and first.held_for:
                     whose = f"job {first.held_for}"

@@ -203,7 +203,8 @@ class _QueueSnapshot:
         shows.
         """
         last, previous = self._client_index
-        at, found = last.get(id if id in last else self._client_ids_by_hash.get(id, ""), -1), []
+        at = last.get(id if id in last else self._client_ids_by_hash.get(id, ""), -1)
+        found = []
         while at >= 0:
             row = self._rows[at]
             found.append((at - bisect_left(self._rows, row.feature, key=_feature) + 1, row))
@@ -249,7 +250,8 @@ class PoolQueue:
         self._grants = grants
         self._change_handlers = change_handlers
         self._events = events
-        self._queried_s, self._fresh_s = float("-inf"), _FRESH_S
+        self._queried_s = float("-inf")
+        self._fresh_s = _FRESH_S
         self._fetch_task: asyncio.Task[_QueueSnapshot] | None = None
         self._stats = QueueStats(events)
         context.peers.register(QUEUE_RPC, lambda *_: self._list_local_requests())
@@ -313,7 +315,8 @@ class PoolQueue:
             if is_waiting and context.state.quotas.groups:
                 context.tasks.start(self._check_for_deadlocks())
             else:
-                self._suspected, self._deadlocks = set(), []
+                self._suspected = set()
+                self._deadlocks = []
 
     async def _check_for_deadlocks(self) -> None:
         """Report those deadlocks that the previous check has found as well.
@@ -398,7 +401,8 @@ class PoolQueue:
         )
 
     async def _list_local_requests(self) -> list[QueuedRequest]:
-        ahead_s, name = self._context.clock.wall() - self._context.now(), self._context.name
+        ahead_s = self._context.clock.wall() - self._context.now()
+        name = self._context.name
         waiters = [
             each
             for queue in self._grants.wait_queue.busy_queues()
@@ -445,8 +449,10 @@ def _to_queued_request(waiter: Waiter, server: str, ahead_s: float) -> QueuedReq
 
     `ahead_s` is the wall clock time minus the monotonic clock time.
     """
-    standing, began_s = waiter.condition, waiter.began_s + ahead_s
-    who, reason = waiter.entry.client_key, waiter.wait_reason
+    standing = waiter.condition
+    began_s = waiter.began_s + ahead_s
+    who = waiter.entry.client_key
+    reason = waiter.wait_reason
     return QueuedRequest(
         standing.feature,
         waiter.queue_key,

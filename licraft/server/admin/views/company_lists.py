@@ -48,7 +48,8 @@ def label_checkouts(site: str, listing: AuthorizationList) -> AuthorizationList:
         _parse_time(row.granted_at)
         _parse_time(row.last_heartbeat)
         row.id += SITE_SEPARATOR + site
-        row.site, row.server = site, _name_server(site, row.server)
+        row.site = site
+        row.server = _name_server(site, row.server)
     return listing
 
 
@@ -59,7 +60,8 @@ def label_queue(site: str, listing: QueueList) -> QueueList:
     for row in listing.waiting:
         _parse_time(row.since)
         row.id += SITE_SEPARATOR + site
-        row.site, row.server = site, _name_server(site, row.server)
+        row.site = site
+        row.server = _name_server(site, row.server)
     return listing
 
 
@@ -83,7 +85,8 @@ def label_asks(site: str, listing: AskList) -> AskList:
 
 def merge_checkouts(parts: list[AuthorizationList], limit: int, from_s: float) -> AuthorizationList:
     """Return one page of the checkouts of several pools. With a `limit`, the oldest come first."""
-    rows, maximum = [row for part in parts for row in part.authorizations], limit or LIST_LIMIT
+    rows = [row for part in parts for row in part.authorizations]
+    maximum = limit or LIST_LIMIT
     if limit:
         rows.sort(key=attrgetter("granted_at"))
     # The next page starts at the earliest point from which any pool's checkouts are missing.
@@ -125,11 +128,16 @@ def merge_queues(
 
 
 def _merge_feature(queues: Mapping[str, list[QueuedView]], replaced: set[str]) -> list[QueuedView]:
-    rows, places, place, ahead = [], Counter[str](), 0, 0
+    rows = []
+    places = Counter[str]()
+    place = 0
+    ahead = 0
     for row in heapq.merge(*queues.values(), key=attrgetter("priority", "since")):
         # The list for a product omits the requests for other products with the same units.
         omitted = max(0, row.place - places[row.site] - 1)
-        places[row.site], place, ahead = row.place, place + omitted, ahead + omitted
+        places[row.site] = row.place
+        place = place + omitted
+        ahead = ahead + omitted
         if row.id not in replaced:
             place += 1
             rows.append(replace(row, place=place, ahead=ahead))

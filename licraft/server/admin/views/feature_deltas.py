@@ -69,7 +69,8 @@ class FeatureChangeFeed:
         The cache is changed only at the end, so that a canceled request cannot leave it half
         updated.
         """
-        index, listed = self._context.state.index, self._views.list_features()
+        index = self._context.state.index
+        listed = self._views.list_features()
         views = (listed if isinstance(listed, FeatureList) else await listed).features
         there = {view.feature for view in views}
         news: dict[str, FeatureView | None] = {
@@ -83,4 +84,5 @@ class FeatureChangeFeed:
                 await asyncio.sleep(0)  # Yield to the event loop so that checkouts are not delayed.
         self._refresh_count += 1
         self._features.update((name, (self._refresh_count, view)) for name, view in news.items())
-        self._refreshed_s, self._index = self._context.now(), index
+        self._refreshed_s = self._context.now()
+        self._index = index

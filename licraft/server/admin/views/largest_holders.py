@@ -47,7 +47,8 @@ class LargestHolders:
 
     async def describe(self, request: SeatRequest) -> str:
         """Return a text such as `ann has held 25 for mesh since 09:10 UTC`, or "" for nobody."""
-        feature, began_s = request.feature, self._context.now()
+        feature = request.feature
+        began_s = self._context.now()
         search = self._searches.get(feature)
         if search is None or began_s >= search.stale_s:
             new = _Search(asyncio.create_task(self._find_largest(feature)))

@@ -132,12 +132,14 @@ class PoolViews:
 
     def pool_status(self) -> PoolView:
         """Return the pool's status, including its servers, its leader and its alerts."""
-        state, status = self._context.state, self._context.raft_status()
+        state = self._context.state
+        status = self._context.raft_status()
         # An isolated server remembers a leader that may no longer be the leader.
         in_touch = status.leader == status.server or status.leader in status.connected
         leader = status.leader if in_touch else None
         servers = self._build_server_views(leader, status.connected)
-        alerts, advice = self._health_checks.current_alerts(), self._health_checks.current_advice()
+        alerts = self._health_checks.current_alerts()
+        advice = self._health_checks.current_advice()
         return PoolView(
             pool=state.pool or self._context.config.pool,
             server=self._context.name,
@@ -229,7 +231,8 @@ class PoolViews:
 
         Reported use may be out of date, so a drained server is empty only when it has no seats.
         """
-        used, minimum = self._grants.in_use(server.name) if features else {}, int(server.drained)
+        used = self._grants.in_use(server.name) if features else {}
+        minimum = int(server.drained)
         return sum(
             min(seats.allocations.get(server.name, 0), max(used.get(seats.feature, 0), minimum))
             for seats in features
@@ -283,7 +286,8 @@ class PoolViews:
 
         In the response, `waiting`, `denied` and `borrowing.sources` cover only this server.
         """
-        state, use = self._context.state, list_use(self._grants, seats)
+        state = self._context.state
+        use = list_use(self._grants, seats)
         counts = self.seat_counter.count(seats, use)
         queue = self._grants.queues.get(seats.feature)
         servers = {
@@ -292,10 +296,8 @@ class PoolViews:
         }
         waits = pool_wait_counts(state, self._context.name, seats.feature, self._grants.wait_queue)
         by_reason = {reason: requests for reason, (requests, _) in sorted(waits.items())}
-        limits, last_day = (
-            seats.borrowing_limits_at(""),
-            self._license_manager.expiry.last_licensed_day(seats),
-        )
+        limits = seats.borrowing_limits_at("")
+        last_day = self._license_manager.expiry.last_licensed_day(seats)
         products = self.product_views.list_products(seats.feature)
         pool_held = counts.away + counts.leveled
         deployed = seats.free + pool_held + sum(view.allocated for view in servers.values())
@@ -367,7 +369,8 @@ class PoolViews:
 
     def _build_option_views(self, feature: str) -> list[OptionSeatsView]:
         """List a feature's seats by their options, if its license codes differ in those."""
-        terms, state = self._license_manager.terms, self._context.state
+        terms = self._license_manager.terms
+        state = self._context.state
         if state.version < COUNTING_MIN_VERSION or feature not in terms.different_options:
             return []
         views: dict[str, OptionSeatsView] = {}
@@ -376,7 +379,8 @@ class PoolViews:
             found = views.setdefault(group.terms.options, OptionSeatsView(options, 0, 0))
             found.seats += group.seats
             if found.seats >= UNCOUNTED_SEATS:
-                found.seats, found.uncounted = UNCOUNTED_SEATS, True
+                found.seats = UNCOUNTED_SEATS
+                found.uncounted = True
         held = [(parse_terms(k).options, n) for k, n in state.quotas.terms.get(feature, {}).items()]
         for old, count in sorted(held, key=lambda each: each[0] not in views):
             closest = [old] if old in views else state.editions.list_closest(old, views)
@@ -464,7 +468,8 @@ class PoolViews:
             detail = f"no server {server} in this pool; it has {', '.join(known)}"
             return Problem(404, DenialCode.NOT_FOUND, detail, field="server")
         names = [server] if server else list(known)
-        maximum, sought = limit or LIST_LIMIT, normalize_nfc(search).casefold()
+        maximum = limit or LIST_LIMIT
+        sought = normalize_nfc(search).casefold()
         query = CheckoutQuery(
             "", feature or "", user or "", sought, limit=maximum, silent_s=silent_s, from_s=from_s
         )
@@ -513,7 +518,8 @@ class PoolViews:
 
         If no file is installed, the response has the sequence number 0.
         """
-        state, refused = self._context.state, self._license_manager.conflict
+        state = self._context.state
+        refused = self._license_manager.conflict
         statuses = license_code_statuses(
             state.license, state.pool, state.pool_day, state.pool_key, state.version
         )
@@ -552,7 +558,8 @@ class PoolViews:
 def _build_allocation_view(seats: FeatureSeats, server: ServerState, in_use: int) -> AllocationView:
     name = server.name
     limits = seats.borrowing_limits_at(name)
-    allocated, target = seats.allocations.get(name, 0), None if seats.is_unlimited else seats.target
+    allocated = seats.allocations.get(name, 0)
+    target = None if seats.is_unlimited else seats.target
     return AllocationView(
         allocated=min(allocated, in_use) if seats.is_ending_unlimited else allocated,
         in_use=in_use,

@@ -94,21 +94,25 @@ class ProductViews:
 
     def build_feature_view(self, product: str) -> FeatureView:
         """Describe a product that has no seats of its own as if it were a feature."""
-        state, terms, prices = (
-            self._context.state,
-            self._license_manager.terms,
-            self.list_prices(product),
-        )
+        state = self._context.state
+        terms = self._license_manager.terms
+        prices = self.list_prices(product)
         code, status = terms.price_statuses[product]
-        in_use, maximum, more = sum(each.in_use for each in prices), 0, 0
-        is_unlimited, available = False, 0
+        in_use = sum(each.in_use for each in prices)
+        maximum = 0
+        more = 0
+        is_unlimited = False
+        available = 0
         for licensed, view in zip(terms.licensed_prices(product), prices, strict=False):
-            price, seats = licensed.price, state.table.features.get(view.paid_with)
+            price = licensed.price
+            seats = state.table.features.get(view.paid_with)
             if status is not CodeStatus.VALID or _outlasts(licensed.code, code):
-                code, status = licensed.code, CodeStatus.VALID
+                code = licensed.code
+                status = CodeStatus.VALID
             if seats is not None:
                 unused, free = self._count_spendable_units(seats)
-                units, cap = seats.entitled, price.cap or MAX_COUNT
+                units = seats.entitled
+                cap = price.cap or MAX_COUNT
                 if state.uplink is not None:
                     units = max(units, self._leased_seats.max_leasable_seats(seats.feature))
                 is_unlimited |= seats.is_unlimited and price.cap is None
@@ -117,7 +121,8 @@ class ProductViews:
                 available = max(available, min(cap - view.in_use, _count_seats_for(price, free)))
         is_valid = status is CodeStatus.VALID
         at_sites = sum(each.in_use_at_sites for each in prices)
-        total, queues = in_use + at_sites + more, self._list_queues(product)
+        total = in_use + at_sites + more
+        queues = self._list_queues(product)
         return FeatureView(
             feature=product,
             version=code.version,
@@ -155,14 +160,16 @@ class ProductViews:
 
     def _count_spendable_units(self, seats: FeatureSeats) -> tuple[int, int]:
         """Return the units that somebody could spend now, and those that anyone could."""
-        counts, is_site = self._seat_counter.count(seats), self._context.state.uplink is not None
+        counts = self._seat_counter.count(seats)
+        is_site = self._context.state.uplink is not None
         at_parent = self._leased_seats.count_obtainable(seats.feature) if is_site else 0
         if counts.available is None:
             return seats.deployed - counts.taken, seats.deployed - counts.taken
         return counts.reachable + at_parent, counts.available + at_parent
 
     def _build_breakdown(self) -> _Breakdown:
-        terms, found = self._license_manager.terms, _Breakdown()
+        terms = self._license_manager.terms
+        found = _Breakdown()
         by_terms: dict[tuple[str, str], ProductView] = {}
         for product, (code, status) in terms.price_statuses.items():
             for each in terms.licensed_prices(product):

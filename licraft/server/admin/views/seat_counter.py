@@ -50,7 +50,9 @@ class SeatCounter:
 
     def count(self, seats: FeatureSeats, use: Mapping[str, int] | None = None) -> SeatCounts:
         """Count a feature's seats. Pass the `use` at each server if it is known already."""
-        state, own_name, feature = self._context.state, self._context.name, seats.feature
+        state = self._context.state
+        own_name = self._context.name
+        feature = seats.feature
         use = list_use(self._grants, seats) if use is None else use
         lingering = sum(
             min(
@@ -79,10 +81,8 @@ class SeatCounter:
         )
 
     def _split_reserved(self, seats: FeatureSeats) -> dict[str, int]:
-        use, reserved = (
-            list_use(self._grants, seats),
-            self._policy_evaluator.active_reservations(seats.feature),
-        )
+        use = list_use(self._grants, seats)
+        reserved = self._policy_evaluator.active_reservations(seats.feature)
         return split_reserved_seats(self._context.state, seats, use, reserved)
 
     def list_rules(self, feature: str, seats: FeatureSeats | None) -> RuleList:
@@ -90,7 +90,8 @@ class SeatCounter:
 
         For a product without seats, `seats` are its units, in which its reservations are counted.
         """
-        policy, counts = self._policy_evaluator.policy, self._context.state.quotas.counts
+        policy = self._policy_evaluator.policy
+        counts = self._context.state.quotas.counts
         found = policy.rules_for(feature)
         idle = self._split_reserved(seats) if seats else {}
         views = []

@@ -65,7 +65,8 @@ class SiteViews:
 
     async def list_sites(self) -> SiteList:
         """List all sites. The list is built in batches, so that checkouts can run in between."""
-        views, rows = [], 0
+        views = []
+        rows = 0
         for name in sorted(self._context.state.sites):
             if name in self._context.state.sites:
                 views.append(_build_site_view(self._context.state, name))
@@ -92,7 +93,8 @@ class SiteViews:
     async def get_site_with_exceptions(self, name: str) -> SiteView | Problem:
         """Return one site with the lines that `licraft site add` prints, or a 404 error."""
         await self._policy_evaluator.wait_until_loaded()
-        state, view = self._context.state, self.get_site(name)
+        state = self._context.state
+        view = self.get_site(name)
         if isinstance(view, SiteView):
             view.exceptions = await asyncio.to_thread(
                 announce_existing_site,
@@ -105,11 +107,13 @@ class SiteViews:
 
     def get_parent(self) -> ParentView | Problem:
         """Return this site's connection and leases, or a 404 error if the pool is not a site."""
-        state, uplink = self._context.state, self._context.state.uplink
+        state = self._context.state
+        uplink = self._context.state.uplink
         if uplink is None:
             detail = f"the pool {state.pool} is not a site, so it has no parent"
             return Problem(404, DenialCode.NOT_FOUND, detail)
-        link, limits = uplink.connection, uplink.catalog.limits
+        link = uplink.connection
+        limits = uplink.catalog.limits
         return ParentView(
             site=link.site,
             parent=link.parent,
@@ -127,11 +131,9 @@ class SiteViews:
         )
 
     def _list_leased_features(self) -> list[SiteFeatureView]:
-        state, uplink, age_s = (
-            self._context.state,
-            self._leased_seats.uplink,
-            self._leased_seats.clock.age_s(),
-        )
+        state = self._context.state
+        uplink = self._leased_seats.uplink
+        age_s = self._leased_seats.clock.age_s()
         views = []
         for name, seats in sorted(state.table.features.items()):
             if not seats.deployed and name not in uplink.catalog.limits:
@@ -140,7 +142,8 @@ class SiteViews:
             view.uncounted = seats.is_unlimited
             view.leased = 0 if seats.has_unlimited_seats else seats.deployed
             view.in_use = self._seat_counter.count(seats).taken
-            found, lease = self._leased_seats.features().get(name), uplink.leases.get(name)
+            found = self._leased_seats.features().get(name)
+            lease = uplink.leases.get(name)
             if found and lease and len(found.classes) > 1:
                 leased = (each for each in found.classes if each.id in lease.kept)
                 view.classes = [_build_class_view(c.code, lease.kept[c.id]) for c in leased]
@@ -168,17 +171,19 @@ def unknown_site_error(state: PoolState, name: str) -> Problem:
 
 
 def _build_site_view(state: PoolState, name: str) -> SiteView:
-    site, now_s = state.sites[name], state.median_wall_clock_s
-    own, earlier = list_site_seats(state, site), list_site_seats(state, site, earlier=True)
+    site = state.sites[name]
+    now_s = state.median_wall_clock_s
+    own = list_site_seats(state, site)
+    earlier = list_site_seats(state, site, earlier=True)
     features = []
     for feature in sorted({*own, *earlier, *site.limits} - {""}):
-        view, seats = _build_feature_view(feature, site.limits), own.get(feature, SeatsAtSite())
+        view = _build_feature_view(feature, site.limits)
+        seats = own.get(feature, SeatsAtSite())
         if seats.leased:
-            view.leased, view.in_use = seats.leased, seats.in_use
-            view.until, view.ends_in = (
-                format_timestamp(seats.until_s),
-                max(0, seats.until_s - now_s),
-            )
+            view.leased = seats.leased
+            view.in_use = seats.in_use
+            view.until = format_timestamp(seats.until_s)
+            view.ends_in = max(0, seats.until_s - now_s)
         if feature in earlier:
             view.earlier = earlier[feature].leased
             view.earlier_until = format_timestamp(earlier[feature].until_s)
@@ -200,7 +205,8 @@ def _build_site_view(state: PoolState, name: str) -> SiteView:
 
 def _add_leased_classes(state: PoolState, view: SiteView) -> None:
     """Break down a site's seats of the features whose license codes differ."""
-    site, by_feature = state.sites[view.name], group_codes_by_feature(state.license)
+    site = state.sites[view.name]
+    by_feature = group_codes_by_feature(state.license)
     held = list_held_seats(state, site, site.instance)
     for row in view.features:
         codes = by_feature.get(row.feature, ())

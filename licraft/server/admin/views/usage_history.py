@@ -85,14 +85,17 @@ class UsageHistory:
     def recent_history(self, hours: float) -> History:
         """Return the last `hours` of history, at the finest resolution that covers that period."""
         if hours * 3600 <= STEPS * STEP_S:
-            steps, step_s, known = self._short_term, STEP_S, self._count
+            steps = self._short_term
+            step_s = STEP_S
+            known = self._count
         else:
             begun = self._count % STEPS_PER_LONG_STEP
             steps = {
                 name: self._long_term.get(name, array("I")) + _merge_samples(numbers, begun)
                 for name, numbers in self._short_term.items()
             }
-            step_s, known = STEP_S * STEPS_PER_LONG_STEP, -(-self._count // STEPS_PER_LONG_STEP)
+            step_s = STEP_S * STEPS_PER_LONG_STEP
+            known = -(-self._count // STEPS_PER_LONG_STEP)
         length = min(known, int(hours * 3600 / step_s))
         features = {name: _to_feature_history(numbers, length) for name, numbers in steps.items()}
         return History(
@@ -117,7 +120,8 @@ class UsageHistory:
         """
         state = self._replicated.state
         features = [seats for seats in state.table.features.values() if not seats.is_removed]
-        denied, self._denied = self._denied, Counter()
+        denied = self._denied
+        self._denied = Counter()
         self._count += 1
         is_long = self._count % STEPS_PER_LONG_STEP == 0
         short: _SamplesByFeature = {}
@@ -127,7 +131,8 @@ class UsageHistory:
         if is_long:
             self._shortages.append(set())
         for number, seats in enumerate(features, 1):
-            name, counts = seats.feature, self._seat_counter.count(seats)
+            name = seats.feature
+            counts = self._seat_counter.count(seats)
             step = [
                 counts.in_use,
                 counts.total or 0,

@@ -74,11 +74,14 @@ RESPONSE_WAIT_S = 2.0
 progress.
 """
 REPORT_TIMEOUT_S = 900.0
-MOST_OPEN, MOST_KEPT = 4, 8
+MOST_OPEN = 4
+MOST_KEPT = 8
 KEPT_S, KEPT_TIMES = 30.0, 30
 """A report is cached for 30 times as long as it took to compute, so repeat requests are cheap."""
 COMMAND = python_command("licraft.server.usage.report_worker")
-FIRST_SUMMARY_CHECK_S, SUMMARY_CHECK_S, SUMMARY_RETRY_S = 5.0, 60.0, 3600.0
+FIRST_SUMMARY_CHECK_S = 5.0
+SUMMARY_CHECK_S = 60.0
+SUMMARY_RETRY_S = 3600.0
 MIN_BACKLOG_BYTES, MIN_BACKLOG_FILES = 1 << 20, 8
 """A report reads a smaller backlog of files without summaries faster than a process can start."""
 _PACKAGES = Path(__file__).parents[4]
@@ -124,7 +127,8 @@ class _ReportProcess:
 
         Raises OSError if the process cannot be started.
         """
-        pipe, last = subprocess.PIPE, b""
+        pipe = subprocess.PIPE
+        last = b""
         with subprocess.Popen(
             COMMAND,
             stdin=pipe,
@@ -194,7 +198,8 @@ class UsageReportService:
         days = parse_date_range(parameters, self._context.clock.wall())
         if isinstance(days, Problem):
             return days
-        state, site = self._context.state, parameters.get("site", "")
+        state = self._context.state
+        site = parameters.get("site", "")
         if (
             site not in ("", OWN_USAGE, *state.sites)
             and not (self._directory / SITES / site).is_dir()
@@ -214,7 +219,8 @@ class UsageReportService:
     def _list_sites(self) -> dict[str, dict[str, int] | None]:
         """Return each site's leased seats by feature, or None if it is out of contact."""
         state = self._context.state
-        now_s, features = state.median_wall_clock_s, state.table.features.values()
+        now_s = state.median_wall_clock_s
+        features = state.table.features.values()
         unlimited = {
             seats.feature: UNCOUNTED_SEATS for seats in features if seats.has_unlimited_seats
         }
@@ -385,9 +391,11 @@ class UsageReportService:
         return None
 
     async def _build_statement_job(self, request: _StatementRequest) -> StatementJob:
-        context, listing = self._context, await self._list_checkouts()
+        context = self._context
+        listing = await self._list_checkouts()
         await self._usage_log.flush()
-        state, reachable = context.state, {context.name, *context.raft_status().connected}
+        state = context.state
+        reachable = {context.name, *context.raft_status().connected}
         return StatementJob(
             request.month,
             request.features,
@@ -427,7 +435,8 @@ class UsageReportService:
         return sign_statement(statement, key.sign)
 
     async def _build_report_job(self, days: ReportDateRange) -> ReportJob:
-        context, now_s = self._context, self._context.clock.wall()
+        context = self._context
+        now_s = self._context.clock.wall()
         listing = await self._list_checkouts()
         with suppress(TimeoutError):  # A report can do without a log that is stuck.
             await asyncio.wait_for(self._usage_log.flush(), RESPONSE_WAIT_S)
@@ -478,7 +487,8 @@ def parse_date_range(parameters: Mapping[str, str], now_s: float) -> ReportDateR
             "zone", f"unknown time zone {name}; omit it to use the server's time zone"
         )
     now = datetime.fromtimestamp(now_s, zone)
-    today, yesterday = now.date(), now.date() - timedelta(days=1)
+    today = now.date()
+    yesterday = now.date() - timedelta(days=1)
     given: dict[str, date] = {}
     for field in parameters.keys() & {"from", "to"}:
         try:

@@ -200,13 +200,15 @@ class SeatAcquirer:
         The search for seats does not reveal those. Return whether units have become free, or the
         request's own group has paid for some.
         """
-        state, member = self._context.state, request.member
+        state = self._context.state
+        member = request.member
         seats = state.table.features.get(request.feature)
         if seats is None or attempt.has_caught_up or attempt.timeouts.resumes:
             return False
         if not (seats.leveled or member):
             return False
-        attempt.has_caught_up, before = True, seats.leveled
+        attempt.has_caught_up = True
+        before = seats.leveled
         await self._quota_claimer.catch_up()
         if keys := self._quota_claimer.claim_cache.group_counters([seats.feature]):
             await self._quota_claimer.claim_cache.recall(keys)
@@ -239,9 +241,11 @@ class SeatAcquirer:
 
     def _start_attempt(self, acquire_request: AcquireRequest) -> AcquireAttempt:
         """Create the object that tracks a request's progress in acquiring seats."""
-        now, waiter = self._context.now(), self._find_queue_position(acquire_request)
+        now = self._context.now()
+        waiter = self._find_queue_position(acquire_request)
         if (race := acquire_request.race) is not None:
-            race.entry, waiter.entry.has_alternatives = waiter.entry, True
+            race.entry = waiter.entry
+            waiter.entry.has_alternatives = True
         attempt = AcquireAttempt(acquire_request, waiter, self._grants, self._release_hooks, now)
         if not acquire_request.is_failover:
             key = waiter.entry.id, acquire_request.client.id
@@ -252,9 +256,11 @@ class SeatAcquirer:
 
     def _find_queue_position(self, request: AcquireRequest) -> Waiter:
         """Return a request's waiter. A client that has waited on any server keeps its position."""
-        id, client = request.parts[0].id, request.client
+        id = request.parts[0].id
+        client = request.client
         entry = request.race.entry if request.race else None
-        seats, waited_s = dict[str, int](), 0.0
+        seats = dict[str, int]()
+        waited_s = 0.0
         first = strip_generated_id(request.parts[0].client_request)
         has_moved = bool(first.waited) and not self._denials.is_refusal_pending(first)
         for part in request.parts:
@@ -284,7 +290,8 @@ class SeatAcquirer:
 
     def _end_attempt(self, attempt: AcquireAttempt) -> None:
         """Take a request out of the queue, and let the next one proceed."""
-        waiter, acquire_request = attempt.waiter, attempt.acquire_request
+        waiter = attempt.waiter
+        acquire_request = attempt.acquire_request
         self._demand_publisher.attempts.pop(attempt, None)
         if not acquire_request.is_failover:
             key = waiter.entry.id, acquire_request.client.id
@@ -324,7 +331,8 @@ class SeatAcquirer:
         """Wait until the claims of a failed pass have ended, or the next pass would count them."""
 
         def is_released() -> bool:
-            claims, ledger = self._context.state.quotas.claims, self._grants.ledger
+            claims = self._context.state.quotas.claims
+            ledger = self._grants.ledger
             return all(id not in claims or ledger.get(id) is not None for id in ids)
 
         await self._context.wait_until(is_released, _RELEASE_TIMEOUT_S)
@@ -344,10 +352,8 @@ class SeatAcquirer:
             return plans if opening is None else await self._wait_then_grant(attempt, opening)
         if setback := await self._check_quotas(attempt, plans, may_wait=may_wait):
             return setback
-        needed, condition = (
-            list_needed_seats(plans),
-            self.wait_evaluator.wait_condition(attempt, plans),
-        )
+        needed = list_needed_seats(plans)
+        condition = self.wait_evaluator.wait_condition(attempt, plans)
         if condition and (condition.blocker is not None or self._is_short(attempt, needed)):
             return await self._wait_then_grant(attempt, condition)
         if needed or attempt.phase is Phase.ACQUIRING:
@@ -489,7 +495,8 @@ class SeatAcquirer:
 
     def _start_waiting(self, attempt: AcquireAttempt) -> asyncio.Future[DenialCode | None]:
         """Look for seats for a request that has just been queued, and return its decision."""
-        waiter, attempt.recount_since_s = attempt.waiter, None
+        waiter = attempt.waiter
+        attempt.recount_since_s = None
         context = copy_context()  # Rules that match on address need `CLIENT_ADDRESS`.
         waiter.evaluate = partial(context.run, self.wait_evaluator.evaluate, attempt)
         waiter.set_aside = partial(context.run, self._set_aside_all_seats, attempt)
@@ -503,7 +510,8 @@ class SeatAcquirer:
 
     def _record_wait(self, attempt: AcquireAttempt) -> None:
         """Announce a new wait, or correct the count of denials for one that is resumed."""
-        acquire_request, waiter = attempt.acquire_request, attempt.waiter
+        acquire_request = attempt.acquire_request
+        waiter = attempt.waiter
         if waiter.began_s < attempt.began_s:
             # The client's previous request timed out, but the client is still waiting.
             if acquire_request.is_counted and waiter.condition.reason in _NO_SEATS_WAIT_REASONS:
@@ -643,7 +651,8 @@ class SeatAcquirer:
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> Setback | None:
         """Commit the quota claim that a request needs, or take seats from its job's booking."""
-        id, client = request.id, attempt.acquire_request.client
+        id = request.id
+        client = attempt.acquire_request.client
         narrowed = self.wait_evaluator.avoid_awaited_codes(attempt.waiter, request, plan)
         if plan.kind is GrantKind.BOOKED:
             effect = await self._undelivered.commit(
@@ -699,7 +708,8 @@ class SeatAcquirer:
         if attempt.has_fresh_quotas and attempt.phase is Phase.ACQUIRING:
             # Avoid spinning if the local view of the quotas stays stale.
             await asyncio.sleep(_RETRY_DELAY_S)
-        attempt.recount_since_s, attempt.has_fresh_quotas = None, True
+        attempt.recount_since_s = None
+        attempt.has_fresh_quotas = True
         if now < attempt.timeouts.blocked_s and attempt.phase is Phase.ACQUIRING:
             return Retry(RetryReason.QUOTAS_CHANGED)
         denial = self.wait_evaluator.quota_checker.find_denial(request, plan)
@@ -713,7 +723,9 @@ class SeatAcquirer:
 
     def build_response(self, acquired: AcquiredCheckout) -> Authorization:
         """Build the response for a granted request, including its idle timeout and time limit."""
-        state, checkout, request = self._context.state, acquired.checkout, acquired.request
+        state = self._context.state
+        checkout = acquired.checkout
+        request = acquired.request
         response = self._responses.build_grant(checkout, state.ttl_s)
         if is_step_checkout(checkout.id):
             self._undelivered.mark_delivered(checkout.id)
@@ -762,7 +774,8 @@ class SeatAcquirer:
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> bool:
         """Return whether the checkouts that a part and its claim rely on are still here to end."""
-        takeover, ledger = plan.takeover, self._grants.ledger
+        takeover = plan.takeover
+        ledger = self._grants.ledger
         if takeover.leaves_groups or any(ledger.get(old.id) is not old for old in takeover.ended):
             return False
         return all(id in takeover.claim_ids for id in attempt.held.replaced_ids.get(request.id, ()))
@@ -770,23 +783,19 @@ class SeatAcquirer:
     def _grant_one_feature(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> AcquiredCheckout:
-        acquire_request, checkout, kind, id = (
-            attempt.acquire_request,
-            plan.checkout,
-            plan.kind,
-            request.id,
-        )
+        acquire_request = attempt.acquire_request
+        checkout = plan.checkout
+        kind = plan.kind
+        id = request.id
         if kind is GrantKind.TRY_OFFERS:
             return attempt.held.remote_shared_seats[request.feature]
         if kind is GrantKind.SHARE and checkout is not None:
             join = self.remote_seats.build_join_request(request, acquire_request)
             return AcquiredCheckout(request, self._seat_modes.sharing.join(checkout, join), kind)
-        details, sharing = (
-            self._admission.build_token_details(
-                request, acquire_request.term, acquire_request.options, id
-            ),
-            self._seat_modes.sharing,
+        details = self._admission.build_token_details(
+            request, acquire_request.term, acquire_request.options, id
         )
+        sharing = self._seat_modes.sharing
         if checkout is None or plan.takeover.ended:
             checkout = attempt.grant(request, details, self._context.now())
         else:

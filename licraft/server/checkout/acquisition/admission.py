@@ -111,7 +111,8 @@ class AdmissionController:
         """Do the same as `admit`, but let the fast path omit the `request` for own seats."""
         feature = client_request.feature if request is None else request.feature
         plan = self._plan_grant(client_request, request, client, id, options, claim_id)
-        state, site = self._replicated.state, self._responses.site
+        state = self._replicated.state
+        site = self._responses.site
         if site is not None and state.site_membership.is_leaving and not _uses_held_seats(plan):
             return site.closed_site_error(client_request.feature)
         if site is not None and isinstance(plan, GrantPlan):
@@ -137,10 +138,8 @@ class AdmissionController:
         claim_id: str,
     ) -> GrantPlan | Problem:
         """Apply a feature's list of named users to an admitted request."""
-        state, code_filter = (
-            self._replicated.state,
-            options.code_filter or filter_for_request(request),
-        )
+        state = self._replicated.state
+        code_filter = options.code_filter or filter_for_request(request)
         is_booking = not options.may_share and options.code_filter is None
         selection = None if is_booking else self.code_selector.select(request.feature, code_filter)
         if plan.checkout is not None and plan.kind in (GrantKind.SHARE, GrantKind.ALREADY_GRANTED):
@@ -158,10 +157,8 @@ class AdmissionController:
         self, request: SeatRequest, entry: str, client: ClientIdentity
     ) -> GrantPlan | Problem:
         """Admit a step. The policy has admitted its booking, but not a product of booked units."""
-        plan, booked = (
-            self._job_steps.admit(request, entry, client),
-            self._replicated.state.pool_held.get(entry),
-        )
+        plan = self._job_steps.admit(request, entry, client)
+        booked = self._replicated.state.pool_held.get(entry)
         if isinstance(plan, Problem) or plan.kind is not GrantKind.BOOKED or booked is None:
             return plan
         if request.product is not None and booked.product is None:
@@ -181,9 +178,11 @@ class AdmissionController:
         options: AdmissionOptions,
         claim_id: str,
     ) -> GrantPlan | Problem:
-        feature, product = client_request.feature, ""
+        feature = client_request.feature
+        product = ""
         if request is not None and request.product is not None:
-            feature, product = request.feature, request.product.feature
+            feature = request.feature
+            product = request.product.feature
         seats = self._replicated.state.table.features.get(feature)
         if seats is None and self.pricing.is_product(feature):
             return self.pricing.explain_denial(client_request)
@@ -231,7 +230,9 @@ class AdmissionController:
         options: AdmissionOptions,
     ) -> GrantPlan | Problem | None:
         """Answer a request whose ID is in use, by itself or another. Return None if it is new."""
-        grants, sharing, lost = self._grants, self._seat_modes.sharing, options.lost
+        grants = self._grants
+        sharing = self._seat_modes.sharing
+        lost = options.lost
         is_taken = grants.ledger.get(id) is not None or grants.has_moved_away(id)
         may_be_sharer = sharing.sharers and (
             lost is not None
@@ -297,10 +298,8 @@ class AdmissionController:
 
     def count_obtainable_seats(self, feature: str) -> int:
         """Return the most seats that are worth waiting for. A site can lease more than it has."""
-        deployed, site = (
-            self._replicated.state.table.features[feature].deployed,
-            self._responses.site,
-        )
+        deployed = self._replicated.state.table.features[feature].deployed
+        site = self._responses.site
         return deployed if site is None else max(deployed, site.max_leasable_seats(feature))
 
     def _check_required_options(self, request: CheckoutRequest) -> Problem | None:
@@ -400,7 +399,8 @@ class AdmissionController:
         claim_id: str,
     ) -> GrantPlan:
         """Plan a checkout of its own for a request, from unused seats or those that it replaces."""
-        seat_modes, demand = self._seat_modes, self._find_demand(request, seats, options, claim_id)
+        seat_modes = self._seat_modes
+        demand = self._find_demand(request, seats, options, claim_id)
         takeover = seat_modes.takeovers.plan(request, client, options, demand)
         if demand is not None and options.instead_of:
             demand = seat_modes.sharing.shared_claims.credit_leaver(demand, options.instead_of)
@@ -444,13 +444,17 @@ class AdmissionController:
         `checkout_term` is the time limit inherited from a checkout that this request replaces, and
         `claim_id` names the request's quota claim, if it has one.
         """
-        feature, code_filter, product = request.feature, options.code_filter, request.product
+        feature = request.feature
+        code_filter = options.code_filter
+        product = request.product
         wants_proof = (
             bool(request.nonce) if code_filter is None else code_filter.vendors is not None
         )
-        key, is_proved = "", False
+        key = ""
+        is_proved = False
         if (lost := options.lost) is not None:
-            key, is_proved = self.code_selector.terms_of(claim_id, lost), lost.is_proved
+            key = self.code_selector.terms_of(claim_id, lost)
+            is_proved = lost.is_proved
         elif wants_proof or feature in self._license_manager.terms.modes:
             # Options that all codes have today may later be those of only some codes.
             key, is_proved = self._select_terms(request, code_filter, claim_id)
@@ -468,7 +472,9 @@ class AdmissionController:
         elif not key and len(seats.versions) < 2 and product is None:
             return None
         who = request.client or ANONYMOUS_CLIENT
-        project, display, needs = who.project or "", who.display or "", request.version or None
+        project = who.project or ""
+        display = who.display or ""
+        needs = request.version or None
         if seats.recount_version is not None and not (needs or product or lost):
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
         address = self._policy_evaluator.address_for_token(lost)
@@ -492,7 +498,8 @@ class AdmissionController:
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""
-        feature, state = request.feature, self._replicated.state
+        feature = request.feature
+        state = self._replicated.state
         seats = state.table.features.get(feature)
         if seats is None:
             return self._responses.unknown_feature_error(feature, state)

@@ -81,11 +81,10 @@ class AlternativeAcquirer:
         """Return the choices that free seats would satisfy, or else the one to be denied."""
         if len(choices) == 1:
             return choices
-        known, features = (
-            self._grants.ledger.get(choices[0].id),
-            self._grants.state.table.features,
-        )
-        admitted, possible = [], []
+        known = self._grants.ledger.get(choices[0].id)
+        features = self._grants.state.table.features
+        admitted = []
+        possible = []
         for choice in choices:
             client_request = choice.client_request
             if known and is_same_request(
@@ -104,7 +103,8 @@ class AlternativeAcquirer:
         """Try the best choices without waiting, and replace those that are denied."""
         # With few combinations, all that could fit are tried. With many, a choice is never undone.
         is_exhaustive = math.prod(map(len, choices)) <= MAX_QUEUED_WAYS
-        untried, denials = {(0,) * len(choices)}, list[Denied]()
+        untried = {(0,) * len(choices)}
+        denials = list[Denied]()
         while untried:
             untried.remove(ranks := min(untried))
             parts = [each[rank] for each, rank in zip(choices, ranks, strict=True)]
@@ -197,7 +197,8 @@ def _combine_denials(denials: Sequence[Denied], parts: int) -> Denied:
     first, *others = sorted(denials, key=lambda each: not _may_change(each))
     details = (restate_for_product(each.request, each.problem).detail for each in (first, *others))
     reasons = list(dict.fromkeys(details))[1:_MAX_REASONS]
-    problem, more = first.problem, "".join(f"; {reason}" for reason in reasons)
+    problem = first.problem
+    more = "".join(f"; {reason}" for reason in reasons)
     summary = problem.summary and problem.summary + more
     return Denied(
         first.request,

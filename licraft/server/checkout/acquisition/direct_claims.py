@@ -46,7 +46,8 @@ class DirectClaims:
         self, request: SeatRequest, client: ClientIdentity
     ) -> AcquiredCheckout | Problem | None:
         """Claim quota and grant seats. Return None if the request must take the usual path."""
-        id, queue = request.id, self._grants.queue(request.feature)
+        id = request.id
+        queue = self._grants.queue(request.feature)
         demand = self._find_demand(request, client)
         if (
             demand is None

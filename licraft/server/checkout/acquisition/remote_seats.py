@@ -185,7 +185,8 @@ class RemoteSeatBroker:
         Units cannot pass directly into or out of a leveled group. If they have to, the seats are
         freed instead, and the request starts over.
         """
-        lingering, ledger = self._seat_modes.lingering, self._grants.ledger
+        lingering = self._seat_modes.lingering
+        ledger = self._grants.ledger
         seats = [
             (lingering.linger_group(request), old)
             for request, plan in plans
@@ -217,10 +218,8 @@ class RemoteSeatBroker:
 
     async def find_lingering_ids(self, request: SeatRequest) -> list[str]:
         """Return the IDs of the seats that linger for a request's client on any server."""
-        client, group = (
-            client_fields(request.client),
-            self._seat_modes.lingering.linger_group(request),
-        )
+        client = client_fields(request.client)
+        group = self._seat_modes.lingering.linger_group(request)
         await self.dry_run_offers(request, client, self._seat_modes.offers.peer_offers(group))
         seats = self._seat_modes.lingering.list_known(group)
         return [seat.id for seat in seats if lingers_for(seat, request.feature, client)]
@@ -252,7 +251,8 @@ class RemoteSeatBroker:
         """Leave the shared seats that a request joined before it failed, in the background."""
         peers = self._context.peers
         for acquired in (each for each in checkouts if each.kind is GrantKind.SHARE):
-            server, token = acquired.server, acquired.checkout.token
+            server = acquired.server
+            token = acquired.checkout.token
             if server == self._context.name:
                 self._seat_modes.sharing.rosters.undo_joins([token])
             elif peers.supports(server, UNDO_JOIN_RPC):
@@ -286,7 +286,8 @@ class RemoteSeatBroker:
         Return None if the client keeps its current seat. The duplicate seat is left to expire,
         because the client will keep using it if the response is lost.
         """
-        sharing, fields = self._seat_modes.sharing, decode_trusted_token(token)
+        sharing = self._seat_modes.sharing
+        fields = decode_trusted_token(token)
         who = sharing.original_client_info(fields)
         # The other seat may be from an earlier license, and must still give the client what it has.
         request = request_own_seats(
@@ -350,7 +351,8 @@ class RemoteSeatBroker:
 
     def _try_to_share(self, join: JoinRequest) -> _SharedSeatResponse | None:
         """Let a client join a shared seat here. Return None if there is none for it."""
-        sharing, request_id = self._seat_modes.sharing, join.mark.request if join.mark else ""
+        sharing = self._seat_modes.sharing
+        request_id = join.mark.request if join.mark else ""
         known = sharing.find_repeated(request_id, join.feature, join.count, join.client)
         if known is not None and known.id in sharing.sharers:
             return _SharedSeatResponse(with_token(known, known.token), is_repeated=True)

@@ -159,7 +159,8 @@ class DemandPublisher:
 
     def _find_deadline_s(self, attempt: AcquireAttempt, search_s: float) -> float:
         """Return until when to hold a request, whose alternatives are tried one after another."""
-        now, key = self._context.now(), (attempt.waiter.entry.id, attempt.waiter.client.id)
+        now = self._context.now()
+        key = (attempt.waiter.entry.id, attempt.waiter.client.id)
         while self._held_since and next(iter(self._held_since.values())) < now - _TOTAL_S - 1.0:
             del self._held_since[next(iter(self._held_since))]
         if not search_s:
@@ -169,7 +170,8 @@ class DemandPublisher:
         return min(deadline_s, began_s + _TOTAL_S)
 
     def _search_time_s(self, attempt: AcquireAttempt, request: SeatRequest) -> float:
-        state, feature = self._context.state, request.feature
+        state = self._context.state
+        feature = request.feature
         seats = state.table.features.get(feature)
         if seats is None:
             return 0.0
@@ -206,7 +208,8 @@ class DemandPublisher:
 
     def _find_returnable(self) -> dict[str, bool]:
         """Return for each leased feature whether some site has more than its floor."""
-        state, found = self._context.state, dict[str, bool]()
+        state = self._context.state
+        found = dict[str, bool]()
         for site in state.sites.values():
             for feature, seats in list_site_seats(state, site).items():
                 if not found.get(feature):
@@ -259,7 +262,9 @@ class DemandPublisher:
     def tick(self) -> None:
         """Commit this server's demand if it has changed."""
         context = self._context
-        me, now, turns = context.state.servers.get(context.name), context.now(), self._turns
+        me = context.state.servers.get(context.name)
+        now = context.now()
+        turns = self._turns
         if me is None or not (self.attempts or me.demand or turns or self._gates):
             return
         self._apply_turns()
@@ -282,7 +287,8 @@ class DemandPublisher:
 
     def _apply_turns(self) -> None:
         """Re-evaluate the requests whose turn has come, or that no longer need one."""
-        grants, before = self._grants, self._gates
+        grants = self._grants
+        before = self._gates
         gates = ((name, grants.find_turns(grants.queue(name))) for name in self._turns)
         self._gates = {name: tickets for name, tickets in gates if tickets is not None}
         if self._gates == before:
@@ -302,7 +308,9 @@ class DemandPublisher:
 
     def note_published_demand(self) -> None:
         """Record when each server's demand was committed. Call this whenever some was."""
-        before, now, self._published = self._published, self._context.now(), {}
+        before = self._published
+        now = self._context.now()
+        self._published = {}
         for name, server in self._context.state.servers.items():
             is_known = name in before and before[name][0] is server.demand
             self._published[name] = before[name] if is_known else (server.demand, now)
@@ -351,7 +359,8 @@ class DemandPublisher:
         return () if is_any else tuple(group.key for group in groups)
 
     def _sum_up_site(self, now: float) -> tuple[SeatDemand, ...]:
-        state, in_use = self._context.state, self._grants.ledger.in_use
+        state = self._context.state
+        in_use = self._grants.ledger.in_use
         self._needs = self._list_needs(now)
         kinds: dict[tuple[str, tuple[str, ...]], list[_Need]] = {}
         for (_, feature, classes), need in sorted(self._needs.items(), key=lambda n: n[1].order):
@@ -404,7 +413,8 @@ class DemandPublisher:
             need = needs.setdefault(
                 key, _Need(waiter, waiter.order, count, count, needs_proof, replaces)
             )
-            need.min_seats, need.max_seats = min(need.min_seats, count), max(need.max_seats, count)
+            need.min_seats = min(need.min_seats, count)
+            need.max_seats = max(need.max_seats, count)
         listed = {key[:2] for key in needs}
         for (entry, feature, classes), need in self._needs.items():
             if entry.alternatives and (entry, feature) not in listed:
@@ -428,7 +438,8 @@ class DemandPublisher:
 
     def _list_fitting_classes(self, attempt: AcquireAttempt, feature: str) -> tuple[str, ...]:
         """Return the IDs of the classes of seats that would serve a request, best first."""
-        found, asked = self._leased_seats.features().get(feature), attempt.acquire_request
+        found = self._leased_seats.features().get(feature)
+        asked = attempt.acquire_request
         classes = found.classes if found else ()
         part = next((each for each in asked.parts if each.feature == feature), None)
         if len(classes) < 2 or part is None:

@@ -129,7 +129,8 @@ class WaitEvaluator:
         self, attempt: AcquireAttempt, request: SeatRequest, earlier_plans: GrantPlans
     ) -> tuple[SeatRequest, GrantPlan] | Denied:
         """Price and admit one part of a request, which is granted after `earlier_plans`."""
-        client, options = attempt.acquire_request.client, attempt.acquire_request.options
+        client = attempt.acquire_request.client
+        options = attempt.acquire_request.options
         if self._seat_modes.lingering.has_seats:
             options = replace(options, scope=_find_takeover_scope(attempt, request, earlier_plans))
         if request.booking or request.product is not None:
@@ -173,8 +174,11 @@ class WaitEvaluator:
         if request.client_request.booking:
             priced = self._admission.pricing.update(request, may_level=True)
             request = request if isinstance(priced, Problem) else priced
-        id, job, client_request = request.id, request.booking, request.client_request
-        client, ledger = attempt.acquire_request.client, self._grants.ledger
+        id = request.id
+        job = request.booking
+        client_request = request.client_request
+        client = attempt.acquire_request.client
+        ledger = self._grants.ledger
         if client_request.feature in attempt.held.booked_ids:
             return structs.replace(request, id=attempt.held.booked_ids[client_request.feature])
         if job and self._job_steps.find_booked_entry(request):
@@ -362,7 +366,8 @@ class WaitEvaluator:
 
     def _is_known_to_be_used_up(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether it takes no search to tell that the pool has too few seats for a part."""
-        feature, queue = request.feature, self._grants.queue(request.feature)
+        feature = request.feature
+        queue = self._grants.queue(request.feature)
         seats = self._context.state.table.features[feature]
         at_most = seats.deployed - seats.pool_held - self._grants.ledger.in_use.get(feature, 0)
         if request.count > at_most:
@@ -505,7 +510,8 @@ def list_needed_seats(plans: GrantPlans) -> list[SeatRequest]:
     needed: dict[str, SeatRequest] = {}
     for request, plan in plans:
         if plan.needs_seats or plan.takeover.ended:
-            seats, other = plan.takeover.seats, needed.get(request.feature)
+            seats = plan.takeover.seats
+            other = needed.get(request.feature)
             rest = structs.replace(request, count=request.count - seats) if seats else request
             needed[request.feature] = _add_requests(other, rest) if other else rest
     return [request for request in needed.values() if request.count > 0]

@@ -74,7 +74,8 @@ def restrict_terms(
     state: PoolState, feature: str, user: str, selection: CodeSelection, count: int
 ) -> TermsDemand | None:
     """Return the terms of a selection, without those for which the user can have no place."""
-    names, demand = state.named_users.get(feature), selection.demand
+    names = state.named_users.get(feature)
+    demand = selection.demand
     if demand is None or names is None or len(names.classes) < 2:
         return demand
     usable = tuple(_list_usable_terms(state, feature, user, selection))
@@ -114,10 +115,8 @@ def build_place_commands(
     merged: dict[str, PlaceRequest] = {}
     for each in requests:  # Several parts may be paid with one feature.
         known = merged.get(each.feature, each)
-        places, provable = (
-            dict.fromkeys(known.places + each.places),
-            known.provable or each.provable,
-        )
+        places = dict.fromkeys(known.places + each.places)
+        provable = known.provable or each.provable
         names = state.named_users[each.feature]
         held = named_places.list_held_classes(names, each.user)
         whole = replace(each, places=tuple(places), provable=provable, planned_classes=held)
@@ -229,7 +228,8 @@ def has_proved_place(
 
     The list may be longer, or not be enforced at all, because of codes that another key signed.
     """
-    names, provable = state.named_users.get(feature), selection.provable
+    names = state.named_users.get(feature)
+    provable = selection.provable
     if provable is None or not provable.places:
         return True
     if names is None or not names.limit:

@@ -52,7 +52,8 @@ class PlaceBackfill:
 
     def _find_missing_place(self, id: str, feature: str, user: str) -> PlaceRequest | None:
         state = self._context.state
-        names, claim = state.named_users.get(feature), state.quotas.claims.get(id)
+        names = state.named_users.get(feature)
+        claim = state.quotas.claims.get(id)
         listed = names.users.get(user_key(user)) if names else None
         if listed is None or listed.used or not listed.first_used_s:
             return None

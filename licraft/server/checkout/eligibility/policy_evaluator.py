@@ -114,12 +114,17 @@ class PolicyEvaluator:
         """Clear the caches if the license changed or a timed rule may have started or ended."""
         state = self._replicated.state
         if state.license is not self._license or state.time_s // self._period_s != self._period:
-            self._license, self._period = state.license, state.time_s // self._period_s
+            self._license = state.license
+            self._period = state.time_s // self._period_s
             self._invalidate_caches()
 
     def _invalidate_caches(self) -> None:
-        self._denial_cache, self._demand_cache, self._reserved_cache = {}, {}, None
-        self._keys_cache, self._recountable_cache, self._reservation_keys_cache = {}, {}, {}
+        self._denial_cache = {}
+        self._demand_cache = {}
+        self._reserved_cache = None
+        self._keys_cache = {}
+        self._recountable_cache = {}
+        self._reservation_keys_cache = {}
         self._generation += 1
 
     def load_if_changed(self) -> None:
@@ -127,7 +132,8 @@ class PolicyEvaluator:
 
         Call this after each state change.
         """
-        file, ldap = self._replicated.state.policy, self._replicated.state.ldap
+        file = self._replicated.state.policy
+        ldap = self._replicated.state.ldap
         if ldap.revision != self._ldap_revision:
             self._ldap_revision = ldap.revision
             if self._ldap.update({name: group.members for name, group in ldap.groups.items()}):
@@ -170,13 +176,15 @@ class PolicyEvaluator:
 
     def _parse_in_thread(self, text: str, allow_ldap: bool) -> asyncio.Future[Policy]:
         state = self._replicated.state
-        features, is_site = list(state.table.features), state.uplink is not None
+        features = list(state.table.features)
+        is_site = state.uplink is not None
         return asyncio.get_running_loop().run_in_executor(
             None, _parse_policy, text, features, allow_ldap, is_site
         )
 
     def _on_parsed(self, reading: asyncio.Future[Policy]) -> None:
-        number, error = self._file.number, reading.exception()
+        number = self._file.number
+        error = reading.exception()
         if error is None:
             self._activate_policy(reading.result())
         else:  # The policy may use syntax that only a newer release understands.
@@ -193,7 +201,8 @@ class PolicyEvaluator:
     def _activate_policy(self, policy: Policy) -> None:
         if not self._file.counts_by_rule:
             policy = policy.with_counters_by_line()
-        self.current, self.loading = policy, None
+        self.current = policy
+        self.loading = None
         self._timers_by_address = TIMER_VERBS.intersection(
             rule.verb for rule in policy.rules if _depends_on_address(rule)
         )
@@ -297,7 +306,8 @@ class PolicyEvaluator:
         A request that a peer has forwarded has no address. If the token has none either, the holder
         may be exempt, so no rule applies.
         """
-        address, product = fields.address or CLIENT_ADDRESS.get(), fields.product_name
+        address = fields.address or CLIENT_ADDRESS.get()
+        product = fields.product_name
         if not address and verb in self._timers_by_address:
             rules_for = self.policy.index_by_feature(verb).rules_for
             if any(map(_depends_on_address, rules_for(fields.feature) + rules_for(product))):
@@ -378,7 +388,8 @@ class PolicyEvaluator:
     def _list_sold(self, feature: str) -> SoldProducts:
         if self._terms is None or "reserve" not in self.current.rule_types:
             return ()
-        terms, features = self._terms(), self._replicated.state.table.features
+        terms = self._terms()
+        features = self._replicated.state.table.features
         names = (name for name in terms.products.get(feature, ()) if name not in features)
         first = [(name, terms.licensed_prices(name)[0].price) for name in names]
         return [(name, price) for name, price in first if price.paid_with == feature]

@@ -112,7 +112,8 @@ class Pricing:
             self._terms is not self._license_manager.terms
             or len(self._fixed_prices) > _MAX_CACHE_ENTRIES
         ):
-            self._terms, self._fixed_prices = self._license_manager.terms, {}
+            self._terms = self._license_manager.terms
+            self._fixed_prices = {}
         key = client_request.feature, client_request.count
         if (known := self._fixed_prices.get(key)) is not None:
             return [_make_request(client_request, known[0], known[1], known[2])]
@@ -142,7 +143,8 @@ class Pricing:
             )
             has_own = has_proof or not is_proved
             if has_proof and not is_proved:
-                prices, steps = [], []
+                prices = []
+                steps = []
         found: list[SeatRequest] = (
             [request_own_seats(client_request)] if has_own or not prices else []
         )
@@ -193,7 +195,8 @@ class Pricing:
         group, owner = (
             self._find_group(client_request, price) if may_level and price.level else ("", ())
         )
-        member, units = None, price.units_for(client_request.count) or 0
+        member = None
+        units = price.units_for(client_request.count) or 0
         if group:
             member = make_member(
                 client_request.feature, client_request.count, price, group, licensed.key
@@ -207,7 +210,8 @@ class Pricing:
             client_request.version or None,
         )
         request = _make_request(client_request, units, licensed, product)
-        request.member, request.owner = member, owner
+        request.member = member
+        request.owner = owner
         return request
 
     def _find_group(
@@ -217,7 +221,8 @@ class Pricing:
         names = {kind: getattr(client_request.client, kind, "") or "" for kind in price.level}
         if not all(names.values()):
             return "", ()
-        user, host = names.pop("user", ""), names.pop("host", "")
+        user = names.pop("user", "")
+        host = names.pop("host", "")
         others = [(kind, name.lower()) for kind, name in names.items()]
         group = make_group_name(price.paid_with, *user_host_key(user, host), others)
         if client_request.nonce:
@@ -226,7 +231,8 @@ class Pricing:
             )
         # Users of different domains, and hosts too, can have the same key. Their groups are told
         # apart by plus signs, and one that has ended leaves a gap.
-        groups, unused = self._state.quotas.groups, list[str]()
+        groups = self._state.quotas.groups
+        unused = list[str]()
         while len(unused) <= _MAX_GAPS:
             if (known := groups.get(group)) is None:
                 unused.append(group)
@@ -465,8 +471,10 @@ class Pricing:
 
     def explain_denial(self, client_request: CheckoutRequest) -> Problem:
         """Explain why none of a product's price codes fits a request."""
-        feature, terms = client_request.feature, self._license_manager.terms
-        prices, code_filter = terms.licensed_prices(feature), filter_for_request(client_request)
+        feature = client_request.feature
+        terms = self._license_manager.terms
+        prices = terms.licensed_prices(feature)
+        code_filter = filter_for_request(client_request)
         current = [
             each for each in prices if covers_version(each.code.version, code_filter.version)
         ]

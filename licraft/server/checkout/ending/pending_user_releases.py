@@ -79,7 +79,8 @@ class PendingReleases:
 
     async def has_several_users(self, id: str) -> bool:
         """Return whether different users share a checkout, as an earlier license may allow."""
-        peers, own_name = self._context.peers, self._context.name
+        peers = self._context.peers
+        own_name = self._context.name
         calls = [
             peers.try_call(name, SEVERAL_USERS_RPC, id, _RPC_TIMEOUT_S)
             for name, server in self._context.state.servers.items()

@@ -79,7 +79,8 @@ class ExcessTerminator:
 
     def tick(self) -> None:
         """Choose the checkouts that must end. Call this while the server has its lease."""
-        now, leased_seats = self._context.now(), self._leased_seats
+        now = self._context.now()
+        leased_seats = self._leased_seats
         self._excess = {
             name: self._excess.get(name) or _Excess(now) for name in leased_seats.list_overdrawn()
         }
@@ -98,24 +99,21 @@ class ExcessTerminator:
             self._review(name, checkouts, now)
 
     def _review(self, feature: str, checkouts: list[LedgerCheckout], now: float) -> None:
-        state, excess, lingering = (
-            self._context.state,
-            self._excess[feature],
-            self._seat_modes.lingering,
-        )
+        state = self._context.state
+        excess = self._excess[feature]
+        lingering = self._seat_modes.lingering
         if idle := [each.id for each in checkouts if lingering.is_lingering(each.id)]:
             lingering.end(idle)
             return
-        covered_s, retained = (
-            self._leased_seats.covered_until_s(feature),
-            self._leased_seats.count_kept(feature),
-        )
+        covered_s = self._leased_seats.covered_until_s(feature)
+        retained = self._leased_seats.count_kept(feature)
         seats = state.table.features[feature]
         allowance = _find_allowance(
             state, seats, retained, self._context.name, is_covered=now < covered_s
         )
         notice_s = _NOTICE_TTLS * state.ttl_s * (2 if allowance.may_grow else 1)
-        before, excess.deadlines_s = excess.deadlines_s, {}
+        before = excess.deadlines_s
+        excess.deadlines_s = {}
         for checkout in sorted(checkouts, key=lambda each: (each.granted_at_s, each.id)):
             end_s = before.get(checkout.id, math.inf)
             # From this moment on, its holder may have been told that the checkout has ended.
@@ -142,7 +140,8 @@ class ExcessTerminator:
     def _limit_renewal(
         self, checkout: LedgerCheckout, sent_id: str, result: HeartbeatResult
     ) -> HeartbeatResult:
-        excess, now = self._excess.get(checkout.feature), self._context.now()
+        excess = self._excess.get(checkout.feature)
+        now = self._context.now()
         end_s = excess.deadlines_s.get(checkout.id) if excess else None
         if end_s == math.inf:
             return result
@@ -167,7 +166,8 @@ def _find_allowance(
 
     `is_covered` means that the last lease that had all these seats has not ended yet.
     """
-    allowance, lent = _Allowance(), Counter[str]()
+    allowance = _Allowance()
+    lent = Counter[str]()
     for held in state.pool_held.values():
         if held.feature == seats.feature and (is_covered or held.until_s > state.time_s):
             for id, step in held.lent.items():

@@ -55,7 +55,8 @@ class CheckoutTerminator:
         """Update `is_needed`, which says whether heartbeats must check for checkouts to end."""
         self.releases.tick()
         self._seat_modes.time_limits.tick()
-        now, verbs = self._context.now(), self._policy_evaluator.current.rule_types
+        now = self._context.now()
+        verbs = self._policy_evaluator.current.rule_types
         if self._incarnation != self._grants.incarnation:
             # Releases from before a restart are known only from the tombstones on disk.
             self._incarnation = self._grants.incarnation
@@ -72,7 +73,8 @@ class CheckoutTerminator:
 
         The heartbeat results of the other checkouts get the time left until their limit.
         """
-        find, covers = self._grants.ledger.find_by_token, self._seat_modes.time_limits.has_rule_for
+        find = self._grants.ledger.find_by_token
+        covers = self._seat_modes.time_limits.has_rule_for
         state = self._context.state
         for index, token in enumerate(tokens):
             checkout = find(token)
@@ -102,7 +104,8 @@ class CheckoutTerminator:
         elif (left := self._seat_modes.time_limits.check_at_heartbeat(checkout, token)) is None:
             return result
         elif left.seconds > 0:
-            result.ends_in, result.ask = round(left.seconds, 3), left.warning
+            result.ends_in = round(left.seconds, 3)
+            result.ask = left.warning
             return result
         else:
             code = DenialCode.TIME_LIMIT

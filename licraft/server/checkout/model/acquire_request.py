@@ -194,7 +194,8 @@ class PassResources:
     def take_over(self, old: LedgerCheckout) -> None:
         """End a checkout, and hold its seats for this request."""
         if self._incarnation != self._grants.incarnation:
-            self._incarnation, self._seats_set_aside = self._grants.incarnation, {}
+            self._incarnation = self._grants.incarnation
+            self._seats_set_aside = {}
         self._grants.end_for_successor(old)
         self._grants.queue(old.feature).set_aside += old.count
         self._seats_set_aside[old.feature] = self._seats_set_aside.get(old.feature, 0) + old.count
@@ -242,7 +243,8 @@ class PassResources:
 
         If it `starts_over`, its next pass gets the first chance, so that it keeps its turn.
         """
-        aside, self._seats_set_aside = self._seats_set_aside, {}
+        aside = self._seats_set_aside
+        self._seats_set_aside = {}
         if self._incarnation != self._grants.incarnation:
             return
         for feature, count in aside.items():
@@ -308,7 +310,8 @@ class AcquireAttempt:
     def track_cap(self, product: str, is_at_cap: bool, now: float) -> None:
         """Record whether a product's cap is blocking the request."""
         if is_at_cap:
-            self._capped_product, self._capped_until_s = product, float("inf")
+            self._capped_product = product
+            self._capped_until_s = float("inf")
         elif product == self._capped_product:
             self._capped_until_s = min(self._capped_until_s, now)
 
@@ -325,7 +328,8 @@ class AcquireAttempt:
 
         A client that reacquires its seats after an outage is counted by its old checkout.
         """
-        request, waiter = self.acquire_request, self.waiter
+        request = self.acquire_request
+        waiter = self.waiter
         if request.is_failover or request.options.former_checkout:
             return None
         if not (waiter.competes_for_seats or waiter.is_held_briefly(now)):
@@ -344,9 +348,7 @@ class AcquireAttempt:
                 self._has_just_waited_at_cap(request.product_name, now),
             )
         self.held.hand_over_seats(request)
-        queue, id, client = (
-            self._grants.queue(request.feature),
-            request.id,
-            self.acquire_request.client,
-        )
+        queue = self._grants.queue(request.feature)
+        id = request.id
+        client = self.acquire_request.client
         return self._grants.grant_set_aside_seats(queue, id, request.count, client, details, wait)

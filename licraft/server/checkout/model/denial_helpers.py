@@ -88,7 +88,8 @@ def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
 
 
 def _suggest_more_seats(request: CheckoutRequest, problem: Problem) -> str:
-    unit, total = problem.unit or SEAT, problem.deployed or 0
+    unit = problem.unit or SEAT
+    total = problem.deployed or 0
     if problem.entitled is not None:  # Only a site sets this.
         return f"more {unit}s in the parent pool, or a higher floor or cap for this site"
     if request.count > total:

@@ -106,7 +106,8 @@ class ResponseBuilder:
             )
         expiry = self._license_manager.expiry.upcoming_expiry(checkout.feature)
         if expiry is not None and self._expires_with(checkout, expiry):
-            response.expires, response.expires_in_days = str(expiry.day), expiry.days
+            response.expires = str(expiry.day)
+            response.expires_in_days = expiry.days
         if product is not None:
             self._describe_product(response, checkout, product)
         return response
@@ -120,21 +121,24 @@ class ResponseBuilder:
         self, response: Authorization, checkout: LedgerCheckout, product: Product
     ) -> None:
         """Make a response show the product and its terms, and the units as its price."""
-        response.feature, response.count = product.feature, product.seats
+        response.feature = product.feature
+        response.count = product.seats
         response.paid = FeatureCount(checkout.feature, checkout.units)
         price = self._license_manager.terms.price_of(checkout.feature, product)
         if price is None:
             return
         code = price.code
         if code.version or price.options:
-            response.version, response.options = code.version, price.options
+            response.version = code.version
+            response.options = price.options
         expiry = self._license_manager.expiry.upcoming_price_expiry(product.feature)
         if (
             expiry is not None
             and expiry.day == code.expires
             and str(expiry.day) < (response.expires or "~")
         ):
-            response.expires, response.expires_in_days = str(expiry.day), expiry.days
+            response.expires = str(expiry.day)
+            response.expires_in_days = expiry.days
 
     def _expires_with(self, checkout: LedgerCheckout, expiry: UpcomingExpiry) -> bool:
         """Return whether a checkout's seats are known to be among those that expire soon."""
@@ -173,7 +177,8 @@ class ResponseBuilder:
 
         Otherwise return None.
         """
-        name, lease = self._server, self._lease
+        name = self._server
+        lease = self._lease
         if lease.stopping:
             return self.failover_error(DenialCode.DRAINING, f"{name} is stopping")
         if lease.leaving:
@@ -255,7 +260,8 @@ class ResponseBuilder:
         If the request would use the seats of an existing checkout or booking, `shared` is its id.
         Those seats must have the `options` that the request names.
         """
-        feature, newest = seats.feature, seats.version
+        feature = seats.feature
+        newest = seats.version
         if shared and (options or len(seats.versions) > 1):
             newest, booked = self._license_manager.terms_for_checkout(shared, feature)
             if not has_options(booked, options):

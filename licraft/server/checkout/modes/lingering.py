@@ -109,7 +109,8 @@ class LingerManager:
 
         Return False if neither the policy nor the license sets a linger time.
         """
-        grants, fields = self._grants, decode_trusted_token(checkout.token)
+        grants = self._grants
+        fields = decode_trusted_token(checkout.token)
         if not self._linger_time_s(fields):
             return False
         id = LINGERING + checkout.id
@@ -128,12 +129,11 @@ class LingerManager:
 
     def offer_until_linger_expires(self, checkout: LedgerCheckout) -> None:
         """Offer checked-in seats to their last user, for as long as the current rules say."""
-        fields, feature, now = (
-            decode_trusted_token(checkout.token),
-            checkout.feature,
-            self._clock.now(),
-        )
-        client, known = fields.client_info, self._seats.get(checkout.id)
+        fields = decode_trusted_token(checkout.token)
+        feature = checkout.feature
+        now = self._clock.now()
+        client = fields.client_info
+        known = self._seats.get(checkout.id)
         time_s = self._linger_time_s(fields)
         since_s = (
             known.since_s if known else now - max(0.0, self._clock.wall() - checkout.granted_at_s)
@@ -200,7 +200,8 @@ class LingerManager:
         self.record_peer_seats(server, group, others)
 
     def _list_at_peer(self, name: str, group: str) -> list[LedgerCheckout]:
-        seats, server = self._at_peers.get((name, group)), self._grants.state.servers.get(name)
+        seats = self._at_peers.get((name, group))
+        server = self._grants.state.servers.get(name)
         if seats is None or server is None:
             return []
         is_recent = self._clock.now() < seats.reported_s + _ADVERTISING_DELAY_S
@@ -208,10 +209,12 @@ class LingerManager:
 
     def tick(self, *, drains: bool) -> None:
         """Free the seats whose linger time has expired, or all of them if this server drains."""
-        now, ledger = self._clock.now(), self._grants.ledger
+        now = self._clock.now()
+        ledger = self._grants.ledger
         if not self.has_seats or (now < self._renewed_s + _RENEW_INTERVAL_S and not drains):
             return
-        self._renewed_s, over = now, []
+        self._renewed_s = now
+        over = []
         for id, seat in self._seats.items():
             checkout = ledger.get(id)
             if checkout is not None and now < seat.until_s and not drains:
@@ -224,7 +227,8 @@ class LingerManager:
             self._grants.wait_queue.reevaluate_seat_groups(group)
 
     def _would_linger(self, request: SeatRequest) -> bool:
-        feature, name = request.feature, request.product_name
+        feature = request.feature
+        name = request.product_name
         rule = self._policy_evaluator.find_rule("linger", feature, request.client, product=name)
         return self._time_under(rule, feature, request.product) > 0
 

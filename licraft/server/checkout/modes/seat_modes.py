@@ -55,7 +55,8 @@ class SeatModes:
         code_selector: CodeSelector,
         quota_claimer: QuotaClaimer,
     ) -> None:
-        server, clock = context.name, context.clock
+        server = context.name
+        clock = context.clock
         self._policy_evaluator = policy_evaluator
         self._license_manager = license_manager
         self._server = server
@@ -86,16 +87,20 @@ class SeatModes:
             grants, policy_evaluator, license_manager, self.sharing
         )
         self.time_limits = time_limits.TimeLimitTracker(context.replicated, policy_evaluator, clock)
-        self._terms, self._policy = license_manager.terms, policy_evaluator.current
+        self._terms = license_manager.terms
+        self._policy = policy_evaluator.current
         self._profiles: dict[str, FeatureProfile] = {}
         self._scanned_for: tuple[int, object, object] = 0, None, None
         self._unscanned: Iterator[LedgerCheckout] = iter(())
 
     def find_profile(self, feature: str) -> FeatureProfile:
         """Return the profile of a feature or product that the pool has, or has had."""
-        terms, policy = self._license_manager.terms, self._policy_evaluator.current
+        terms = self._license_manager.terms
+        policy = self._policy_evaluator.current
         if terms is not self._terms or policy is not self._policy:
-            self._terms, self._policy, self._profiles = terms, policy, {}
+            self._terms = terms
+            self._policy = policy
+            self._profiles = {}
         profile = self._profiles.get(feature)
         if profile is None:
             verbs = policy.rule_types_for((feature, *terms.products.get(feature, ())))
@@ -123,10 +128,8 @@ class SeatModes:
 
         The values are exactly as the client sent them.
         """
-        client, names = (
-            request.client,
-            self.sharing.sharing_attributes(request.feature, request.client),
-        )
+        client = request.client
+        names = self.sharing.sharing_attributes(request.feature, request.client)
         if client is None or not self.lingering.linger_group(request):
             return tuple(names.values())
         return (*names.values(), client.user, client.host, request.product_name)
@@ -156,11 +159,9 @@ class SeatModes:
 
     def _scan_for_reusable_seats(self) -> None:
         """Offer the next batch of existing checkouts, after a restart or a change of the rules."""
-        incarnation, terms, policy = (
-            self._grants.incarnation,
-            self._license_manager.terms,
-            self._policy_evaluator.current,
-        )
+        incarnation = self._grants.incarnation
+        terms = self._license_manager.terms
+        policy = self._policy_evaluator.current
         before = self._scanned_for
         if incarnation != before[0] or terms is not before[1] or policy is not before[2]:
             self._scanned_for = incarnation, terms, policy

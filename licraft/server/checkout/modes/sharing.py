@@ -183,7 +183,8 @@ class SharedSeatManager:
         self, request: SeatRequest, client: ClientIdentity, options: AdmissionOptions
     ) -> JoinRequest:
         """Describe a request for whichever server has a seat that it could use."""
-        feature, who = request.feature, request.client or ANONYMOUS_CLIENT
+        feature = request.feature
+        who = request.client or ANONYMOUS_CLIENT
         names = {} if request.product else self.sharing_attributes(feature, request.client)
         code_filter = options.code_filter or filter_for_request(request)
         join = JoinRequest(
@@ -206,14 +207,17 @@ class SharedSeatManager:
             names
             and (demand := self._policy_evaluator.quota_demand(feature, request.client)) is not None
         ):
-            join.keys, join.limits = demand.keys, demand.limits
+            join.keys = demand.keys
+            join.limits = demand.limits
         return join
 
     def find_joinable_seat(self, join: JoinRequest) -> JoinableSeat | None:
         """Return a seat here that a client may share, preferably one that needs no commit."""
-        found, (own_id, leaving) = None, join.instead_of
+        found = None
+        own_id, leaving = join.instead_of
         for id in (own_id, *self._offers.offered_checkout_ids(join.group)):
-            seat, membership = self._grants.ledger.get(id), self._memberships.get(id)
+            seat = self._grants.ledger.get(id)
+            membership = self._memberships.get(id)
             if seat is None or membership is None or membership.group != join.group:
                 continue
             matches = all(attributes_match(join.names, names) for names in membership.names)
@@ -229,16 +233,19 @@ class SharedSeatManager:
     def join(self, seat: LedgerCheckout, join: JoinRequest) -> StoredCheckout:
         """Add a client to a shared checkout, and return the checkout with that client's token."""
         listed = decode_trusted_token(seat.token)
-        key, is_proved = self._code_selector.terms_of(seat.id, listed), listed.is_proved
+        key = self._code_selector.terms_of(seat.id, listed)
+        is_proved = listed.is_proved
         if group := self._code_selector.find_proving_group(
             seat.id, seat.feature, join.code_filter, listed
         ):
-            key, is_proved = group.key, True
+            key = group.key
+            is_proved = True
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
         details = TokenDetails(
             *join.details, join.term, key, is_proved, sharer=mark, address=join.address
         )
-        roster, token = self.sharers[seat.id], self.rosters.issue_token(seat, join.client, details)
+        roster = self.sharers[seat.id]
+        token = self.rosters.issue_token(seat, join.client, details)
         self.rosters.add(roster, token, join.policy, join.keys)
         return with_token(seat, roster.sharers[mark.id].token)
 
@@ -264,7 +271,8 @@ class SharedSeatManager:
 
     def list_offers(self, join: JoinRequest, instead_of: str) -> list[SeatOffer]:
         """Return the other servers that may have a seat for a client."""
-        state, offers = self._context.state, self._offers.peer_offers(join.group)
+        state = self._context.state
+        offers = self._offers.peer_offers(join.group)
         if join.instead_of[0]:  # That seat is not advertised if it is full.
             owner = locate_checkout(state, decode_trusted_token(instead_of))
             if owner != self._context.name and owner in state.servers:
@@ -279,7 +287,8 @@ class SharedSeatManager:
 
     def find_checkout(self, token: str) -> LedgerCheckout | None:
         """Return the local checkout, shared or not, for which a client holds a current token."""
-        sharer, ledger = self.rosters.by_token.get(token), self._grants.ledger
+        sharer = self.rosters.by_token.get(token)
+        ledger = self._grants.ledger
         return ledger.find_by_token(token) if sharer is None else ledger.get(sharer.seat_id)
 
     def record_heartbeat(self, token: str, listed: LedgerCheckout | None) -> LedgerCheckout | None:
@@ -308,12 +317,14 @@ class SharedSeatManager:
 
     def is_former_sharer(self, checkout: LedgerCheckout, fields: TokenFields) -> bool:
         """Return whether a token may be from this shared seat, and not only have the same ID."""
-        listed, rule = decode_trusted_token(checkout.token), self._rule(checkout.feature)
+        listed = decode_trusted_token(checkout.token)
+        rule = self._rule(checkout.feature)
         return checkout.id in self.sharers and could_have_shared(listed, fields, rule)
 
     def reissue_token(self, checkout: LedgerCheckout, fields: TokenFields) -> str:
         """Renew a checkout from `find_by_old_token`, and return the client's current token."""
-        roster, id = self.sharers.get(checkout.id), mark_of(fields).id
+        roster = self.sharers.get(checkout.id)
+        id = mark_of(fields).id
         if roster is None:
             self._grants.renew(checkout)
             return checkout.token
@@ -361,7 +372,8 @@ class SharedSeatManager:
 
     def end_state(self, fields: TokenFields) -> EndState:
         """Return how a client's use of a checkout, shared or not, has ended."""
-        tombstones, is_running = self._grants.tombstones, fields.id in self.sharers
+        tombstones = self._grants.tombstones
+        is_running = fields.id in self.sharers
         if (fields.sharer or is_running) and not tombstones.is_permanently_ended(fields.id):
             own = self.rosters.end_state(fields)
             if own is not EndState.UNKNOWN or is_running:
@@ -394,7 +406,8 @@ class SharedSeatManager:
         return roster
 
     def _may_be_shared(self, checkout: LedgerCheckout) -> bool:
-        id, feature = checkout.id, checkout.feature
+        id = checkout.id
+        feature = checkout.feature
         if checkout.product is not None or is_step_checkout(id) or id.startswith(LINGERING):
             return False
         fields = decode_trusted_token(checkout.token)
@@ -432,7 +445,8 @@ class SharedSeatManager:
         self.rosters.tick()
         self.shared_claims.tick()
         if ended := self.rosters.newly_ended:
-            self.rosters.newly_ended, peers = [], self._context.peers
+            self.rosters.newly_ended = []
+            peers = self._context.peers
             for name in self._context.state.servers:
                 if name != self._context.name and peers.supports(name, SHARERS_ENDED_RPC):
                     self._context.tasks.start(
@@ -452,10 +466,8 @@ class SharedSeatManager:
         if id not in self.sharers:
             self._offers.discard(self._memberships.pop(id).group, id)
             return
-        seat, membership = (
-            self._grants.ledger.get(id),
-            self._memberships.setdefault(id, _Membership()),
-        )
+        seat = self._grants.ledger.get(id)
+        membership = self._memberships.setdefault(id, _Membership())
         if seat is None:
             return
         names = membership.names = self._list_attributes(seat, membership.names)
@@ -483,7 +495,8 @@ class SharedSeatManager:
 
     def _has_room(self, seat: LedgerCheckout, leaving: str = "") -> bool:
         """Return whether one more client may share a seat, once the sharer `leaving` has left."""
-        roster, limit = self.sharers[seat.id], self._share_limit(seat.feature)
+        roster = self.sharers[seat.id]
+        limit = self._share_limit(seat.feature)
         if len(roster.sharers) - (leaving in roster.sharers) >= limit:
             return False
         # A complete roster is empty only while its seat is ending.
@@ -502,7 +515,8 @@ class SharedSeatManager:
         During a network outage, clients that could share one seat may end up with two, on different
         servers. The seat on the server whose name sorts first is kept.
         """
-        membership, server = self._memberships.get(checkout.id), self._context.name
+        membership = self._memberships.get(checkout.id)
+        server = self._context.name
         if membership is None or not membership.group or not self._may_merge(checkout):
             return []
         group = membership.group
@@ -517,10 +531,8 @@ class SharedSeatManager:
     def _may_merge(self, checkout: LedgerCheckout) -> bool:
         """Return False if seats have a `share_limit`, or may differ in version, terms or proof."""
         state = self._context.state
-        seats, claim = (
-            state.table.features.get(checkout.feature),
-            state.quotas.claims.get(checkout.id),
-        )
+        seats = state.table.features.get(checkout.feature)
+        claim = state.quotas.claims.get(checkout.id)
         if seats is None or len(seats.versions) > 1 or (claim and (claim.proved or claim.terms)):
             return False
         fields = decode_trusted_token(checkout.token)

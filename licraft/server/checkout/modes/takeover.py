@@ -82,7 +82,8 @@ class TakeoverPlanner:
         demand: QuotaDemand | None,
     ) -> Takeover:
         """Choose what a request takes over. If nothing is enough, that is all that it may have."""
-        old, scope = self.find_predecessor(request, client, options), options.scope
+        old = self.find_predecessor(request, client, options)
+        scope = options.scope
         own = [seat for seat in self._list_lingering(request, client, options) if seat is not old]
         if old is None and not (own or scope.taken_ids):
             return NO_TAKEOVER
@@ -113,7 +114,8 @@ class TakeoverPlanner:
         """Return the lingering seats that a request may take over, the closest match first."""
         if not self._lingering.has_seats:
             return []
-        code_filter, scope = options.code_filter or filter_for_request(request), options.scope
+        code_filter = options.code_filter or filter_for_request(request)
+        scope = options.scope
         own = [
             seat
             for seat in self._lingering.list_known(self._lingering.linger_group(request))
@@ -147,7 +149,8 @@ class TakeoverPlanner:
 
     def _is_enough(self, need: _Need, lingering: Sequence[LedgerCheckout], unused: int) -> bool:
         """Return whether a request fits, given these lingering seats and `unused` other seats."""
-        takeover, request = self._build(need, lingering), need.request
+        takeover = self._build(need, lingering)
+        request = need.request
         if request.count > takeover.seats + unused:
             return False
         if need.demand is None:
@@ -158,7 +161,8 @@ class TakeoverPlanner:
 
     def _count_unused(self, feature: str, scope: TakeoverScope) -> int:
         """Estimate the pool's unused seats that the other parts of the request leave."""
-        grants, state = self._grants, self._grants.state
+        grants = self._grants
+        state = self._grants.state
         if scope.has_searched:  # The search has brought them all to this server.
             unused = grants.allocation(feature) - grants.ledger.in_use.get(feature, 0)
         else:
@@ -168,8 +172,10 @@ class TakeoverPlanner:
         return max(0, unused) + scope.spare
 
     def _build(self, need: _Need, lingering: Sequence[LedgerCheckout]) -> Takeover:
-        request, old = need.request, need.predecessor
-        ended, group_units = list(lingering), self._count_group_units(need, lingering)
+        request = need.request
+        old = need.predecessor
+        ended = list(lingering)
+        group_units = self._count_group_units(need, lingering)
         seats = sum(each.count for each in lingering) + group_units
         if old is not None and old.feature == request.feature:
             ended.insert(0, old)
@@ -186,12 +192,14 @@ class TakeoverPlanner:
         self, need: _Need, lingering: Sequence[LedgerCheckout], saved: int
     ) -> Iterator[QuotaClaim]:
         """Yield what leaves the request's limits when other members inherit unsaved units."""
-        quotas, ids = self._grants.state.quotas, {each.id for each in lingering}
+        quotas = self._grants.state.quotas
+        ids = {each.id for each in lingering}
         for seat in lingering:
             claim = quotas.claims.get(seat.id)
             if need.demand is None or claim is None or claim.group not in quotas.groups:
                 continue
-            count, saved = claim.count - saved, max(0, saved - claim.count)
+            count = claim.count - saved
+            saved = max(0, saved - claim.count)
             heirs = [quotas.claims[id] for id in quotas.list_members(claim.group) if id not in ids]
             freed = set(claim.keys).difference(*(successor.keys for successor in heirs))
             keys = tuple(key for key in dict(need.demand.limits) if key in freed)
@@ -211,15 +219,19 @@ class TakeoverPlanner:
 
     def _count_group_units(self, need: _Need, lingering: Sequence[LedgerCheckout]) -> int:
         """Return the units that leveled groups save if these of their members end."""
-        quotas, new, saved = self._grants.state.quotas, need.request.member, 0
+        quotas = self._grants.state.quotas
+        new = need.request.member
+        saved = 0
         ids = {each.id for each in lingering}
         for name in {
             each.product.group for each in lingering if each.product
         } & quotas.groups.keys():
-            before, staying = quotas.groups[name].units, quotas.list_members(name)
+            before = quotas.groups[name].units
+            staying = quotas.list_members(name)
             if new is not None and new.group == name:
                 staying.pop(need.predecessor.id if need.predecessor else "", None)
-                before, staying[need.request.id] = before + need.request.count, new
+                before = before + need.request.count
+                staying[need.request.id] = new
             members = [member for id, member in staying.items() if id not in ids]
             saved += max(0, before - (group_charge(members) if members else 0))
         return saved
@@ -227,7 +239,8 @@ class TakeoverPlanner:
 
 def _is_alike(seat: LedgerCheckout, request: SeatRequest) -> bool:
     """Return whether a seat is for the feature or product that is requested, in the same group."""
-    old, new = seat.product, request.product
+    old = seat.product
+    new = request.product
     if old is None or new is None:
         return old is new
     return (old.feature, old.group) == (new.feature, new.group)

@@ -74,10 +74,12 @@ class TimeLimitTracker:
             or decode_trusted_token(instead_of).requested[0] == request.client_request.feature
         ):
             return inherited
-        feature, product = request.feature, request.product
+        feature = request.feature
+        product = request.product
         if not self.has_rule_for(feature, product):
             return None
-        now, name = self._clock.wall(), request.product_name
+        now = self._clock.wall()
+        name = request.product_name
         rule = self._policy_evaluator.find_rule(VERB, feature, request.client, now, name)
         return self._make_term(rule, now)
 
@@ -115,7 +117,8 @@ class TimeLimitTracker:
             checkout.id
         ):
             return None
-        fields, now = decode_trusted_token(token), self._clock.wall()
+        fields = decode_trusted_token(token)
+        now = self._clock.wall()
         since_s = (fields.sharer.since_s if fields.sharer else 0.0) or checkout.granted_at_s
         term = self._current_checkout_term(fields, fields.term.since_s if fields.term else since_s)
         if not term.time_s:

@@ -109,7 +109,9 @@ class ClaimCache:
         if self.is_current():
             return False
         self._epoch = self._current_epoch()
-        self.by_id, self.by_checkout, self._idle = {}, {}, {}
+        self.by_id = {}
+        self.by_checkout = {}
+        self._idle = {}
         return True
 
     def is_current(self) -> bool:
@@ -133,7 +135,8 @@ class ClaimCache:
             cached.is_closed = True  # The request for it was canceled before it was committed.
             return False
         self._hit_rate += _HIT_RATE_WEIGHT
-        cached.checkout, cached.used_s = id, self._now()
+        cached.checkout = id
+        cached.used_s = self._now()
         self.by_checkout[id] = cached
         return True
 
@@ -144,7 +147,8 @@ class ClaimCache:
 
         If the command does not succeed, the caller must `discard` the cached claim.
         """
-        state, now = self._replicated.state, self._now()
+        state = self._replicated.state
+        now = self._now()
         if not (
             self.is_busy()
             and state.version >= _SINCE
@@ -153,7 +157,8 @@ class ClaimCache:
             and self._policy_evaluator.can_recount_limits(feature)
         ):
             return None
-        name, self._serial = self._context.name, self._serial + 1
+        name = self._context.name
+        self._serial += 1
         claim_id = f"{CACHED_CLAIM_PREFIX}{name} {self._grants.incarnation} {self._serial}"
         self.by_id[claim_id] = self.by_checkout[id] = CachedClaim(
             claim_id, demand.limits, count, now, id
@@ -191,7 +196,8 @@ class ClaimCache:
 
     def has_uncontested_room(self, count: int, demand: QuotaDemand) -> bool:
         """Return whether only limits apply, `count` more seats fit them, and no request waits."""
-        counts, has_waiters = self._replicated.state.quotas.counts, self._quota_waiters.has_waiters
+        counts = self._replicated.state.quotas.counts
+        has_waiters = self._quota_waiters.has_waiters
         for key, limit in demand.limits:
             if counts.get(key, 0) + count > limit or has_waiters(limit_quota_name(key, limit)):
                 return False
@@ -216,7 +222,8 @@ class ClaimCache:
         del self.by_checkout[id]
         cached.checkout = ""
         if self._grants.ledger.get(LINGERING + id) is not None:
-            cached.checkout, cached.is_closed = LINGERING + id, True
+            cached.checkout = LINGERING + id
+            cached.is_closed = True
         elif not cached.is_closed:
             self._idle.setdefault((cached.limits, cached.count), {})[cached.id] = cached
 

@@ -85,22 +85,20 @@ class JobStepManager:
 
         Return a grant plan, which may require the step to wait for the seats, or a denial.
         """
-        feature, id, state = request.feature, request.id, self._state
-        known, client_request, job = (
-            self._grants.ledger.get(id),
-            request.client_request,
-            job_of_checkout(entry),
-        )
+        feature = request.feature
+        id = request.id
+        state = self._state
+        known = self._grants.ledger.get(id)
+        client_request = request.client_request
+        job = job_of_checkout(entry)
         if known is not None and is_same_request(
             known, client_request.feature, client_request.count, client
         ):
             return GrantPlan(GrantKind.ALREADY_GRANTED, known)
         if known is not None:
             return self._responses.duplicate_id_error()
-        seats, user = (
-            state.table.features.get(feature),
-            sanitize_name(state.bookings[job].client.user),
-        )
+        seats = state.table.features.get(feature)
+        user = sanitize_name(state.bookings[job].client.user)
         if seats is None:
             return self._responses.unknown_feature_error(feature, state)
         if not is_same_user(user, client.user):
@@ -120,7 +118,8 @@ class JobStepManager:
         if holding is None:
             return _BOOKED_PLAN
         # Older rules give a step no claim, so it gets only what all the booked seats have.
-        shared, options = "" if state.version >= SINCE else entry, tuple(request.options or ())
+        shared = "" if state.version >= SINCE else entry
+        options = tuple(request.options or ())
         return (
             self._responses.check_license(seats, request.version, shared, options) or _BOOKED_PLAN
         )
@@ -134,7 +133,8 @@ class JobStepManager:
         demand = self._quota_claimer.required_claim(request, code_filter)
         if demand is None:
             return QuotaDemand()
-        product, terms = demand.product, demand.terms
+        product = demand.product
+        terms = demand.terms
         if product is not None and state.pool_held[entry].product is not None:
             product = replace(
                 product, claim=replace(product.claim, keys=()), limits=(), reserved=()
@@ -150,7 +150,8 @@ class JobStepManager:
 
     def check_availability(self, request: SeatRequest, job: str) -> Problem | None:
         """Return a denial if the job's booking cannot supply the step's seats now, else None."""
-        state, entry = self._state, self.find_booked_entry(request)
+        state = self._state
+        entry = self.find_booked_entry(request)
         if not entry:
             return None  # It has just ended, so a retry is an ordinary checkout.
         if entry not in state.pool_held:
@@ -178,7 +179,8 @@ class JobStepManager:
         `demand` replaces the result of `find_demand`, to narrow the choice of license codes.
         Return REFUSED if the step does not fit, and NONE if that cannot be decided yet.
         """
-        state, entry = self._state, self.find_booked_entry(request)
+        state = self._state
+        entry = self.find_booked_entry(request)
         if entry not in state.pool_held or request.feature not in state.table.features:
             return CommandEffect.REFUSED
         demand = demand or self.find_demand(request, entry, code_filter)
@@ -232,7 +234,8 @@ class JobStepManager:
 
     def tick(self) -> None:
         """Retry failed attempts to return seats to their bookings."""
-        again, self._returns_to_retry = self._returns_to_retry, []
+        again = self._returns_to_retry
+        self._returns_to_retry = []
         for checkout in again:
             if self._grants.ledger.is_being_handed_over(checkout.id):
                 self.return_to_booking(checkout)

@@ -141,16 +141,16 @@ class MissingClaimFinder:
 
     def find_for_checkout(self, checkout: LedgerCheckout) -> MissingClaim | None:
         """Return the quota claim that a checkout is missing, or None if it is missing none."""
-        id, feature, product = checkout.id, checkout.feature, checkout.product
+        id = checkout.id
+        feature = checkout.feature
+        product = checkout.product
         cached = self._claim_cache.by_checkout.get(id)
         if cached is not None and not cached.is_closed:
             return None
         if entry := self._state.find_lending_entry(id):
             return self._find_for_step(checkout, entry)
-        claim, seats = (
-            self._state.quotas.claims.get(id, _NO_CLAIM),
-            self._state.table.features.get(feature),
-        )
+        claim = self._state.quotas.claims.get(id, _NO_CLAIM)
+        seats = self._state.table.features.get(feature)
         if (
             product is not None
             or not (claim.keys and claim.terms)
@@ -173,7 +173,8 @@ class MissingClaimFinder:
 
     def _find_for_step(self, step: LedgerCheckout, entry: str) -> MissingClaim | None:
         """A job step's booking is counted for it, unless the step's product spends booked units."""
-        state, client = self._state, ClientInfo(*step.client)
+        state = self._state
+        client = ClientInfo(*step.client)
         if step.product is None or state.pool_held[entry].product is not None:
             return None
         own = find_missing_product_claim(
@@ -218,7 +219,8 @@ class MissingClaimFinder:
         self, missing: MissingClaim, claim: QuotaClaim, client: ClientInfo, product: str
     ) -> MissingClaim | None:
         """Return the new keys of a claim whose counters are outdated, or None."""
-        policy_evaluator, own = self._policy_evaluator, claim.product
+        policy_evaluator = self._policy_evaluator
+        own = claim.product
         if missing.id in self.shared_seat_ids:
             return None
         if (

@@ -26,7 +26,8 @@ def find_product_demand(
     request: SeatRequest, state: PoolState, terms: LicensedTerms, policy_evaluator: PolicyEvaluator
 ) -> ProductDemand | None:
     """Return the claim that a request needs for its product, or None if it needs none."""
-    product, price = request.product, request.price
+    product = request.product
+    price = request.price
     if product is None or price is None:
         return None
     policy = (
@@ -64,7 +65,8 @@ def find_missing_product_claim(
     policy_evaluator: PolicyEvaluator,
 ) -> ProductClaim | None:
     """Return what the claim of an existing checkout is missing for its product, if anything."""
-    claims, seats = state.quotas.claims, state.table.features.get(feature)
+    claims = state.quotas.claims
+    seats = state.table.features.get(feature)
     known = claims[id].product if id in claims else None
     if known is not None and known.keys:
         return None
@@ -84,7 +86,8 @@ def find_missing_product_claim(
 
 def satisfies_product_demand(claim: QuotaClaim, demand: ProductDemand | None) -> bool:
     """Return whether a committed claim is for the product, the price and the group in `demand`."""
-    has, needs = claim.product, demand.claim if demand else None
+    has = claim.product
+    needs = demand.claim if demand else None
     if has is None or needs is None:
         return has is needs
     is_same = (has.feature, has.seats, has.terms) == (needs.feature, needs.seats, needs.terms)
@@ -124,10 +127,8 @@ def build_cap_denial(product: str, quota: Quota, policy: int) -> Problem:
 
 def describe_price(request: SeatRequest) -> str:
     """Return what a request costs, as in `sim needs 25 units`."""
-    name, member = (
-        _name_seats(request.client_request.feature, request.client_request.count),
-        request.member,
-    )
+    name = _name_seats(request.client_request.feature, request.client_request.count)
+    member = request.member
     if request.includes:
         others = ", ".join(_name_seats(each.feature, each.count) for each in request.includes)
         return f"{others} and {name} need {request.count} {request.feature}"

@@ -410,7 +410,8 @@ class QuotaChecker:
         self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, old_ids: Sequence[str]
     ) -> list[Quota]:
         """Return a part's quotas. Their need includes what the earlier parts are about to claim."""
-        state, build_claim = self._replicated.state, self._quota_claimer.build_claim
+        state = self._replicated.state
+        build_claim = self._quota_claimer.build_claim
         if old_ids and plan.takeover.leaves_groups:
             quotas = self._quota_claimer.list_quotas(request, demand, plan.takeover)
         else:
@@ -421,7 +422,8 @@ class QuotaChecker:
         if terms and demand.terms is not None:
             # Each part has a proof of its own, so the parts need not combine their codes.
             claim = build_claim(request, demand, old_ids)
-            free, is_proved = self._list_free_terms(claim, Counter()), claim.proofs is not None
+            free = self._list_free_terms(claim, Counter())
+            is_proved = claim.proofs is not None
             left = count_choosable_seats(self._list_free_terms(claim, terms), proved=is_proved)
             taken[QuotaKind.TERMS, ""] = count_choosable_seats(free, proved=is_proved) - left
         return [each._replace(needed=each.needed + taken[each.kind, each.key]) for each in quotas]
@@ -496,15 +498,19 @@ class QuotaChecker:
         overtakes: bool,
     ) -> QuotaCheckResult:
         """Check the request against the seats reserved for its group plus the unreserved seats."""
-        quotas, reserved = self._replicated.state.quotas, demand.reserved
-        count, in_service = quota.needed, quota.limit
-        own, common = next(key for key, _ in reserved if key in demand.keys), reserved[-1][0]
+        quotas = self._replicated.state.quotas
+        reserved = demand.reserved
+        count = quota.needed
+        in_service = quota.limit
+        own = next(key for key, _ in reserved if key in demand.keys)
+        common = reserved[-1][0]
         all_idle = QuotaState().idle_reserved_seats(in_service, in_service, reserved)
         if max(count, request.count) > in_service - sum(all_idle.values()) + all_idle[own]:
             # It can never fit.
             return QuotaCheckResult((), (own, request.count), WaitReason.RESERVATION)
         headroom = quota.headroom if overtakes else None
-        names, ahead = [own], self._seats_ahead(own, order, headroom)
+        names = [own]
+        ahead = self._seats_ahead(own, order, headroom)
         own_idle = quotas.idle_reserved_seats(in_service, in_service, reserved)[own]
         if own != common and count + ahead > own_idle:
             names.append(common)

@@ -248,7 +248,8 @@ class QuotaClaimer:
 
     def has_joined(self, request: SeatRequest) -> bool:
         """Return whether a leveled request is a member of its group, so that it is paid for."""
-        id, member = request.id, request.member
+        id = request.id
+        member = request.member
         if member is None or id in self._releasing or id not in self._state.quotas.claims:
             return False
         claim = self._state.quotas.claims[id]
@@ -306,7 +307,9 @@ class QuotaClaimer:
         If `may_cache` is true, the claim may be a cached claim. For a leveled request, the caller
         must have set its seats aside, and this method takes them over.
         """
-        id, claim_cache, product = request.id, self.claim_cache, demand.product
+        id = request.id
+        claim_cache = self.claim_cache
+        product = demand.product
         if may_cache and (
             cached := claim_cache.build_claim(id, request.feature, request.count, demand)
         ):
@@ -329,7 +332,8 @@ class QuotaClaimer:
 
     async def _join_group(self, command: TakeRight) -> CommandEffect | Problem:
         """Commit a leveled claim. Its seats stay set aside until the outcome is known."""
-        grants, incarnation = self._grants, self._grants.incarnation
+        grants = self._grants
+        incarnation = self._grants.incarnation
         queue = grants.queue(command.feature)
         self._send_releases()
         joining = propose_seat_transfer(
@@ -378,7 +382,8 @@ class QuotaClaimer:
         self, id: str, lingering: LedgerCheckout
     ) -> asyncio.Future[CommandOutcome] | None:
         """Give the claim of the ended checkout `id`, if it has one, to its lingering seat."""
-        claim, name = self._state.quotas.claims.get(id), self._context.name
+        claim = self._state.quotas.claims.get(id)
+        name = self._context.name
         if claim is None:
             return None
         if self._state.version < RenameClaim.SINCE or claim.servers != (name,):
@@ -386,7 +391,8 @@ class QuotaClaimer:
         return self._submit(RenameClaim(name, id, lingering.id))
 
     def _send_releases(self) -> None:
-        ended, self._unsent_releases = tuple(self._unsent_releases), []
+        ended = tuple(self._unsent_releases)
+        self._unsent_releases = []
         if ended:
             self._pending_release = self._submit(EndRights(self._context.name, ended))
             self._pending_release.add_done_callback(
@@ -443,7 +449,8 @@ class QuotaClaimer:
         The failed server's cached claim stops covering it when that server returns or is reclaimed.
         Call the result once the outcome of the adoption is known.
         """
-        id, quotas = fields.id, self._state.quotas
+        id = fields.id
+        quotas = self._state.quotas
         if quotas.claims.get(id, _NO_CLAIM).keys or is_step_checkout(id):
             return None
         demand = self._policy_evaluator.quota_demand(
@@ -460,7 +467,9 @@ class QuotaClaimer:
         """Release the cached claims that are due, after giving their checkouts their own claims."""
         if _is_command_in_flight(self._pending_own_claims):
             return
-        ledger, returned, covered = self._grants.ledger, [], []
+        ledger = self._grants.ledger
+        returned = []
+        covered = []
         for cached in self.claim_cache.close_due_claims():
             checkout = ledger.get(cached.checkout) or ledger.departing.get(cached.checkout)
             if checkout is not None and self.missing_claims.find_for_checkout(checkout):
@@ -494,11 +503,13 @@ class QuotaClaimer:
         self, request: SeatRequest, demand: QuotaDemand, takeover: Takeover
     ) -> list[Quota]:
         """Return the quotas that a request must fit once the checkouts in `takeover` have ended."""
-        state, claim = self._state, self.build_claim(request, demand, takeover.claim_ids)
+        state = self._state
+        claim = self.build_claim(request, demand, takeover.claim_ids)
         if not takeover.leaves_groups:
             return list(iter_quotas(state, claim))
+        other_claims = count_others(state, claim)
         # Replacing a member's claim frees no units, so such members end before the commit.
-        other_claims, count = count_others(state, claim), request.count - takeover.group_units
+        count = request.count - takeover.group_units
         for freed in takeover.group_claims:
             other_claims.adjust_counters(freed, -1)
             count += freed.count
@@ -558,7 +569,8 @@ class QuotaClaimer:
             self._pending_backfill
         ):
             self._restart_backfill_scan()
-        self._pending_backfill, quotas = None, self._state.quotas
+        self._pending_backfill = None
+        quotas = self._state.quotas
         is_noted = self._context.name in quotas.recounted_servers
         self._is_scan_partial = self._is_scan_partial or self._grants.is_recovering
         if self._is_backfill_scan_finished:
@@ -569,7 +581,8 @@ class QuotaClaimer:
                 return
             self._restart_backfill_scan()
         found: list[MissingClaim] = []
-        looked_at, complete = 0, True
+        looked_at = 0
+        complete = True
         for part in self._backfill_scan:
             looked_at += len(part)
             found += filter(None, part)
@@ -586,10 +599,8 @@ class QuotaClaimer:
             self._pending_backfill = self._submit(command)
 
     def _restart_backfill_scan(self) -> None:
-        self._backfill_scan, self._is_backfill_scan_finished = (
-            self.missing_claims.iter_batches(),
-            False,
-        )
+        self._backfill_scan = self.missing_claims.iter_batches()
+        self._is_backfill_scan_finished = False
         self._is_scan_partial = self._grants.is_recovering
 
     def _scan_for_stale_claims(self) -> None:
@@ -599,11 +610,13 @@ class QuotaClaimer:
         some = list(islice(self._stale_claim_scan, SCAN_BATCH_SIZE))
         if not some:
             self._stale_claim_scan = iter(list(self._state.quotas.claims))
-        name, claims = self._context.name, self._state.quotas.claims
+        name = self._context.name
+        claims = self._state.quotas.claims
         pool_held = self._state.pool_held  # The state machine ends the claims of leased seats.
         some = [id for id in some if not (id in pool_held and id.startswith(SITE_ID_PREFIX))]
         own = [id for id in some if name in claims.get(id, _NO_CLAIM).servers]
-        cached, find = self.claim_cache.by_id, self._grants.ledger.get
+        cached = self.claim_cache.by_id
+        find = self._grants.ledger.get
         self.release_stale_claims([id for id in own if id not in cached and find(id) is None])
         for id in [id for id in some if claims.get(id, _NO_CLAIM).product is not None]:
             self._grants.update_leveled_units(id)  # A snapshot or a restart brings no events.

@@ -71,8 +71,10 @@ class QuotaDenials:
                 )
 
     def _explain_limit(self, request: SeatRequest, quota: Quota) -> Problem:
-        counts, policy = self._context.state.quotas.counts, self._policy_evaluator.policy
-        used, rule = counts.get(quota.key, 0), policy.rule_for_quota_key(quota.key)
+        counts = self._context.state.quotas.counts
+        policy = self._policy_evaluator.policy
+        used = counts.get(quota.key, 0)
+        rule = policy.rule_for_quota_key(quota.key)
         who = "this group"
         if request.client and rule is None:
             by_host = quota.key.startswith(f"{request.feature}/host ")
@@ -126,10 +128,14 @@ class QuotaDenials:
         )
 
     def _explain_version(self, request: SeatRequest, quota: Quota) -> Problem:
-        state, feature = self._context.state, request.feature
-        seats, place = state.table.features[feature], int(quota.key)
-        counts, newer = self.shortages.count(seats), seats.versions[place:]
-        there, unit = sum(number for _, number in newer), counts.unit
+        state = self._context.state
+        feature = request.feature
+        seats = state.table.features[feature]
+        place = int(quota.key)
+        counts = self.shortages.count(seats)
+        newer = seats.versions[place:]
+        there = sum(number for _, number in newer)
+        unit = counts.unit
         which = "for " + " and ".join(version or "every version" for version, _ in newer)
         if quota.used < there or not quota.used:
             detail = describe_use(request.count, quota.used, there, unit, which)
@@ -211,7 +217,8 @@ def explain_refused_period(feature: str, quota: Quota) -> Problem:
     """Return the denial of more time for offline or booked seats (see
     `core.counting.hold_periods`).
     """
-    code, held = DenialCode.NOT_LICENSED, format_count(quota.used + quota.needed, "is", "are")
+    code = DenialCode.NOT_LICENSED
+    held = format_count(quota.used + quota.needed, "is", "are")
     if quota.kind is QuotaKind.PRICE and quota.needed:
         reason = f"they cost {format_count(quota.needed, 'unit')} now, and hold {quota.limit}"
     elif quota.kind in (QuotaKind.PRICE, QuotaKind.TERMS):
@@ -226,7 +233,8 @@ def explain_refused_period(feature: str, quota: Quota) -> Problem:
 
 
 def _explain_booking(request: SeatRequest, quota: Quota, unit: str) -> Problem:
-    client_request, job = request.client_request, request.booking
+    client_request = request.client_request
+    job = request.booking
     if quota.kind is QuotaKind.SEATS:
         used = format_count(quota.used, "is", "are")
         detail = f"the pool now allows only {format_count(quota.limit, unit)}, and {used} in use"

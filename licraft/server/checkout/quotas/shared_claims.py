@@ -83,7 +83,8 @@ class SharedClaims:
 
     def code_allows_sharing(self, id: str, feature: str, terms_key: str) -> bool:
         """Return whether a checkout's license codes let it be shared under the current rule."""
-        claim, terms = self._context.state.quotas.claims.get(id), self._license_manager.terms
+        claim = self._context.state.quotas.claims.get(id)
+        terms = self._license_manager.terms
         keys = [key for key, _ in claim.terms] if claim is not None else []
         return all(
             self._allows_sharing_rule(feature, terms.options_under(feature, key))
@@ -92,16 +93,15 @@ class SharedClaims:
 
     def _allows_sharing_rule(self, feature: str, options: dict[str, str]) -> bool:
         """Return whether a code's options allow all the sharing that the feature's rule allows."""
-        rule, required = (
-            self._license_manager.terms.modes.get(feature, {}),
-            set(share_attributes(options)),
-        )
+        rule = self._license_manager.terms.modes.get(feature, {})
+        required = set(share_attributes(options))
         is_covered = bool(required) and required.issubset(share_attributes(rule))
         return is_covered and share_limit(rule) <= share_limit(options)
 
     def _has_fitting_code(self, seat: LedgerCheckout, code_filter: CodeFilter) -> bool:
         """Return whether a shared seat's license code gives a client what it requires."""
-        id, feature = seat.id, seat.feature
+        id = seat.id
+        feature = seat.feature
         version, options = self._license_manager.terms_for_checkout(id, feature)
         if not (
             covers_version(version, code_filter.version)
@@ -122,7 +122,8 @@ class SharedClaims:
         self, seat: LedgerCheckout, code_filter: CodeFilter, user: str
     ) -> QuotaDemand | None:
         """Return the claim for a code that has room, and suits both old and new clients."""
-        feature, fields = seat.feature, decode_trusted_token(seat.token)
+        feature = seat.feature
+        fields = decode_trusted_token(seat.token)
         claim = self._context.state.quotas.claims.get(seat.id)
         if fields.is_proved or (claim is not None and claim.proved):
             return None  # Its clients could go on under the old code, which would look unused.
@@ -160,7 +161,8 @@ class SharedClaims:
         """Return what a seat's claim is missing for a client, or None if there is no room."""
         if not self._code_selector.has_licensed_edition(seat.id, decode_trusted_token(seat.token)):
             return None
-        state, fits = self._context.state, self._has_fitting_code(seat, join.code_filter)
+        state = self._context.state
+        fits = self._has_fitting_code(seat, join.code_filter)
         if fits and seat.feature in state.named_users:
             selection = self._code_selector.select(seat.feature, join.code_filter)
             if not may_share_seat(state, seat.feature, join.client.user, selection, seat.id):
@@ -168,7 +170,8 @@ class SharedClaims:
         if state.version < RekeyClaim.SINCE:
             return NO_EXTENSION if fits else None
         upgrade = None if fits else self._plan_upgrade(seat, join.code_filter, join.client.user)
-        held, dropping = self._keys_of(seat.id), self._dropping.get(seat.id, ())
+        held = self._keys_of(seat.id)
+        dropping = self._dropping.get(seat.id, ())
         if not (fits or upgrade) or find_full_limit(state, self._build_addition(seat, join, ())):
             return None
         keys = tuple(key for key, _ in join.limits if key not in held or key in dropping)
@@ -176,7 +179,8 @@ class SharedClaims:
 
     def extend(self, seat: LedgerCheckout, join: JoinRequest, extension: ClaimExtension) -> None:
         """Start committing an extension, unless that is under way. The client then tries again."""
-        id, now = seat.id, self._context.now()
+        id = seat.id
+        now = self._context.now()
         self._shared_seat_ids.add(id)
         if (demand := extension.upgrade) is not None:
             if not self._in_flight[id]:
@@ -196,7 +200,8 @@ class SharedClaims:
     def _build_addition(
         self, seat: LedgerCheckout, join: JoinRequest, keys: tuple[str, ...]
     ) -> RekeyClaim:
-        name, policy = self._context.name, join.policy
+        name = self._context.name
+        policy = join.policy
         return RekeyClaim(name, seat.id, seat.feature, seat.count, policy, keys, (), join.limits)
 
     def credit_leaver(self, demand: QuotaDemand, token: str) -> QuotaDemand:
@@ -219,10 +224,8 @@ class SharedClaims:
         """Correct the counters after a new policy, a change in LDAP, or a join that never came."""
         policy = self._context.state.quotas.policy, self._policy_evaluator.ldap_generation
         if policy != self._checked_for:
-            self._checked_for, self._unchecked = (
-                policy,
-                dict.fromkeys(sorted(self._shared_seat_ids)),
-            )
+            self._checked_for = policy
+            self._unchecked = dict.fromkeys(sorted(self._shared_seat_ids))
         for id in list(islice(self._unchecked, _BATCH_SIZE)):
             if not self._in_flight[id]:
                 self._update_keys(id)
@@ -242,13 +245,15 @@ class SharedClaims:
     def _update_keys(self, id: str) -> None:
         """Make a seat count toward exactly the counters of its clients."""
         self._unchecked.pop(id, None)
-        roster, policy = self._rosters.by_id[id], self._context.state.quotas.policy
+        roster = self._rosters.by_id[id]
+        policy = self._context.state.quotas.policy
         if not (policy and roster.sharers):
             return
         if self._policy_evaluator.loading is not None:
             self._unchecked[id] = None
             return
-        fields, held = next(iter(roster.sharers.values())).fields, self._keys_of(id)
+        fields = next(iter(roster.sharers.values())).fields
+        held = self._keys_of(id)
         keys = {key for sharer in roster.sharers.values() for key in self._match_keys(sharer)}
         if not roster.is_complete:
             keys.update(held)
@@ -269,26 +274,27 @@ class SharedClaims:
 
     def _keep_awaited_keys(self, id: str, present: set[str]) -> dict[str, float]:
         """Forget the counters of clients that have joined or given up, and return the others."""
-        now, before = self._context.now(), self._awaited.pop(id, {})
+        now = self._context.now()
+        before = self._awaited.pop(id, {})
         awaited = {
             key: due_s for key, due_s in before.items() if key not in present and now < due_s
         }
         if awaited:
-            self._awaited[id], self._unchecked[id] = awaited, None
+            self._awaited[id] = awaited
+            self._unchecked[id] = None
         return awaited
 
     def _match_keys(self, sharer: Sharer) -> tuple[str, ...]:
         """Return the counters of the current policy that a client matches."""
-        policy_evaluator, feature, client = (
-            self._policy_evaluator,
-            sharer.fields.feature,
-            sharer.fields.client_info,
-        )
+        policy_evaluator = self._policy_evaluator
+        feature = sharer.fields.feature
+        client = sharer.fields.client_info
         policy = self._context.state.quotas.policy
         if sharer.policy != policy:
             # The empty context hides the address of whichever client is being served right now.
             demand = Context().run(policy_evaluator.quota_demand, feature, client)
-            sharer.policy, sharer.keys = policy, demand.keys if demand else ()
+            sharer.policy = policy
+            sharer.keys = demand.keys if demand else ()
             # Only the claim remembers what that matched.
             if policy_evaluator.counts_by_address(feature):
                 sharer.keys += self._keys_of(sharer.seat_id)

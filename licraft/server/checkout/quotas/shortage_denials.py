@@ -55,7 +55,8 @@ class ShortageDenials:
 
     def explain_failed_search(self, request: SeatRequest, seats: FeatureSeats) -> Problem:
         """Return the denial for a request that was admitted, and found too few seats."""
-        use, is_waited_for = list_use(self._grants, seats), self._is_waited_for(seats)
+        use = list_use(self._grants, seats)
+        is_waited_for = self._is_waited_for(seats)
         has_searched = (
             self._context.now() < self._grants.queue(seats.feature).request_backoff_until_s
             or any(borrow.exhausted and borrow.need for borrow in seats.pending.values())
@@ -66,7 +67,8 @@ class ShortageDenials:
         return self.explain(request, seats, use, is_waited_for=is_waited_for)
 
     def _is_waited_for(self, seats: FeatureSeats) -> bool:
-        own_name, servers = self._context.name, self._context.state.servers
+        own_name = self._context.name
+        servers = self._context.state.servers
         return (
             bool(self._grants.queue(seats.feature).waiters)
             or bool(self._grants.queue(seats.feature).placeholders)
@@ -81,7 +83,8 @@ class ShortageDenials:
 
         That is more recent than their last reports.
         """
-        own_name, connected = self._context.name, self._context.raft_status().connected
+        own_name = self._context.name
+        connected = self._context.raft_status().connected
         if (
             seats.is_unlimited
             or seats.excess_seats
@@ -113,7 +116,8 @@ class ShortageDenials:
         description of the offline, booked and leased seats.
         """
         use = list_use(self._grants, seats) if use is None else use
-        counts, site = self.count(seats, use), self._responses.site
+        counts = self.count(seats, use)
+        site = self._responses.site
         if claimed > counts.taken:
             counts = replace(counts, online=counts.online + claimed - counts.taken)
             counts.add_up(down=counts.held_for_down)
@@ -178,10 +182,8 @@ class ShortageDenials:
     ) -> str:
         if not counts.held_for_down:
             return ""
-        state, reservations = (
-            self._context.state,
-            self._policy_evaluator.active_reservations(seats.feature),
-        )
+        state = self._context.state
+        reservations = self._policy_evaluator.active_reservations(seats.feature)
         held = count_seats(state, seats, in_use_by_server, reservations=reservations).held_for_down
         held = min(held, counts.held_for_down)
         names = list_down_seats(state, seats, in_use_by_server)

@@ -49,13 +49,15 @@ class TakenSeatCounter:
 
     def count_for(self, name: str, catalog: ParentCatalog) -> dict[str, int]:
         """Return the seats that others use or keep, by feature. Those with none are omitted."""
-        last, now = self._last, self._context.now()
+        last = self._last
+        now = self._context.now()
         if last is None or now >= last.time_s + _FRESH_S or last.digest != catalog.digest:
             last = self._last = self._count(catalog, now)
         return dict(last.taken - Counter(last.taken_by_site.get(name)))
 
     def _count(self, catalog: ParentCatalog, now: float) -> _Snapshot:
-        state, taken = self._context.state, Counter[str]()
+        state = self._context.state
+        taken = Counter[str]()
         kept_by_site: dict[str, dict[str, int]] = {}
         for name, offered in catalog.features.items():
             licensed = sum(each.seats for each in offered.classes.values())
@@ -70,7 +72,8 @@ class TakenSeatCounter:
         return _Snapshot(now, catalog.digest, +taken, kept_by_site)
 
     def _count_unreserved_seats(self, feature: str) -> int:
-        state, unused = self._context.state, self._seat_gatherer.estimate_unused_seats(feature)
+        state = self._context.state
+        unused = self._seat_gatherer.estimate_unused_seats(feature)
         if unused and (reserved := self._policy_evaluator.active_reservations(feature)):
             deployed = state.table.features[feature].deployed
             unused -= sum(state.quotas.idle_reserved_seats(deployed, unused, reserved).values())
@@ -126,7 +129,8 @@ class RemoteSeatEstimator:
         return min(headroom, self._leased_seats.count_obtainable(feature))
 
     def _count_returnable(self, feature: str, terms: Container[str]) -> int:
-        state, total = self._context.state, 0
+        state = self._context.state
+        total = 0
         if self._demand_publisher.is_scarce(feature):
             return 0
         now_s = state.median_wall_clock_s

@@ -119,7 +119,8 @@ class SiteCalls:
 
     async def call(self, names: list[str], operation: Operation, *, is_query: bool) -> Outcomes:
         """Have these sites carry out an operation. Return each one's outcome within `CALL_S`."""
-        state, pending = self._context.state, _PendingCall(set(names))
+        state = self._context.state
+        pending = _PendingCall(set(names))
         now_s = state.median_wall_clock_s
         for name in names:
             if name not in state.sites or not has_contact(state, state.sites[name], now_s):
@@ -170,7 +171,8 @@ class SiteCalls:
     # -- at every server ----------------------------------------------------------------------
 
     def _accept_call(self, caller: str, addressed: _AddressedCall) -> list[str]:
-        loop, call = asyncio.get_running_loop(), addressed.call
+        loop = asyncio.get_running_loop()
+        call = addressed.call
         delivery = self._deliveries[call.id] = _Delivery(call, caller, set(addressed.sites))
         loop.call_later(CALL_S, self._deliveries.pop, call.id, None)
         if not self._new:
@@ -215,7 +217,8 @@ class SiteCalls:
 
     async def receive(self, name: str, request: ResultRequest) -> ResultAnswer:
         """Pass a site's first result of an open call to the caller, and ignore any other."""
-        context, delivery = self._context, self._deliveries.get(request.call)
+        context = self._context
+        delivery = self._deliveries.get(request.call)
         if (
             delivery is not None
             and name in delivery.unanswered

@@ -205,7 +205,8 @@ def _add_code(
     keys: Sequence[VendorPublicKey],
     state: PoolState,
 ) -> None:
-    terms, signer = terms_of_code(code).key, _find_signer(code, keys)
+    terms = terms_of_code(code).key
+    signer = _find_signer(code, keys)
     id = make_class_id(code.feature, signer, terms)
     known = classes.get(id)
     seats = add_code_seats(known.seats if known else 0, code)
@@ -306,7 +307,8 @@ def _add_rotated_classes(
     *,
     is_today: bool,
 ) -> None:
-    by_terms, valid = Counter[str](), set(sold)
+    by_terms = Counter[str]()
+    valid = set(sold)
     for each in sold:
         by_terms[each.seat_class.terms] += each.count
     for each in signed:
@@ -331,7 +333,8 @@ def _find_last_days(state: PoolState, features: dict[str, OfferedFeature]) -> No
 
 def _find_renewals(state: PoolState, features: Container[str]) -> dict[str, date | None]:
     """Return the last day without a loss for everything that has a code which starts later."""
-    today, which = state.pool_day, (state.pool, state.pool_day, state.pool_key)
+    today = state.pool_day
+    which = (state.pool, state.pool_day, state.pool_key)
     later = {code.feature for code in state.license.codes if code.starts and code.starts > today}
     file = replace(state.license, codes=tuple(c for c in state.license.codes if c.feature in later))
     prices = find_expiring_prices(price_schedules(file, *which), today)

@@ -41,8 +41,10 @@ class LeaseExpirer:
             context.proposer.try_commit_once(*islice(ended, _ENDS_PER_ENTRY))
 
     def _find_ended_leases(self) -> Iterator[EndSiteLease | FreeNewSiteSeats]:
-        state, now = self._context.state, self._context.now()
-        before, self._seen_s = self._seen_s, {}
+        state = self._context.state
+        now = self._context.now()
+        before = self._seen_s
+        self._seen_s = {}
         for name, site in state.sites.items():
             if site.has_new_seats:
                 key = name, site.instance, site.serial

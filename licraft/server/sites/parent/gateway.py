@@ -75,7 +75,8 @@ class SiteGateway:
         return SiteReply(body, self._proof_signer.key.sign(reply_text(message.signature, body)))
 
     def _authenticate(self, kind: str, message: SiteMessage) -> Problem | None:
-        state, name = self._context.state, message.site
+        state = self._context.state
+        name = message.site
         credential = state.sites[name].credential if name in state.sites else ""
         certified = credential, message.key, message.certificate
         is_certified = self._certified.get(name) == certified or is_signed_by(

@@ -86,7 +86,8 @@ class SeatGatherer:
             return min(headroom, self._count_unleased(name, instance, offered_class))
 
         for wish in wishes:
-            left, fitting = wish.count, [classes[id] for id in wish.classes]
+            left = wish.count
+            fitting = [classes[id] for id in wish.classes]
             if first is not None and first.count > 1 and wish is wishes[0]:
                 fitting.sort(key=lambda offered_class: count_room(offered_class) < first.count)
             for offered_class in fitting:
@@ -170,7 +171,8 @@ class SeatGatherer:
                     await move.ended.wait()
 
     def _make_id(self) -> str:
-        server, incarnation = self._context.name, self._grants.incarnation
+        server = self._context.name
+        incarnation = self._grants.incarnation
         return f"{SITE_ID_PREFIX}{server}.{incarnation}.{next(self._numbers)}"
 
     def _build_request(
@@ -182,7 +184,8 @@ class SeatGatherer:
         since: int,
     ) -> AcquireRequest:
         """Build a checkout that waits for the same quotas as the site's request would here."""
-        id, feature = self._make_id(), fitting[0].seat_class.feature
+        id = self._make_id()
+        feature = fitting[0].seat_class.feature
         client = ClientIdentity(id, f"site {name}", "", 0, "")
         seats = self._context.state.table.features.get(feature)
         oldest = min((each.code.version or "" for each in fitting), key=version_coverage_sort_key)
@@ -192,7 +195,8 @@ class SeatGatherer:
                 feature, request.count, version=version, id=id, client=ClientInfo(*client)
             )
         )
-        part.priority, part.overtakes = request.priority, request.overtakes
+        part.priority = request.priority
+        part.overtakes = request.overtakes
         signers = tuple(dict.fromkeys(each.signer for each in fitting))
         terms = "\n".join(each.seat_class.terms for each in fitting)
         is_proved = all(signers) and (request.needs_proof or len(fitting) == 1)
@@ -220,7 +224,9 @@ class SeatGatherer:
         """Divide a checkout's seats among the classes with room. Return {} if they do not fit."""
         if len(fitting) == 1:
             return {fitting[0].seat_class: checkout.count}
-        feature, left, parts = checkout.feature, checkout.count, {}
+        feature = checkout.feature
+        left = checkout.count
+        parts = {}
         quotas = self._context.state.quotas.copy_counters(feature, (), "")
         lease_room = LeaseRoom(self._context.state, list_sold_seats(classes), quotas)
         if checkout.id in quotas.claims:
@@ -247,14 +253,17 @@ class SeatGatherer:
         # A license proof may not be able to combine classes, so one with enough seats is best.
         for offered_class in sorted(fitting, key=lambda each: count_room(each) < checkout.count):
             if (count := min(left, count_room(offered_class))) > 0:
-                parts[offered_class.seat_class], left = count, left - count
+                parts[offered_class.seat_class] = count
+                left = left - count
                 lease_room.add(offered_class.seat_class, count)
         return {} if left else parts
 
     async def _move_seats(
         self, name: str, instance: str, checkout: LedgerCheckout, parts: dict[SeatClass, int]
     ) -> dict[str, int]:
-        context, grants, moves = self._context, self._grants, []
+        context = self._context
+        grants = self._grants
+        moves = []
         if len(parts) > 1:
             grants.end_for_successor(checkout)
         for place, (seat_class, count) in enumerate(parts.items()):

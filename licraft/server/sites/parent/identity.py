@@ -32,7 +32,8 @@ class SiteIdentityGuard:
 
     async def check(self, name: str, request: SiteRequest) -> Problem | None:
         """Return an error unless the sender is the site's pool, or becomes it with this request."""
-        state, instance = self._context.state, request.instance
+        state = self._context.state
+        instance = request.instance
         site = state.sites[name]
         if isinstance(request, LeaseRequest) and request.was_refused and is_unreported(site):
             # Its report would free the seats that are withheld for the other pool.
@@ -68,7 +69,8 @@ class SiteIdentityGuard:
         return admit if waited_s >= SITE_CHECK_S else None
 
     def _measure_wait_s(self, name: str, site: Site, instance: str) -> float:
-        now, before = self._context.now(), self._heard_s.get(name, {})
+        now = self._context.now()
+        before = self._heard_s.get(name, {})
         heard = self._heard_s[name] = {id: before[id] for id in site.candidates if id in before}
         first_s, last_s = heard.get(instance, (now, now))
         heard[instance] = first_s if now - last_s < _MAX_PAUSE_S else now, now

@@ -85,7 +85,8 @@ class SiteLeasing:
     async def renew(self, name: str, request: LeaseRequest, key: str) -> LeaseAnswer | Problem:
         """Renew the lease of the site `name`, whose pool has the public key `key`."""
         site = self._context.state.sites[name]
-        credential, (instance, serial) = site.credential, self._latest.get(name, ("", 0))
+        credential = site.credential
+        instance, serial = self._latest.get(name, ("", 0))
         is_repeated = instance == request.instance and request.serial <= serial
         if is_repeated or not is_newer_request(site, request.instance, request.serial):
             return replay_error()
@@ -97,7 +98,8 @@ class SiteLeasing:
         await self._gather_missing_seats(name, request)
         for _ in range(_COMMIT_ATTEMPTS):
             await self._seat_gatherer.finish_moves(name)
-            catalog, state = await self._catalogs.get(), self._context.state
+            catalog = await self._catalogs.get()
+            state = self._context.state
             if name not in state.sites:
                 break
             site = state.sites[name]
@@ -106,10 +108,8 @@ class SiteLeasing:
             self._move_traded_seats(site, adjusted, catalog, offers)
             response, seats = self._build_answer(site, request, offers, catalog, key)
             response.taken = self._taken_counter.count_for(name, catalog)
-            response.contested, response.served = (
-                self._demand_publisher.list_contested(name, offers),
-                served,
-            )
+            response.contested = self._demand_publisher.list_contested(name, offers)
+            response.served = served
             unserved = {f: request.features[f] for f, offer in offers.items() if offer.must_wait}
             self._queue.update_earliest(name, request, unserved, catalog)
             command = RenewSite(
@@ -195,7 +195,8 @@ class SiteLeasing:
                 )
 
     async def _gather_missing_seats(self, name: str, request: LeaseRequest) -> None:
-        catalog, tasks = await self._catalogs.get(), self._context.tasks
+        catalog = await self._catalogs.get()
+        tasks = self._context.tasks
         site = self._context.state.sites.get(name)
         if site is None:
             return
@@ -233,7 +234,8 @@ class SiteLeasing:
     ) -> tuple[LeaseAnswer, tuple[RenewedSeats, ...]]:
         """Return the answer, and what the parent must commit before it sends it."""
         before_s = self._list_lease_lengths(site, request.instance)
-        leases, rows = {}, []
+        leases = {}
+        rows = []
         for feature, offer in offers.items():
             report = request.features.get(feature, _NO_SEATS)
             longest_s = before_s.get(feature, before_s[""])
@@ -242,9 +244,11 @@ class SiteLeasing:
             )
             leases[feature] = FeatureLease(dict(offer.offered), dict(offer.retained), length_s)
             # The site may miss the answer, and its offline seats keep their earlier end.
-            kept_s, in_use = max(length_s, min(report.left_s, longest_s)), report.in_use
+            kept_s = max(length_s, min(report.left_s, longest_s))
+            in_use = report.in_use
             for id, count in offer.retained.items():
-                used, in_use = min(in_use, count), max(0, in_use - count)
+                used = min(in_use, count)
+                in_use = max(0, in_use - count)
                 rows.append(RenewedSeats(offer.classes[id], count, offer.offered[id], kept_s, used))
         default_s = resolve_limits(site.limits, "").lease_s
         lengths = [default_s, *(lease.length_s for lease in leases.values() if lease.kept)]
@@ -277,8 +281,10 @@ class SiteLeasing:
         self, site: Site, feature: str, catalog: ParentCatalog, before_s: int, site_version: int
     ) -> int:
         """Return the length of a new lease. Holders keep seats that are no longer offered."""
-        state, length_s = self._context.state, resolve_limits(site.limits, feature).lease_s
-        offered, seats = catalog.features.get(feature), state.table.features.get(feature)
+        state = self._context.state
+        length_s = resolve_limits(site.limits, feature).lease_s
+        offered = catalog.features.get(feature)
+        seats = state.table.features.get(feature)
         if site_version >= admission.SINCE and seats is not None:
             return min(length_s, before_s if offered is None else int(offered.longest_lease_s))
         if offered is None:
@@ -292,7 +298,8 @@ class SiteLeasing:
     def _sign_delegation(
         self, key: str, request: LeaseRequest, catalog: ParentCatalog, length_s: int
     ) -> str:
-        state, own = self._context.state, self._proof_signer.key
+        state = self._context.state
+        own = self._proof_signer.key
         now_s = max(state.time_s, state.median_wall_clock_s)
         return sign_delegation(own, key, catalog.names, request.delegation, now_s, length_s)
 

@@ -78,15 +78,18 @@ def plan_offer(
     kept_before = Counter(
         {id: count for id, count in (keeps & there).items() if id in offered_classes}
     )
-    offer, usable = kept_before.copy(), there
+    offer = kept_before.copy()
+    usable = there
     if report.more and len(offered_classes) > 1 and there != offer:
         # Seats beyond what is sold of a class stay with their holders, and fulfill no wish.
         usable = admit_offer(state, list_sold_seats(offered_classes), held_seats, there) | offer
     for wish in report.more:
-        fitting, count = tuple(id for id in wish.classes if id in offered_classes), wish.count
+        fitting = tuple(id for id in wish.classes if id in offered_classes)
+        count = wish.count
         for id in fitting:
             taken = min(count, usable[id] - offer[id])
-            offer[id], count = offer[id] + taken, count - taken
+            offer[id] = offer[id] + taken
+            count = count - taken
         if count and fitting:
             missing.append(Wish(fitting, count))
     first = report.first.count if report.first else 0
@@ -193,7 +196,8 @@ def _reclassify(
     unknown = sum(seats.values()) - found.total()
     for id, spare in (there - found).items():
         if id in classes:
-            found[id], unknown = found[id] + min(spare, unknown), max(0, unknown - spare)
+            found[id] = found[id] + min(spare, unknown)
+            unknown = max(0, unknown - spare)
     if unknown and classes and may_exceed:
         found[next(iter(classes))] += unknown
     return +found
@@ -219,10 +223,12 @@ def trim_offer(
     left = min(cap, sum(held_seats.values()) + unrecorded - (seats.excess_seats if seats else 0))
     if len(offered_classes) > 1:
         offer = admit_offer(state, list_sold_seats(offered_classes), held_seats, offer)
-    trimmed, excess = offer.copy(), offer.total() - left
+    trimmed = offer.copy()
+    excess = offer.total() - left
     for id, count in (*(spare or {}).items(), *reversed(offer.items())):
         taken = max(0, min(count, trimmed[id], excess))
-        trimmed[id], excess = trimmed[id] - taken, excess - taken
+        trimmed[id] = trimmed[id] - taken
+        excess = excess - taken
     return +trimmed
 
 

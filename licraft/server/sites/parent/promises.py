@@ -38,12 +38,14 @@ def add_promises(
     if state.version < admission.SINCE:
         return command
     held = list_held_seats(state, state.sites[command.site], command.instance)
-    planner, checks = SuccessionPlanner(state, command.site, command.instance), []
+    planner = SuccessionPlanner(state, command.site, command.instance)
+    checks = []
     by_feature: dict[str, list[RenewedSeats]] = {}
     for row in command.seats:
         by_feature.setdefault(row.seat_class.feature, []).append(row)
     for name, rows in by_feature.items():
-        feature, before = catalog.features.get(name), held.get(name, {})
+        feature = catalog.features.get(name)
+        before = held.get(name, {})
         if feature is None or not (feature.later or feature.rotated or len(feature.classes) > 1):
             continue
         check = LeaseCheck(name)

@@ -76,7 +76,8 @@ class SiteQueue:
 
     async def update_listed(self, name: str, request: LeaseRequest, catalog: ParentCatalog) -> None:
         """Queue the requests that a site lists, and withdraw those that it no longer does."""
-        site, old = self._context.state.sites.get(name), self._sites.get(name)
+        site = self._context.state.sites.get(name)
+        old = self._sites.get(name)
         if site is None or (
             old and old.instance == request.instance and old.serial > request.serial
         ):
@@ -85,7 +86,8 @@ class SiteQueue:
             self._withdraw(name)
             return
         timeout = asyncio.get_running_loop().call_later(_KEEP_S, self._withdraw, name)
-        new, started = _SiteRequests(request.instance, request.serial, catalog.digest, timeout), []
+        new = _SiteRequests(request.instance, request.serial, catalog.digest, timeout)
+        started = []
         is_same = old is not None and (old.instance, old.digest) == (new.instance, new.digest)
         held = list_held_seats(self._context.state, site, request.instance)
         for feature, each in islice(_iter_listed(site, held, request, catalog), _MAX_LISTED):
@@ -120,7 +122,8 @@ class SiteQueue:
         """Queue the `first` request in each of these reports, in place of the earlier ones."""
         if (known := self._find_requests(name, request)) is None:
             return
-        old, known.earliest = known.earliest, {}
+        old = known.earliest
+        known.earliest = {}
         for feature, report in islice(reports.items(), _MAX_FEATURES):
             if (first := _find_first(report)) and feature in catalog.features:
                 classes = catalog.features[feature].classes
@@ -146,7 +149,8 @@ class SiteQueue:
 
         That request asks for their seats, and gives up those that have become reserved.
         """
-        reports, served = self._trim_reserved(name, request, catalog), dict[str, list[str]]()
+        reports = self._trim_reserved(name, request, catalog)
+        served = dict[str, list[str]]()
         if (known := self._find_requests(name, request)) is not None:
             for key in [key for key, waiting in known.listed.items() if waiting.added]:
                 known.served[key] = known.listed.pop(key)
@@ -160,9 +164,11 @@ class SiteQueue:
     def _trim_reserved(
         self, name: str, request: LeaseRequest, catalog: ParentCatalog
     ) -> dict[str, FeatureReport]:
-        state, reports = self._context.state, dict(request.features)
+        state = self._context.state
+        reports = dict(request.features)
         if self._reservations.is_needed:
-            site, trim = state.sites[name], self._reservations.trim_report
+            site = state.sites[name]
+            trim = self._reservations.trim_report
             for feature, held_seats in list_held_seats(state, site, request.instance).items():
                 if feature in reports and feature in catalog.features:
                     classes = catalog.features[feature].classes
@@ -171,7 +177,8 @@ class SiteQueue:
 
     def on_site_changed(self, name: str) -> None:
         """Withdraw a site's requests if it has since talked to another server, or is gone."""
-        known, site = self._sites.get(name), self._context.state.sites.get(name)
+        known = self._sites.get(name)
+        site = self._context.state.sites.get(name)
         if known is None:
             return
         if site is None or not site.credential or known.instance in site.past_instances:
@@ -200,7 +207,8 @@ class SiteQueue:
         since = (
             self._grants.wait_queue.timeline.index_at(self._context.now() - request.waited_s) + 1
         )
-        added, add_seats = dict[str, int](), self._seat_gatherer.add_seats
+        added = dict[str, int]()
+        add_seats = self._seat_gatherer.add_seats
 
         async def wait() -> None:
             while not added:

@@ -99,12 +99,11 @@ class ReservationGuard:
                 yield UnreservedSeats(ids, sum(n for _, n in versions[place:]) - used - idle)
 
     def _count_room(self, feature: str, *, recalls: bool) -> int:
-        state, reserved = (
-            self._context.state,
-            dict(self._policy_evaluator.active_reservations(feature)),
-        )
+        state = self._context.state
+        reserved = dict(self._policy_evaluator.active_reservations(feature))
         reserved |= self._list_recalled(feature) if recalls else {}
-        seats, counts = state.table.features.get(feature), state.quotas.counts
+        seats = state.table.features.get(feature)
+        counts = state.quotas.counts
         taken = sum(max(count, counts.get(key, 0)) for key, count in reserved.items())
         if seats is None or not any(reserved.values()):
             return 0
@@ -112,7 +111,8 @@ class ReservationGuard:
 
     def _list_recalled(self, feature: str) -> dict[str, int]:
         """Return the seats of the lent reservations whose owners are waiting, by quota counter."""
-        found, now = {}, to_utc_datetime(self._context.state.time_s)
+        found = {}
+        now = to_utc_datetime(self._context.state.time_s)
         for key, seats in self._policy_evaluator.active_reservations(feature)[:-1]:
             if not seats and self._quota_waiters.has_waiters(key):
                 rule = self._policy_evaluator.policy.rule_for_quota_key(key)
@@ -129,6 +129,7 @@ def _limit_report(report: FeatureReport, ids: frozenset[str], maximum: int) -> F
     for candidates in (report.spare, report.keeps):
         for id, count in candidates.items():
             returned = max(0, min(excess, count, keeps[id])) if id in ids else 0
-            keeps[id], excess = keeps[id] - returned, excess - returned
+            keeps[id] = keeps[id] - returned
+            excess = excess - returned
     more = [Wish(tuple(id for id in w.classes if id not in ids), w.count) for w in report.more]
     return structs.replace(report, keeps=dict(+keeps), more=more)

@@ -51,7 +51,8 @@ class SiteWatches:
         if not (state.sites or self._wakeups):
             return
         retired = [(name, s.retired) for name, s in state.table.features.items() if s.retired]
-        short, is_serving = self._demand_publisher.update_shortages(), self._lease.may_grant()
+        short = self._demand_publisher.update_shortages()
+        is_serving = self._lease.may_grant()
         reserved = self._reservations.key(short)
         seen = short, reserved, self._catalogs.key(), retired, is_serving, self._lease.stopping
         if seen != self._seen:
@@ -68,7 +69,8 @@ class SiteWatches:
 
     async def watch(self, name: str, request: WatchRequest) -> WatchAnswer | Problem:
         """Wait until a site should hear something, or for `WATCH_S`."""
-        own, latest = (request.instance, request.serial, request.number), self._latest.get(name)
+        own = (request.instance, request.serial, request.number)
+        latest = self._latest.get(name)
         if latest is not None and latest[0] == request.instance and own <= latest:
             return replay_error()
         self._latest[name] = own
@@ -97,9 +99,11 @@ class SiteWatches:
     async def _wait_for_news(
         self, name: str, request: WatchRequest, wakeup: asyncio.Event, timer: asyncio.TimerHandle
     ) -> WatchAnswer:
-        loop, was_serving = asyncio.get_running_loop(), self._lease.may_grant()
+        loop = asyncio.get_running_loop()
+        was_serving = self._lease.may_grant()
         while True:
-            catalog, site = await self._catalogs.get(), self._context.state.sites.get(name)
+            catalog = await self._catalogs.get()
+            site = self._context.state.sites.get(name)
             wakeup.clear()
             if site is None or not self._is_current(name, request):
                 return WatchAnswer(
@@ -136,7 +140,8 @@ class SiteWatches:
             return True
         if site.has_new_seats or not site.credential or catalog.digest_for(site) != request.catalog:
             return True
-        state, offered = self._context.state, dict[str, Counter[str]]()
+        state = self._context.state
+        offered = dict[str, Counter[str]]()
         for lease in site.leases.values():
             if lease.instance == site.instance and lease.offered:
                 seat_class = lease.seat_class

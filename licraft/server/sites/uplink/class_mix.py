@@ -43,8 +43,11 @@ class ClassMix:
 
     def count_use(self) -> Counter[str]:
         """Return the seats in use whose holders need a class's version, options or proof."""
-        quotas, name, versions = self.state.quotas, self.seats.feature, self.seats.versions
-        by_place, found = Counter[int](), Counter[str]()
+        quotas = self.state.quotas
+        name = self.seats.feature
+        versions = self.seats.versions
+        by_place = Counter[int]()
+        found = Counter[str]()
         for version, count in quotas.versions.get(name, {}).items():
             by_place[count_too_old_versions(versions, version)] += count
         for each in self.feature.classes:
@@ -85,12 +88,14 @@ class ClassMix:
         )
         sizes = {c.id: c.licensed for c in sorted(counted, key=importance, reverse=True)}
         floor = left = self.feature.limits.floor
-        found, licensed = Counter[str](), max(1, sum(sizes.values()))
+        found = Counter[str]()
+        licensed = max(1, sum(sizes.values()))
         shares = {id: floor * size // licensed for id, size in sizes.items()}
         for targets in (dict.fromkeys(sizes, 1), peaks, shares, sizes):
             for id, size in sizes.items():
                 added = max(0, min(left, min(size, targets[id]) - found[id]))
-                found[id], left = found[id] + added, left - added
+                found[id] = found[id] + added
+                left = left - added
         return +found
 
     def count_unleased(self, ids: Sequence[str]) -> int:
@@ -195,7 +200,9 @@ class ClassMix:
         return self._list_shortfalls(leased, self._count_kept_for_holders())
 
     def _list_shortfalls(self, leased: Mapping[str, int], kept: Counter[str]) -> list[int]:
-        quotas, name, versions = self.state.quotas, self.seats.feature, self.seats.versions
+        quotas = self.state.quotas
+        name = self.seats.feature
+        versions = self.seats.versions
         held = quotas.terms.get(name, {})
         by_terms = Counter[str]()
         by_place = Counter[int]()

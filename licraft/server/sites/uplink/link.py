@@ -57,17 +57,21 @@ from licraft.util.hooks import unset_hook
 
 log = logging.getLogger(__name__)
 
-_TIMEOUT_S, _CATALOG_TIMEOUT_S = 10.0, 60.0
+_TIMEOUT_S = 10.0
+_CATALOG_TIMEOUT_S = 60.0
 _PAUSE_S = 0.05
 """The shortest time between two requests."""
-_FIRST_RETRY_S, _LAST_RETRY_S = 0.5, 10.0
-_FIRST_ASK_AGAIN_S, _LAST_ASK_AGAIN_S = 1.0, 30.0
+_FIRST_RETRY_S = 0.5
+_LAST_RETRY_S = 10.0
+_FIRST_ASK_AGAIN_S = 1.0
+_LAST_ASK_AGAIN_S = 30.0
 _FIRST_SWAP_AGAIN_S = 0.25
 """Another pool holds a request until this site has swapped seats with those that others return."""
 _RETIRE_S = 0.5
 _REPLAN_S, _REPLAN_PER_FEATURE_S = 0.25, 0.0005
 """The pause between two plans while the log stands still. It is longer if planning costs more."""
-_EXCHANGE_TASK, _WATCH_TASK = "lease from the parent", "watch the parent"
+_EXCHANGE_TASK = "lease from the parent"
+_WATCH_TASK = "watch the parent"
 
 
 class ParentLink:
@@ -113,7 +117,8 @@ class ParentLink:
 
     def tick(self, *, is_leader: bool) -> None:
         """Start a request if one is due, or else a poll."""
-        context, uplink = self._context, self._context.state.uplink
+        context = self._context
+        uplink = self._context.state.uplink
         if (
             uplink is None
             or not is_leader
@@ -124,8 +129,11 @@ class ParentLink:
             return
         now = context.now()
         if not self._is_leading:
-            self._is_leading, self._error, self._answered = True, uplink.error, 0
-            self._error_code, self._joined = uplink.error_code, uplink.joined
+            self._is_leading = True
+            self._error = uplink.error
+            self._answered = 0
+            self._error_code = uplink.error_code
+            self._joined = uplink.joined
             self._turns.start_leading(list(uplink.turns))
         if not self._turns.publish() or context.tasks.is_running(_EXCHANGE_TASK):
             return
@@ -153,7 +161,9 @@ class ParentLink:
     def _forget_earlier_connection(self) -> None:
         """After a join, try at once, and do not report the last error as the new connection's."""
         if self._joined != (joined := self._leased_seats.uplink.joined):
-            self._joined, self._failures, self._not_before_s = joined, 0, 0.0
+            self._joined = joined
+            self._failures = 0
+            self._not_before_s = 0.0
             self._error = self._error_code = ""
 
     async def report_use(self, within_s: float) -> int:
@@ -176,7 +186,8 @@ class ParentLink:
 
     def _has_changes(self, plan: LeasePlan) -> bool:
         """Return whether the site has seats to return, or wants some that it may well get."""
-        now, reports = self._context.now(), plan.reports
+        now = self._context.now()
+        reports = plan.reports
         wants = (name for name, report in reports.items() if report.more)
         return (
             bool(plan.shrink_to)
@@ -194,8 +205,10 @@ class ParentLink:
     # -- requests for a lease -----------------------------------------------------------------
 
     async def _try_exchange(self, plan: LeasePlan) -> None:
-        pause_s, is_connected = _PAUSE_S, self._answered > 0
-        self._answered, shrunk = 0, LeasePlan()
+        pause_s = _PAUSE_S
+        is_connected = self._answered > 0
+        self._answered = 0
+        shrunk = LeasePlan()
         try:
             if plan.shrink_to and is_connected and not self._turns.probe_if_needed():
                 await self._retire_seats(plan.shrink_to)
@@ -221,7 +234,8 @@ class ParentLink:
             return _PAUSE_S  # Another of the parent's servers is next.
         if not self._error:
             log.warning("no contact with the parent pool: %s", error)
-        self._error, self._error_code = error, code
+        self._error = error
+        self._error_code = code
         if CHECKING_SITE in error:  # The parent decides within seconds.
             return 2 * _FIRST_RETRY_S
         return min(_FIRST_RETRY_S * 2 ** min(rounds - 1, 10), _LAST_RETRY_S, self._renew_s)
@@ -273,9 +287,13 @@ class ParentLink:
             return
         if self._error:
             log.info("the parent pool answers again")
-        self._answered, self._failures, self._error = serial, 0, ""
-        self._renew_at_s, self._renew_s = sent_s + response.renew_s, response.renew_s
-        self._reported_use, self._reported_closed = _list_use(reports), request.is_closed
+        self._answered = serial
+        self._failures = 0
+        self._error = ""
+        self._renew_at_s = sent_s + response.renew_s
+        self._renew_s = response.renew_s
+        self._reported_use = _list_use(reports)
+        self._reported_closed = request.is_closed
         self._reported_trades = _list_trades(reports)
         if response.catalog is not None and any(report.in_use for report in reports.values()):
             self._renew_at_s = 0.0  # The parent needs to know the holders' classes in this catalog.
@@ -284,7 +302,8 @@ class ParentLink:
         self._turns.publish()
 
     def _build_request(self, serial: int, reports: dict[str, FeatureReport]) -> LeaseRequest:
-        state, uplink = self._context.state, self._leased_seats.uplink
+        state = self._context.state
+        uplink = self._leased_seats.uplink
         is_from_before_upgrade = state.version >= admission.SINCE and not uplink.catalog.is_complete
         return LeaseRequest(
             serial,
@@ -300,7 +319,9 @@ class ParentLink:
         )
 
     def _record_refusals(self, request: LeaseRequest, response: LeaseAnswer) -> None:
-        now, before, self._refusals = self._context.now(), self._refusals, {}
+        now = self._context.now()
+        before = self._refusals
+        self._refusals = {}
         self._queued = {}
         for name, report in request.features.items():
             lease = response.leases.get(name)
@@ -350,10 +371,12 @@ class ParentLink:
     # -- the long poll ------------------------------------------------------------------------
 
     async def _watch(self, serial: int) -> None:
-        digest, number = self._leased_seats.uplink.catalog.digest, next(self._watch_numbers)
+        digest = self._leased_seats.uplink.catalog.digest
+        number = next(self._watch_numbers)
         request = WatchRequest(serial, number, digest, self._short_features)
         request.takes_calls = True
-        request.contested, request.waiting = self._turns.contested, list(self._queued)
+        request.contested = self._turns.contested
+        request.waiting = list(self._queued)
         try:
             response = await self._parent_client.call(
                 "watch", request, WatchAnswer, WATCH_S + _TIMEOUT_S
@@ -387,14 +410,16 @@ def _convert_catalog(
     update: CatalogUpdate, shared: SharedCatalog, parent_key: str, own_key: str, state_version: int
 ) -> NewCatalog:
     """Turn the parent's license codes into the site's, which have no seats yet."""
-    keys, refused = list(map(public_key_from_hex, shared.vendor_keys)), dict(shared.refused)
+    keys = list(map(public_key_from_hex, shared.vendor_keys))
+    refused = dict(shared.refused)
     is_complete = state_version >= admission.SINCE
     dated = _read_codes(shared.all_codes, keys) if is_complete else []
     if len(dated) < len(shared.all_codes):
         dated = []  # An unreadable code may supersede others.
     names = {code.feature for _, code in dated}
     current = [pair for pair in _read_codes(shared.codes, keys) if pair[1].feature not in names]
-    entries, codes = [], []
+    entries = []
+    codes = []
     for each, code in current + dated:
         entries.append(CatalogEntry(each.id, each.seats))
         is_capped = resolve_limits(update.limits, code.feature).cap < MAX_SEATS

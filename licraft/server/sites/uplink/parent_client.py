@@ -74,16 +74,19 @@ class ParentClient:
 
         `answer_type` must be a tagged struct.
         """
-        state, key = self._context.state, self._proof_signer.key
+        state = self._context.state
+        key = self._proof_signer.key
         if state.uplink is None:
             raise ParentError("this pool is not a site")
         link = state.uplink.connection
-        request.instance, request.parent_instance = state.instances[-1].id, self._parent_instance
+        request.instance = state.instances[-1].id
+        request.parent_instance = self._parent_instance
         body = msgspec.json.encode(request).decode()
         signature = key.sign(request_text(kind, link.parent_key, link.site, body))
         message = SiteMessage(link.site, key.public, link.certificate, body, signature)
         # Sites start at different servers, which spreads their load.
-        url_index, sent_s = self._url_index, self._context.now()
+        url_index = self._url_index
+        sent_s = self._context.now()
         url = link.urls[(url_index + int(request.instance, 16)) % len(link.urls)]
         try:
             response = await self._get_transport(link).post(
@@ -119,7 +122,8 @@ class ParentClient:
     async def close(self) -> None:
         """Close the connections to the parent."""
         if self._open is not None:
-            (_, transport), self._open = self._open, None
+            _, transport = self._open
+            self._open = None
             await transport.close()
 
 

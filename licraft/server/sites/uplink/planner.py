@@ -114,12 +114,15 @@ class LeasePlanner:
 
     def plan(self, short_features: Container[str], contested: Contested | None) -> LeasePlan:
         """Plan the next request. Requests have lately waited for `short_features`."""
-        state, now, plan = self._context.state, self._context.now(), LeasePlan()
+        state = self._context.state
+        now = self._context.now()
+        plan = LeasePlan()
         demand: dict[str, dict[str, list[SeatDemand]]] = {}
         for server in state.servers.values():
             for row in server.demand:
                 demand.setdefault(row.feature, {}).setdefault(server.name, []).append(row)
-        features, left_s = self._leased_seats.features(), _list_remaining_promises(state)
+        features = self._leased_seats.features()
+        left_s = _list_remaining_promises(state)
         leases = self._leased_seats.uplink.leases
         for name, seats in state.table.features.items():
             feature = features.get(name, _NOT_OFFERED)
@@ -155,9 +158,11 @@ class LeasePlanner:
 
         Otherwise, the parent would keep that seat for its holder, and also another in its place.
         """
-        state, features = self._context.state, self._leased_seats.features()
+        state = self._context.state
+        features = self._leased_seats.features()
         for name in shrunk.shrink_to.keys() & reports.keys() & features.keys():
-            report, before = reports[name], shrunk.reports[name].keeps
+            report = reports[name]
+            before = shrunk.reports[name].keeps
             class_mix = ClassMix(state, state.table.features[name], features[name], before)
             if class_mix.list_shortfalls(report.keeps) != class_mix.list_shortfalls(before):
                 report.keeps = dict(Counter(before) & Counter(report.holds))
@@ -167,14 +172,16 @@ class LeasePlanner:
         if name not in self._leased_seats.list_overdrawn():
             return
         if report.more and report.in_use > self._leased_seats.count_kept(name):
-            report.first, report.waited_s = Wish(report.more[0].classes, 1), MAX_LEASE_S
+            report.first = Wish(report.more[0].classes, 1)
+            report.waited_s = MAX_LEASE_S
 
     def _is_idle(self, seats: FeatureSeats, feature: LeasableFeature, lease: FeatureLease) -> bool:
         """Return whether the site has exactly its floor, and uses none of it.
 
         There is nothing to plan then. A floor for all features may put thousands in this state.
         """
-        floor, trend = feature.limits.floor, self._trends.get(seats.feature)
+        floor = feature.limits.floor
+        trend = self._trends.get(seats.feature)
         return (
             len(feature.classes) == 1
             and lease.seats == lease.kept == {feature.classes[0].id: floor}
@@ -188,7 +195,8 @@ class LeasePlanner:
         self, seats: FeatureSeats, feature: LeasableFeature, promised_s: int
     ) -> FeatureReport:
         """Report every seat that may be in use, under the class that it was leased as."""
-        state, uplink = self._context.state, self._leased_seats.uplink
+        state = self._context.state
+        uplink = self._leased_seats.uplink
         lease = uplink.leases.get(seats.feature, _NO_LEASE)
         holds = Counter(lease.seats)
         ids = [*dict.fromkeys([*lease.kept, *(each.id for each in feature.classes)])]
@@ -216,7 +224,8 @@ class LeasePlanner:
         contested: Contested | None,
     ) -> None:
         name = class_mix.seats.feature
-        report, trend = plan.reports[name], self._trends[name]
+        report = plan.reports[name]
+        trend = self._trends[name]
         report.in_use = self._count_in_use(class_mix.seats, demand)
         if class_mix.seats.is_unlimited:
             # The holders of uncounted seats need none of the leased ones.
@@ -227,7 +236,8 @@ class LeasePlanner:
         trend.before_trade = None
         if class_mix.total > trend.leased or has_traded:
             trend.grown_s = self._context.now()
-        trend.leased, trend.least_in_use = class_mix.total, min(trend.least_in_use, report.in_use)
+        trend.leased = class_mix.total
+        trend.least_in_use = min(trend.least_in_use, report.in_use)
         trend.floor = Counter()
         if class_mix.is_mixed and class_mix.feature.limits.floor:
             trend.peaks |= class_mix.count_use()
@@ -242,7 +252,8 @@ class LeasePlanner:
             trend.floor = Counter()
         self._plan_uncontested(plan, class_mix, demand, is_short, takes_turns=contested is not None)
         if contested is not None and class_mix.is_mixed and self._is_returning_parts(name, report):
-            report.more, report.first = [], None
+            report.more = []
+            report.first = None
         if contested is not None and class_mix.is_mixed:
             self._regroup_for_proof(plan, class_mix, _list_waiting_rows(demand), is_short)
         if class_mix.is_mixed and not (report.more or demand or name in plan.shrink_to):
@@ -291,7 +302,8 @@ class LeasePlanner:
         The parent must free them before the site asks again, or it would offer the same ones.
         """
         holding = Counter(self._leased_seats.uplink.leases.get(name, _NO_LEASE).kept)
-        first, returned = report.first, holding - Counter(report.holds)
+        first = report.first
+        returned = holding - Counter(report.holds)
         return (
             first is not None and first.count > 1 and not returned.keys().isdisjoint(first.classes)
         )
@@ -305,8 +317,10 @@ class LeasePlanner:
         """
         if (row := min(rows, key=lambda each: each.since_s, default=None)) is None:
             return
-        name, now = class_mix.seats.feature, self._context.now()
-        report, trend = plan.reports[name], self._trends[name]
+        name = class_mix.seats.feature
+        now = self._context.now()
+        report = plan.reports[name]
+        trend = self._trends[name]
         missing = _find_missing_seats(class_mix, row, max(0, class_mix.total - report.in_use))
         is_stuck = is_short or class_mix.total + missing.count > class_mix.feature.max_seats
         is_split = is_stuck and missing.classes != row.classes and now > trend.grown_s + _ARRIVAL_S
@@ -328,13 +342,19 @@ class LeasePlanner:
         takes_turns: bool,
     ) -> None:
         """Ask for the seats that the threshold requires, and return those that stay unused."""
-        state, now, feature = self._context.state, self._context.now(), class_mix.feature
-        report, trend = plan.reports[class_mix.seats.feature], self._trends[class_mix.seats.feature]
-        leased, in_use, floor = class_mix.total, report.in_use, feature.limits.floor
+        state = self._context.state
+        now = self._context.now()
+        feature = class_mix.feature
+        report = plan.reports[class_mix.seats.feature]
+        trend = self._trends[class_mix.seats.feature]
+        leased = class_mix.total
+        in_use = report.in_use
+        floor = feature.limits.floor
         rows = sorted(_list_waiting_rows(demand), key=lambda row: row.since_s)
         if class_mix.is_mixed and now < trend.grown_s + _ARRIVAL_S:
             rows = []
-        waiting, headroom = sum(row.seats for row in rows), feature.max_seats - leased
+        waiting = sum(row.seats for row in rows)
+        headroom = feature.max_seats - leased
         wanted = self._count_wanted_seats(
             class_mix.seats, feature, trend, in_use + waiting, is_short, rows
         )
@@ -367,7 +387,8 @@ class LeasePlanner:
             usable = Counter(
                 {id: n for id, n in class_mix.leased.items() if id in report.first.classes}
             )
-            order, preferred = tuple(sorted(order, key=usable.__contains__)), preferred | usable
+            order = tuple(sorted(order, key=usable.__contains__))
+            preferred = preferred | usable
         if is_short or needs_other_class:
             # Other servers report their use with a delay, so new seats may only seem to be unused.
             delay_s = state.lease_s / 2 if len(state.servers) > 1 else _ARRIVAL_S
@@ -388,8 +409,11 @@ class LeasePlanner:
         wanted: list[str],
     ) -> None:
         """Queue all requests at the parent, and return unused seats, `wanted` classes first."""
-        name, feature, leased = class_mix.seats.feature, class_mix.feature, class_mix.total
-        report, requests = plan.reports[name], self._list_requests(demand)
+        name = class_mix.seats.feature
+        feature = class_mix.feature
+        leased = class_mix.total
+        report = plan.reports[name]
+        requests = self._list_requests(demand)
         served = [each for each in requests if each.ticket in self._leased_seats.uplink.turns[name]]
         in_use = report.in_use
         if class_mix.is_mixed and not (requests or class_mix.seats.pool_held):
@@ -403,7 +427,8 @@ class LeasePlanner:
             # At its cap, the site exchanges even the seats of its floor for some that will do.
             floor = min(floor, feature.max_seats - requests[0].count)
             needed = set(requests[0].classes)
-        retained, rows = max(floor, busy), _list_waiting_rows(demand)
+        retained = max(floor, busy)
+        rows = _list_waiting_rows(demand)
         idle = max(0, min(leased, feature.limits.floor) - busy)
         queue = list_unserved_requests(
             class_mix, rows, requests, served, idle, feature.limits.cap - leased
@@ -414,17 +439,20 @@ class LeasePlanner:
             report.queue[0] = _widen_request(class_mix, report.queue[0], requests)
         others = [id for id in class_mix.rank_by_use() if id not in wanted]
         spread = Counter({id: n for id, n in self._trends[name].floor.items() if id in others})
-        missing, order = max(floor, in_use) - leased, [*wanted, *others[::-1]]
+        missing = max(floor, in_use) - leased
+        order = [*wanted, *others[::-1]]
         if wanted and leased <= retained and not served:
             swapped = min(class_mix.find_spare(wanted).total(), class_mix.count_unleased(others))
             if (
                 not (swapped or missing)
                 and (moved := class_mix.find_substitutes(wanted, leased)).count
             ):
-                swapped, others = moved.count, list(moved.classes)
+                swapped = moved.count
+                others = list(moved.classes)
             missing += swapped
             if swapped and leased >= feature.max_seats:
-                retained, order = max(busy, leased - swapped), wanted
+                retained = max(busy, leased - swapped)
+                order = wanted
         ids = [*dict.fromkeys([*others, *wanted])] if in_use > leased else others
         report.more = _wish_for_seats(
             class_mix, spread, ids, min(missing, feature.max_seats - leased)
@@ -458,8 +486,10 @@ class LeasePlanner:
 
     def _complete_floor(self, plan: LeasePlan, class_mix: ClassMix) -> None:
         """Now and then, ask for the classes that were not available for the floor."""
-        name, now = class_mix.seats.feature, self._context.now()
-        report, trend = plan.reports[name], self._trends[name]
+        name = class_mix.seats.feature
+        now = self._context.now()
+        report = plan.reports[name]
+        trend = self._trends[name]
         absent = [id for id in trend.floor if id not in class_mix.leased][:MAX_WISHES]
         if not absent or class_mix.seats.is_unlimited:
             return
@@ -512,7 +542,8 @@ class LeasePlanner:
 
 def _count_held_seats(class_mix: ClassMix, retained: Mapping[str, int]) -> Counter[str]:
     """Return the leased seats, and those of the others in `retained` that holders may be using."""
-    seats, holds = class_mix.seats, Counter(class_mix.leased)
+    seats = class_mix.seats
+    holds = Counter(class_mix.leased)
     is_settled = not (seats.excess_seats or awaits_license_recount(seats))
     if is_settled and class_mix.covers_holders(holds):
         return holds
@@ -540,13 +571,12 @@ def _count_seats_to_keep(trend: _Trend, wanted: int, in_use: int, now: float) ->
     """Return the most seats that were wanted lately, once that has been less than the lease."""
     is_over = now - trend.spare_since_s > 2 * SPARE_FOR_S
     if wanted >= trend.leased or trend.most_wanted >= trend.leased or is_over:
-        trend.spare_since_s, trend.most_wanted = math.inf, 0
+        trend.spare_since_s = math.inf
+        trend.most_wanted = 0
     if wanted >= trend.leased:
         return trend.leased
-    trend.spare_since_s, trend.most_wanted = (
-        min(trend.spare_since_s, now),
-        max(trend.most_wanted, wanted),
-    )
+    trend.spare_since_s = min(trend.spare_since_s, now)
+    trend.most_wanted = max(trend.most_wanted, wanted)
     if now - trend.spare_since_s < SPARE_FOR_S:
         return trend.leased
     trend.least_in_use = in_use
@@ -562,7 +592,8 @@ def _count_seats_after_exchange(
     for the later requests of the same kind, but only above the floor: the parent may have no such
     seats, and the floor must be there if the link fails.
     """
-    floor, cap = class_mix.feature.limits.floor, class_mix.feature.max_seats
+    floor = class_mix.feature.limits.floor
+    cap = class_mix.feature.max_seats
     for_first = (floor if class_mix.total <= floor else cap) - missing
     later = sum(row.seats for row in rows if row.classes == rows[0].classes) - rows[0].first
     for_all = cap - min(missing + later, class_mix.count_unleased(rows[0].classes))
@@ -599,7 +630,8 @@ def _swap_rare_seats(class_mix: ClassMix) -> list[Wish]:
 
 def _find_wanted_classes(class_mix: ClassMix, kinds: Sequence[Sequence[str]]) -> list[str]:
     """Return the classes that other pools wait for, if other classes would do for this site."""
-    classes, found = class_mix.feature.classes, dict[str, None]()
+    classes = class_mix.feature.classes
+    found = dict[str, None]()
     for names in kinds:
         fitting = (c.id for c in classes if c.terms in names or name_code(c.code) in names)
         if len(both := found | dict.fromkeys(fitting)) < len(classes):

@@ -31,7 +31,8 @@ class StallDetector:
     def record_report(self, demand: DemandByServer, report: FeatureReport, now: float) -> None:
         """Note the kinds of requests for which a report asks for seats."""
         wishes = [{*each.classes} for each in report.more] + [{*r.classes} for r in report.queue]
-        before, self._asked_s = self._asked_s, {}
+        before = self._asked_s
+        self._asked_s = {}
         for kind, row in _find_first_rows(demand).items():
             ticket = row.requests[0].ticket
             if ticket in before or any(classes.issuperset(kind) for classes in wishes):

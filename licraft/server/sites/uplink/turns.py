@@ -31,7 +31,8 @@ _TURN_S = 3.0
 """How long seats are kept for a request, which may still need those of another feature."""
 _SILENCE_S = 5.0
 """How long a site waits for an answer before it serves its own queue."""
-_RECENT_S, _RECENT_AFTER_PROBE_S = 0.25, 2.0
+_RECENT_S = 0.25
+_RECENT_AFTER_PROBE_S = 2.0
 
 
 class TurnTracker:
@@ -63,7 +64,8 @@ class TurnTracker:
     def record_contested(self, contested: Contested | None) -> None:
         """Record the contested features in any answer of the parent."""
         self.contested = contested if self._context.state.version >= SetTurns.SINCE else None
-        self._heard_s, self._silent_since_s = self._context.now(), math.inf
+        self._heard_s = self._context.now()
+        self._silent_since_s = math.inf
 
     def record_answer(self, request: LeaseRequest, response: LeaseAnswer) -> None:
         """Start the turns of the requests for which an answer has seats."""
@@ -99,9 +101,11 @@ class TurnTracker:
 
     def publish(self) -> bool:
         """Tell the site's servers whose turn it is. Return whether that is committed."""
-        now, uplink = self._context.now(), self._context.state.uplink
+        now = self._context.now()
+        uplink = self._context.state.uplink
         if self.contested is not None and now > self._silent_since_s + _SILENCE_S:
-            self.contested, self.stalled_features = {}, ()
+            self.contested = {}
+            self.stalled_features = ()
         names = () if self.contested is None else (*self.contested, *self.stalled_features)
         self._turns = {
             name: {ticket: s for ticket, s in self._turns.get(name, {}).items() if now < s}
@@ -133,25 +137,30 @@ def list_unserved_requests(
     A few ever larger requests stand for the rest of a long queue, so that later requests in other
     pools do not get its seats first.
     """
-    left, listed = Counter[tuple[str, ...]](), Counter[tuple[str, ...]]()
+    left = Counter[tuple[str, ...]]()
+    listed = Counter[tuple[str, ...]]()
     for row in rows:
         left[row.classes] += row.seats
     for request in requests:
-        kind, count = request.classes, request.count
+        kind = request.classes
+        count = request.count
         left[kind] -= count
         if request in served or listed[kind] >= MAX_LISTED_REQUESTS:
             continue
         own = min(idle, count, class_mix.find_spare(kind).total()) if idle else 0
-        idle, count = idle - own, count - own
+        idle = idle - own
+        count = count - own
         if count > headroom and not request.overtakes:
             return
         if not 0 < count <= headroom:
             continue
         yield structs.replace(request, count=count)
-        listed[kind], headroom = listed[kind] + 1, headroom - count
+        listed[kind] = listed[kind] + 1
+        headroom = headroom - count
         if listed[kind] == MAX_LISTED_REQUESTS:
             licensed = sum(each.licensed for each in class_mix.feature.classes if each.id in kind)
-            size, rest = count * MAX_LISTED_REQUESTS, min(left[kind], licensed)
+            size = count * MAX_LISTED_REQUESTS
+            rest = min(left[kind], licensed)
             while rest > 0 and (size := min(size, max(count, licensed // 2), headroom)) >= count:
                 yield structs.replace(request, ticket=f"{request.ticket}+{headroom}", count=size)
                 size, rest, headroom = 2 * size, rest - size, headroom - size
