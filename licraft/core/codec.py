@@ -1,7 +1,7 @@
 """Serialization of log entries and pool state, for storage and for peer messages.
 
 The first byte is the state version (see `core.state_version`). The rest is JSON without field
-names: a dataclass is the list of the fields that exist in that version, and a command is its class
+names: a dataclass is the list of the fields that exist in that version, and a command is its stored
 name followed by that list. Dictionaries keep their insertion order, so servers that applied the
 same log produce identical bytes.
 """
@@ -33,7 +33,7 @@ _DECODE_ERRORS = (ValueError, TypeError, KeyError, OverflowError, RecursionError
 _MAX_INTEGER = 10**300
 """Any integer below this bound converts to a float, so rules can safely multiply it by one."""
 _JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False)
-_COMMAND_TYPES: dict[str, type[Command]] = {kind.__name__: kind for kind in RULES}
+_COMMAND_TYPES: dict[str, type[Command]] = {kind.stored_name(): kind for kind in RULES}
 
 
 class CodecError(ValueError):
@@ -103,10 +103,10 @@ def state_digest(state: PoolState) -> str:
 
 
 def _command_to_json_value(command: Command, version: int) -> list[Any]:
-    """Convert a command to the JSON-ready list `[class name, field values]`."""
+    """Convert a command to the JSON-ready list `[stored name, field values]`."""
     if version < command.SINCE:
         raise ValueError(f"{type(command).__name__} is not in version {version}")
-    return [type(command).__name__, _to_json_value(type(command), command, version)]
+    return [command.stored_name(), _to_json_value(type(command), command, version)]
 
 
 def _read_command(json_value: Any, version: int) -> Command:

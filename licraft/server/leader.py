@@ -24,17 +24,18 @@ from licraft.core.log.commands import (
     DropServer,
     EndBooking,
     EndBorrow,
-    EndKept,
+    EndOfflineCheckout,
     ForgetMoves,
+    ForgetTtl,
     MembershipCommand,
     PromoteServer,
     Reclaim,
     RenewLease,
+    RequestLoan,
     ServerDown,
-    Solicit,
+    SetLeaderPriority,
 )
 from licraft.core.log.events import AppliedEntry, CheckoutMoved, ServerCameUp
-from licraft.core.log.settings_commands import ForgetTtl, SetLeaderPriority
 from licraft.core.pool.state import ServerState, ServerStatus
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import LendLevel
@@ -303,7 +304,7 @@ class LeaderDuties:
             if time_s >= booking.until_s
         ]
         over += (
-            EndKept(id, holding.feature, HoldEndReason.EXPIRED)
+            EndOfflineCheckout(id, holding.feature, HoldEndReason.EXPIRED)
             for id, holding in self._context.state.pool_held.items()
             if holding.purpose is HoldPurpose.OFFLINE and time_s >= holding.free_s
         )
@@ -395,11 +396,11 @@ class LeaderDuties:
                     EndBorrow(seats.feature, borrow.server, borrow.id, exhausted=True)
                 )
             elif self._context.now() - self._solicited_at[borrow.id, *slow] > _ASK_AGAIN_S:
-                # The `Solicit` may not have been committed, or the lender missed it because of a
-                # snapshot.
+                # The `RequestLoan` may not have been committed, or the lender missed it because of
+                # a snapshot.
                 self._solicited_at[borrow.id, *slow] = self._context.now()
                 self._propose_idempotent_commands(
-                    Solicit(seats.feature, borrow.server, borrow.id, *slow)
+                    RequestLoan(seats.feature, borrow.server, borrow.id, *slow)
                 )
             return
         lender, level = found
@@ -415,7 +416,7 @@ class LeaderDuties:
         self._solicited_at.setdefault((borrow.id, lender, level), self._context.now())
         if borrow.asked_lenders.get(lender) is not level:
             self._propose_idempotent_commands(
-                Solicit(seats.feature, borrow.server, borrow.id, lender, level)
+                RequestLoan(seats.feature, borrow.server, borrow.id, lender, level)
             )
 
     def _on_local_lend_done(

@@ -12,13 +12,13 @@ from functools import partial
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.log.commands import (
-    Claim,
     OfferSeats,
     PreferLeader,
     RenewLease,
+    RequestHandover,
+    RequestLoan,
     ServeFirst,
     ServerDown,
-    Solicit,
 )
 from licraft.core.log.events import (
     AllocationsChanged,
@@ -258,8 +258,8 @@ class LicenseServer:
                         event.quotas
                     ),
                     GroupChanged: self._on_group_changed,
-                    Solicit: lender.schedule_lend_response,
-                    Claim: mover.on_handover_requested,
+                    RequestLoan: lender.schedule_lend_response,
+                    RequestHandover: mover.on_handover_requested,
                     LicenseChanged: lambda event: license_manager.refresh(event.resized),
                     SiteChanged: self.sites.on_site_changed,
                     ServeFirst: lambda event: grants.wait_queue.move_to_front(event.id),
@@ -268,7 +268,7 @@ class LicenseServer:
             ),
             dispatch_by_event_type(
                 {
-                    Claim: former_holders.on_handover_requested,
+                    RequestHandover: former_holders.on_handover_requested,
                     CheckoutMoved: former_holders.on_checkout_moved,
                     BorrowOpened: former_holders.on_borrow_opened,
                 }

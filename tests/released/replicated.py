@@ -32,7 +32,7 @@ from licraft.core.codec import (
     encode_state,
     state_digest,
 )
-from licraft.core.log.commands import Claim, Command, ForgetMoves, LogEntry, PreferLeader
+from licraft.core.log.commands import Command, ForgetMoves, LogEntry, PreferLeader, RequestHandover
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import RULES
 from licraft.core.state_version import LATEST_STATE_VERSION
@@ -175,7 +175,7 @@ def logs(examples: int = 500) -> list[list[LogEntry]]:
     )
     @given(histories(administered=True, sites=True))
     def collect(log: list[LogEntry]) -> None:
-        claim = Claim("A", "cad", 1, "alpha", "beta", 1)
+        claim = RequestHandover("A", "cad", 1, "alpha", "beta", 1)
         log = [*log, LogEntry("", 0, 0, (claim, ForgetMoves(len(log) - 1)))]
         found.append((_happenings(log), log))
 

@@ -19,29 +19,29 @@ from licraft.core.log.commands import (
     Audited,
     Borrow,
     ChangeBooking,
+    ClaimQuota,
     Command,
     Drain,
     DropServer,
     EndBooking,
     EndBorrow,
-    EndKept,
-    EndRights,
-    ExtendKept,
+    EndClaims,
+    EndOfflineCheckout,
+    ExtendOfflineCheckout,
+    ForgetTtl,
     HandOver,
     InstallLicense,
     InstallPolicy,
-    KeepBooking,
-    KeepSeats,
     LendBooked,
     LogEntry,
     Member,
     MoveServer,
-    NoteRights,
-    NoteTrouble,
     PlanBooking,
     PreferLeader,
     PromoteServer,
     Reclaim,
+    RecordAlerts,
+    RecountClaims,
     Redistribute,
     Release,
     RemoveAdministrator,
@@ -55,10 +55,11 @@ from licraft.core.log.commands import (
     SetBorrowing,
     SetClock,
     SetDistribution,
+    SetPool,
     SignalServer,
-    TakeRight,
+    StartBooking,
+    StartOfflineCheckout,
 )
-from licraft.core.log.settings_commands import ForgetTtl, SetPool
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState
@@ -159,26 +160,28 @@ def quota_claims() -> Story:
     keys, limits, reserved = ("ann",), (("ann", 3),), (("cad team", 4), ("rest", 0))
 
     def take(id: str, count: int, *of: str, by: str = ALPHA, instead_of: str = "") -> None:
-        wanted = TakeRight(by, id, CAD, count, 1, of or keys, limits, reserved)
+        wanted = ClaimQuota(by, id, CAD, count, 1, of or keys, limits, reserved)
         pool.say(replace(wanted, instead_of=instead_of), by=by)
 
     take("early", 1)
     begun = pool.state.quotas.recount_index
-    pool.say(NoteRights(ALPHA, begun, (("old", CAD, 1, keys),), False), by=ALPHA)
+    pool.say(RecountClaims(ALPHA, begun, (("old", CAD, 1, keys),), False), by=ALPHA)
     for name in NAMES:
-        pool.say(NoteRights(name, begun, (), True), by=name)
-    pool.say(NoteRights(ALPHA, begun - 1, (), True), by=ALPHA)
+        pool.say(RecountClaims(name, begun, (), True), by=name)
+    pool.say(RecountClaims(ALPHA, begun - 1, (), True), by=ALPHA)
     take("a", 2)
     take("a", 2, by=BETA)
     take("b", 1)
     take("b", 3, instead_of="a")
-    pool.say(EndRights(ALPHA, ("a", "none")), by=ALPHA)
-    pool.say(EndRights(BETA, ("a",)), by=BETA)
+    pool.say(EndClaims(ALPHA, ("a", "none")), by=ALPHA)
+    pool.say(EndClaims(BETA, ("a",)), by=BETA)
     take("c", 9, "rest")
     take("d", 8, "rest")
     take("e", 4, "cad team")
     pool.say(HandOver("e", CAD, 1, ANN, ALPHA, BETA, 1), by=ALPHA)
-    pool.say(KeepSeats(ALPHA, "d", CAD, 2, ANN, pool.state.time_s + DAY_S, "lap7"), by=ALPHA)
+    pool.say(
+        StartOfflineCheckout(ALPHA, "d", CAD, 2, ANN, pool.state.time_s + DAY_S, "lap7"), by=ALPHA
+    )
     pool.down(BETA)
     pool.reclaim(BETA)
     pool.ask(InstallPolicy(PolicyFile(2, "none")))
@@ -196,7 +199,7 @@ def versions() -> Story:
     def take(id: str, count: int, version: str, *newer: tuple[str, int], of: str = "") -> None:
         keys = (of,) if of else ()
         more = (keys, (), (), version, newer)
-        pool.say(TakeRight(ALPHA, id, CAD, count, pool.state.quotas.policy, *more), by=ALPHA)
+        pool.say(ClaimQuota(ALPHA, id, CAD, count, pool.state.quotas.policy, *more), by=ALPHA)
 
     take("a", 2, "2025")
     take("b", 1, "2026")
@@ -204,13 +207,15 @@ def versions() -> Story:
     take("d", 1, "")
     take("d", 1, "", ("team", 1))
     take("e", 1, "2026", ("team", 1))
-    pool.say(KeepSeats(ALPHA, "away", CAD, 1, ANN, pool.state.time_s, "lap7"), by=ALPHA)
+    pool.say(StartOfflineCheckout(ALPHA, "away", CAD, 1, ANN, pool.state.time_s, "lap7"), by=ALPHA)
     older = code(2, id="older", version="2023b", replaces="old")
     pool.license(new, older)
     take("f", 1, "2026")
     pool.say(HandOver("g", CAD, 1, ANN, ALPHA, BETA, 1), by=ALPHA)
     for name in NAMES:
-        note = NoteRights(name, pool.state.quotas.recount_index, ((f"h-{name}", CAD, 1, ()),), True)
+        note = RecountClaims(
+            name, pool.state.quotas.recount_index, ((f"h-{name}", CAD, 1, ()),), True
+        )
         pool.say(note, by=name)
     take("f", 1, "2026")
     for text in ("2026 beta", "2026 rc 1", "2026 sp1", "winter", "2025b", "10.0", "9"):
@@ -227,7 +232,7 @@ def offline() -> Story:
 
     def keep(id: str, count: int, days: float, *group: object, by: str = ALPHA) -> None:
         until_s = today_s + round(days * DAY_S)
-        pool.say(KeepSeats(by, id, CAD, count, ANN, until_s, "lap7", *group), by=by)
+        pool.say(StartOfflineCheckout(by, id, CAD, count, ANN, until_s, "lap7", *group), by=by)
 
     keep("a", 1, 1)
     keep("a", 1, 1)
@@ -236,21 +241,21 @@ def offline() -> Story:
     keep("c", 2, 2, "all", 2, by=BETA)
     keep("c", 1, 2, "all", 2, by=BETA)
     keep("d", 1, 0.1, by=GAMMA)
-    pool.say(ExtendKept("a", today_s + 3 * DAY_S))
-    pool.say(ExtendKept("a", today_s + 2 * DAY_S))
-    pool.say(ExtendKept("none", today_s))
-    pool.say(EndKept("d", CAD, HoldEndReason.EXPIRED))
+    pool.say(ExtendOfflineCheckout("a", today_s + 3 * DAY_S))
+    pool.say(ExtendOfflineCheckout("a", today_s + 2 * DAY_S))
+    pool.say(ExtendOfflineCheckout("none", today_s))
+    pool.say(EndOfflineCheckout("d", CAD, HoldEndReason.EXPIRED))
     pool.time(0.2)
-    pool.say(ExtendKept("d", today_s + DAY_S))
-    pool.say(EndKept("d", CAD, HoldEndReason.EXPIRED))
-    pool.say(EndKept("b", CAD, HoldEndReason.RETURNED))
-    pool.ask(EndKept("c", CAD, HoldEndReason.WRITTEN_OFF))
-    pool.ask(EndKept("c", CAD, HoldEndReason.WRITTEN_OFF))
-    pool.say(ExtendKept("c", today_s + 9 * DAY_S))
+    pool.say(ExtendOfflineCheckout("d", today_s + DAY_S))
+    pool.say(EndOfflineCheckout("d", CAD, HoldEndReason.EXPIRED))
+    pool.say(EndOfflineCheckout("b", CAD, HoldEndReason.RETURNED))
+    pool.ask(EndOfflineCheckout("c", CAD, HoldEndReason.WRITTEN_OFF))
+    pool.ask(EndOfflineCheckout("c", CAD, HoldEndReason.WRITTEN_OFF))
+    pool.say(ExtendOfflineCheckout("c", today_s + 9 * DAY_S))
     pool.license(code(3))
-    pool.say(EndKept("a", CAD, HoldEndReason.RETURNED))
+    pool.say(EndOfflineCheckout("a", CAD, HoldEndReason.RETURNED))
     pool.time(4)
-    pool.say(EndKept("c", CAD, HoldEndReason.EXPIRED))
+    pool.say(EndOfflineCheckout("c", CAD, HoldEndReason.EXPIRED))
     return pool
 
 
@@ -261,7 +266,7 @@ def bookings() -> Story:
     seats = ((f"{job}-cad", CAD, 3), (f"{job}-cam", CAM, 1))
 
     def keep(*checkouts: tuple[str, str, int], name: str = job, planned: bool = False) -> None:
-        pool.say(KeepBooking(ALPHA, name, checkouts, ANN, 2 * DAY_S, planned), by=ALPHA)
+        pool.say(StartBooking(ALPHA, name, checkouts, ANN, 2 * DAY_S, planned), by=ALPHA)
 
     pool.say(PlanBooking(job, ((CAD, 3), (CAM, 1)), ANN, now_s + 60, DAY_S))
     pool.say(PlanBooking(job, ((CAD, 1),), ANN, now_s, DAY_S))
@@ -302,9 +307,9 @@ def lost_steps() -> Story:
     pool = Story(code(12), code(2, feature=CAM))
     pool.ask(InstallPolicy(PolicyFile(1, "rules"), True))
     for name in NAMES:
-        pool.say(NoteRights(name, pool.state.quotas.recount_index, (), True), by=name)
-    pool.say(TakeRight(ALPHA, "j-cad", CAD, 4, 1, ("ann",), (("ann", 4),), ()), by=ALPHA)
-    pool.say(KeepBooking(ALPHA, "j", (("j-cad", CAD, 4),), ANN, DAY_S, False), by=ALPHA)
+        pool.say(RecountClaims(name, pool.state.quotas.recount_index, (), True), by=name)
+    pool.say(ClaimQuota(ALPHA, "j-cad", CAD, 4, 1, ("ann",), (("ann", 4),), ()), by=ALPHA)
+    pool.say(StartBooking(ALPHA, "j", (("j-cad", CAD, 4),), ANN, DAY_S, False), by=ALPHA)
     steps = [
         job_step_checkout_id("j", pool.state.bookings["j"], str(number)) for number in range(4)
     ]
@@ -375,7 +380,9 @@ def shares() -> Story:
     pool.ask(SetBorrowing(CAD, ALPHA, BorrowingLimits(), ("size",)))
     pool.ask(AddAllocations(CAD, -3, ALPHA))
     pool.say(HandOver("a", CAD, 2, ANN, ALPHA, BETA, 1), by=ALPHA)
-    pool.say(KeepSeats(ALPHA, "b", CAD, 1, ANN, pool.state.time_s + DAY_S, "lap7"), by=ALPHA)
+    pool.say(
+        StartOfflineCheckout(ALPHA, "b", CAD, 1, ANN, pool.state.time_s + DAY_S, "lap7"), by=ALPHA
+    )
     pool.ask(ServeFirst("c-1", "1 of cad, ann@ws1"))
     pool.ask(ServeFirst("c-1", "1 of cad, ann@ws1"))
     return pool
@@ -458,10 +465,10 @@ def pool_settings() -> Story:
     pool.ask(RemoveAdministrator("bob"))
     pool.ask(RemoveAdministrator("bob"))
     alerts = (("down beta", "beta is down"), ("disk", "the disk is full"))
-    pool.say(NoteTrouble(ALPHA, begun=alerts), by=ALPHA)
-    pool.say(NoteTrouble(ALPHA, told=(("down beta", False), ("unknown", False))), by=ALPHA)
-    pool.say(NoteTrouble(ALPHA, over=("down beta", "unknown")), by=ALPHA)
-    pool.say(NoteTrouble(ALPHA, told=(("down beta", True), ("disk", True))), by=ALPHA)
+    pool.say(RecordAlerts(ALPHA, begun=alerts), by=ALPHA)
+    pool.say(RecordAlerts(ALPHA, told=(("down beta", False), ("unknown", False))), by=ALPHA)
+    pool.say(RecordAlerts(ALPHA, over=("down beta", "unknown")), by=ALPHA)
+    pool.say(RecordAlerts(ALPHA, told=(("down beta", True), ("disk", True))), by=ALPHA)
     pool.ask(SignalServer(BETA, "restart"))
     pool.ask(SignalServer("unknown", "stop"))
     pool.down(BETA)
@@ -478,7 +485,7 @@ def changed_bookings() -> Story:
     """Version 3: held and planned bookings grow, shrink and are extended."""
     pool = Story(code(18), code(6, feature=CAM))
     now_s = pool.state.time_s
-    pool.say(KeepBooking(ALPHA, "j", (("j-cad", CAD, 3),), ANN, DAY_S, False), by=ALPHA)
+    pool.say(StartBooking(ALPHA, "j", (("j-cad", CAD, 3),), ANN, DAY_S, False), by=ALPHA)
     pool.say(PlanBooking("later", ((CAD, 3),), ANN, now_s + DAY_S, DAY_S))
     pool.say(
         LendBooked(BETA, job_step_checkout_id("j", pool.state.bookings["j"], "one"), CAD, 2, ANN),
@@ -500,21 +507,21 @@ def changed_bookings() -> Story:
 
 
 def proved_seats() -> Story:
-    """Version 3: a limit on proved seats, and the new fields of HandOver and ExtendKept."""
+    """Version 3: a limit on proved seats, and new fields of HandOver and ExtendOfflineCheckout."""
     pool = Story(code(12))
     now_s = pool.state.time_s
 
     def take(id: str, count: int) -> None:
         policy = pool.state.quotas.policy
-        pool.say(TakeRight(ALPHA, id, CAD, count, policy, (), (), (), proofs=3), by=ALPHA)
+        pool.say(ClaimQuota(ALPHA, id, CAD, count, policy, (), (), (), proofs=3), by=ALPHA)
 
     take("a", 2)
     take("b", 2)
-    pool.say(KeepSeats(ALPHA, "away", CAD, 1, ANN, now_s + DAY_S, ""), by=ALPHA)
+    pool.say(StartOfflineCheckout(ALPHA, "away", CAD, 1, ANN, now_s + DAY_S, ""), by=ALPHA)
     take("away", 1)
-    pool.say(ExtendKept("away", now_s + 2 * DAY_S, "lap7"))
+    pool.say(ExtendOfflineCheckout("away", now_s + 2 * DAY_S, "lap7"))
     pool.say(HandOver("a", CAD, 2, ANN, ALPHA, BETA, 1, since_s=now_s - 0.5), by=ALPHA)
-    pool.say(EndRights(BETA, ("a",)), by=BETA)
+    pool.say(EndClaims(BETA, ("a",)), by=BETA)
     take("b", 2)
     return pool
 
@@ -522,7 +529,10 @@ def proved_seats() -> Story:
 def restored_pool() -> Story:
     """Version 3: a new pool is restored from a backup with settings, offline seats and bookings."""
     lost = changed_bookings()
-    lost.say(KeepSeats(ALPHA, "away", CAD, 1, ANN, lost.state.time_s + DAY_S, "lap7"), by=ALPHA)
+    lost.say(
+        StartOfflineCheckout(ALPHA, "away", CAD, 1, ANN, lost.state.time_s + DAY_S, "lap7"),
+        by=ALPHA,
+    )
     lost.ask(SetPool(600.0, "Acme", ((CAD, "cad@example.com"),), True))
     lost.ask(SetBorrowing(CAD, GAMMA, BorrowingLimits(floor=1)))
     lost.ask(SetDistribution(CAM, ((ALPHA, 1), (BETA, 4))))

@@ -8,11 +8,11 @@ from collections import Counter
 
 from licraft.core.log.commands import (
     Adopt,
-    Claim,
     Command,
     Drain,
     ForgetMoves,
     HandOver,
+    RequestHandover,
     ServerDown,
     ServerUp,
 )
@@ -55,7 +55,7 @@ class CoverageCounters:
                     self._adopted(index, command, state, deposed)
                 case HandOver():
                     self._handed_over(index, command, state, deposed)
-                case Claim(id=id, issuer=issuer):
+                case RequestHandover(id=id, issuer=issuer):
                     self._claims[id] = issuer, self._pool.now()
                 case ServerDown(server=server) if server in state.servers:
                     if state.servers[server].down_index == index:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields
 from operator import attrgetter
 
 from licraft.core.licenses.license_terms import SeatsByTerms, TermsLimits
-from licraft.core.log.commands import TakeRight
+from licraft.core.log.commands import ClaimQuota
 from licraft.core.prices import ProductDemand
 
 
@@ -52,14 +52,14 @@ class ProposedClaim:
     product: ProductDemand | None = None
 
     @staticmethod
-    def of(command: TakeRight) -> ProposedClaim:
+    def of(command: ClaimQuota) -> ProposedClaim:
         """Return the claim that a command proposes."""
         return ProposedClaim(*_read_fields(command))
 
-    def to_command(self, server: str, *, changes_terms: bool = False) -> TakeRight:
+    def to_command(self, server: str, *, changes_terms: bool = False) -> ClaimQuota:
         """Return the command with which `server` commits the claim."""
         values = dict(zip(_FIELDS, _read_fields(self), strict=True))
-        return TakeRight(server, changes_terms=changes_terms, **values)
+        return ClaimQuota(server, changes_terms=changes_terms, **values)
 
 
 _FIELDS = [each.name for each in fields(ProposedClaim)]

@@ -10,18 +10,19 @@ from dataclasses import dataclass
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import (
-    Claim,
     FormPool,
     OfferSeats,
     PreferLeader,
     Reclaim,
     RenewLease,
+    RequestHandover,
+    RequestLoan,
     ServeFirst,
     ServerDown,
+    SetLeaderPriority,
+    SetPool,
     SetPublicUrl,
-    Solicit,
 )
-from licraft.core.log.settings_commands import SetLeaderPriority, SetPool
 from licraft.core.pool.state import LeaseEnd
 from licraft.core.prices import Product
 from licraft.core.seats.pool_held_seats import HoldPurpose
@@ -214,11 +215,11 @@ Event = (
     | Reclaim
     | AllocationsChanged
     | BorrowOpened
-    | Solicit
+    | RequestLoan
     | SeatsBorrowed
     | SeatsRedistributed
     | BorrowEnded
-    | Claim
+    | RequestHandover
     | CheckoutMoved
     | LicenseChanged
     | PolicyChanged

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from licraft.core.command_outcomes import DONE, CommandOutcome
-from licraft.core.log.commands import NoteTrouble
+from licraft.core.log.commands import RecordAlerts
 from licraft.core.log.events import Event
 from licraft.core.pool.alerts import DeliveryReceipt, TrackedAlert
 from licraft.core.pool.state import PoolState
@@ -17,12 +17,12 @@ DETAILS_SINCE = 4
 """The first state version in which alerts have details and per-channel delivery progress."""
 
 
-@rule_for(NoteTrouble)
-def record_alerts(state: PoolState, command: NoteTrouble, events: list[Event]) -> CommandOutcome:
+@rule_for(RecordAlerts)
+def record_alerts(state: PoolState, command: RecordAlerts, events: list[Event]) -> CommandOutcome:
     """Record raised and resolved alerts, and the notifications that were sent."""
     tracked_alerts = state.tracked_alerts
     if state.version < DETAILS_SINCE:  # A snapshot would lose the newer fields.
-        command = NoteTrouble(command.server, command.begun, command.over, command.told)
+        command = RecordAlerts(command.server, command.begun, command.over, command.told)
     details = {each.key: each for each in command.details}
     for key, text in command.begun:
         if key in tracked_alerts or len(tracked_alerts) < MAX_TRACKED_ALERTS:

@@ -19,20 +19,22 @@ from licraft.core.counting.price_schedules import current_prices
 from licraft.core.licenses.license import LicenseFile
 from licraft.core.log.commands import (
     AddAdministrator,
+    AssignUser,
     Audited,
     Command,
     InstallPolicy,
+    JoinParent,
+    RecordRevocation,
     RemoveAdministrator,
-    RemoveAuthorization,
+    RemoveUser,
     RestorePool,
     SetClock,
+    SetLeaderPriority,
+    SetPool,
     SignalServer,
     SyncLdapGroups,
 )
 from licraft.core.log.events import Event
-from licraft.core.log.named_user_commands import AssignUser, RemoveUser
-from licraft.core.log.settings_commands import SetLeaderPriority, SetPool
-from licraft.core.log.site_commands import JoinParent
 from licraft.core.pool.audit import MAX_RECENT_RECORDS, AuditRecord, AuditTail
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState
@@ -72,11 +74,11 @@ def apply_and_audit(state: PoolState, command: Audited, events: list[Event]) -> 
     return outcome
 
 
-@rule_for(RemoveAuthorization)
+@rule_for(RecordRevocation)
 def audit_revocation(
-    state: PoolState, command: RemoveAuthorization, events: list[Event]
+    state: PoolState, command: RecordRevocation, events: list[Event]
 ) -> CommandOutcome:
-    """Do nothing: `RemoveAuthorization` exists only to produce an audit record."""
+    """Do nothing: `RecordRevocation` exists only to produce an audit record."""
     return DONE
 
 
@@ -89,7 +91,7 @@ def audit_server_signal(
 
 
 def _describe_command(command: Command) -> str:
-    """Describe a command for the audit log: its class name as lowercase words, and its fields."""
+    """Describe a command for the audit log: its stored name in lowercase words, and its fields."""
     if isinstance(command, RestorePool) and command.saved_s is not None:
         return f"restore pool saved={command.saved.pool} of {_format_timestamp(command.saved_s)}"
     if isinstance(command, SyncLdapGroups):
@@ -101,7 +103,7 @@ def _describe_command(command: Command) -> str:
         return f"{text} replaces=True" if command.replaces else text
     if isinstance(command, InstallPolicy):
         command = replace(command, ldap=None)
-    name = type(command).__name__
+    name = command.stored_name()
     words = "".join(f" {c.lower()}" if c.isupper() else c for c in name).strip()
     return " ".join([words, *_format_fields(command)])
 

@@ -25,12 +25,12 @@ from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.license_terms import drop_seats
 from licraft.core.log.commands import (
     ChangeBooking,
+    ClaimQuota,
     EndBooking,
-    KeepBooking,
     LendBooked,
     PlanBooking,
     ReturnBooked,
-    TakeRight,
+    StartBooking,
 )
 from licraft.core.log.events import AllocationsChanged, CheckoutMoved, Event, QuotasChanged
 from licraft.core.pool.state import PoolState, ServerState
@@ -89,8 +89,8 @@ def _record_booking_scheduled_index(state: PoolState, booking: Booking) -> None:
         booking.planned_index = state.index
 
 
-@rule_for(KeepBooking)
-def start_booking(state: PoolState, command: KeepBooking, events: list[Event]) -> CommandOutcome:
+@rule_for(StartBooking)
+def start_booking(state: PoolState, command: StartBooking, events: list[Event]) -> CommandOutcome:
     """Start a booking: reserve seats for a batch job, either all of them or none.
 
     A server has acquired the seats as ordinary checkouts, which move to the booking.
@@ -270,7 +270,7 @@ def _redirect_step_tokens(state: PoolState, id: str, server: ServerState) -> Non
             other.moved_checkouts[id] = (server.name, state.index)
 
 
-def _is_claim_of(step: LendBooked, claim: TakeRight) -> bool:
+def _is_claim_of(step: LendBooked, claim: ClaimQuota) -> bool:
     """Return whether a claim is for a step's seats, out of its job's booked product or units."""
     names = step.feature, requested_feature(step.feature, step.product)
     return (
@@ -316,7 +316,7 @@ def reclaim_job_step_seats(state: PoolState, server: str) -> None:
                 seats.move_to_pool_held(server, left)
 
 
-def _requested_seats(command: KeepBooking | ChangeBooking) -> dict[str, int]:
+def _requested_seats(command: StartBooking | ChangeBooking) -> dict[str, int]:
     """Return the seats that a command's checkouts add, by the names that the booking uses."""
     products = command.products
     return dict(
@@ -326,7 +326,7 @@ def _requested_seats(command: KeepBooking | ChangeBooking) -> dict[str, int]:
 
 
 def _has_seats_to_book(
-    state: PoolState, server: ServerState, command: KeepBooking | ChangeBooking
+    state: PoolState, server: ServerState, command: StartBooking | ChangeBooking
 ) -> bool:
     """Return whether the server's allocations cover the checkouts, and they fit the booking."""
     table = state.table.features
@@ -352,7 +352,10 @@ def _would_take_seats_in_use(parts: dict[str, PoolHeldSeats], features: dict[str
 
 
 def _move_checkouts_to_booking(
-    state: PoolState, server: ServerState, command: KeepBooking | ChangeBooking, events: list[Event]
+    state: PoolState,
+    server: ServerState,
+    command: StartBooking | ChangeBooking,
+    events: list[Event],
 ) -> None:
     """Move the seats of a server's checkouts into a job's booking."""
     job = command.job

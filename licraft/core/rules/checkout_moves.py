@@ -8,7 +8,7 @@ checkout was still valid when the client learned of the failure.
 from __future__ import annotations
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandEffect, CommandOutcome
-from licraft.core.log.commands import Adopt, Claim, ForgetMoves, HandOver
+from licraft.core.log.commands import Adopt, ForgetMoves, HandOver, RequestHandover
 from licraft.core.log.events import AllocationsChanged, CheckoutMoved, Event
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.prices import requested_feature
@@ -24,8 +24,10 @@ RECEIVED_SINCE = 6
 """The state version from which `ServerState.received` counts every move."""
 
 
-@rule_for(Claim)
-def request_handover(state: PoolState, command: Claim, events: list[Event]) -> CommandOutcome:
+@rule_for(RequestHandover)
+def request_handover(
+    state: PoolState, command: RequestHandover, events: list[Event]
+) -> CommandOutcome:
     """Ask an active server to hand over a checkout."""
     issuer = state.servers.get(command.issuer)
     server = state.servers.get(command.server)

@@ -13,7 +13,7 @@ from licraft.core.command_outcomes import (
 )
 from licraft.core.counting.admission import Quota, find_shortage
 from licraft.core.counting.proposed_claim import ProposedClaim
-from licraft.core.log.claim_commands import RekeyClaim, RenameClaim
+from licraft.core.log.commands import RekeyClaim, RenameClaim
 from licraft.core.log.events import Event, GroupChanged, QuotasChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.quota import awaits_policy_recount

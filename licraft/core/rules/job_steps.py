@@ -12,7 +12,7 @@ from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome
 from licraft.core.counting import admission
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.license_terms import SeatsByTerms, choose_terms, remove_seats, take_seats
-from licraft.core.log.commands import TakeRight
+from licraft.core.log.commands import ClaimQuota
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductClaim
 from licraft.core.product_version import count_too_old_versions
@@ -28,7 +28,7 @@ from licraft.core.seats.quota import QuotaClaim
 _NO_CLAIM = QuotaClaim((), "", 0)
 
 
-def claim_for_step(state: PoolState, command: TakeRight, step: JobStepSeats) -> CommandOutcome:
+def claim_for_step(state: PoolState, command: ClaimQuota, step: JobStepSeats) -> CommandOutcome:
     """Add the claim of a new step, if it fits in place of its booking's idle seats."""
     claim = ProposedClaim.of(command)
     quotas = state.quotas

@@ -9,9 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome
-from licraft.core.log.commands import FailLdapSync, StageLdapChanges, SyncLdapGroups
+from licraft.core.log.commands import FailLdapSync, SetLdapLogin, StageLdapChanges, SyncLdapGroups
 from licraft.core.log.events import Event, PolicyChanged
-from licraft.core.log.ldap_commands import SetLdapLogin
 from licraft.core.pool.ldap_groups import LdapGroup, LdapSync
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S

@@ -10,7 +10,7 @@ from licraft.core.counting import admission
 from licraft.core.leveling import LevelGroup, price_members
 from licraft.core.licenses import editions
 from licraft.core.licenses.license_terms import SeatsByTerms, drop_seats
-from licraft.core.log.commands import TakeRight
+from licraft.core.log.commands import ClaimQuota
 from licraft.core.log.events import AllocationsChanged, Event, GroupChanged, QuotasChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product, ProductClaim, ProductDemand
@@ -18,7 +18,7 @@ from licraft.core.rules import seat_borrowing
 from licraft.core.seats.quota import Lot, QuotaClaim, slice_lots
 
 
-def find_join_cost(state: PoolState, command: TakeRight, demand: ProductDemand) -> int | None:
+def find_join_cost(state: PoolState, command: ClaimQuota, demand: ProductDemand) -> int | None:
     """Return the units that a new member adds to its group, or None if it cannot join.
 
     The proposing server has set `command.count` seats aside, by its own view of the group. That
@@ -35,7 +35,7 @@ def find_join_cost(state: PoolState, command: TakeRight, demand: ProductDemand) 
 
 
 def join_group(
-    state: PoolState, command: TakeRight, demand: ProductDemand, events: list[Event]
+    state: PoolState, command: ClaimQuota, demand: ProductDemand, events: list[Event]
 ) -> None:
     """Add a claim to its group, and move the claim's seats from its server to the pool."""
     name = demand.claim.group

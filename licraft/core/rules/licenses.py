@@ -41,7 +41,7 @@ from licraft.core.licenses.license import (
 from licraft.core.licenses.license_terms import terms_of_code
 from licraft.core.licenses.licensed_prices import merge_price_codes
 from licraft.core.licenses.offer_history import Offer, offer_key
-from licraft.core.log.commands import InstallLicense, LicenseConflict
+from licraft.core.log.commands import InstallLicense, ReportLicenseConflict
 from licraft.core.log.events import AllocationsChanged, Event, LicenseChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import SeatsByVersion
@@ -85,9 +85,9 @@ def install_license(
     return CommandOutcome(CommandEffect.DONE, new.sequence)
 
 
-@rule_for(LicenseConflict)
+@rule_for(ReportLicenseConflict)
 def record_license_conflict(
-    state: PoolState, command: LicenseConflict, events: list[Event]
+    state: PoolState, command: ReportLicenseConflict, events: list[Event]
 ) -> CommandOutcome:
     """Record or clear a server's report that its license file conflicts with the pool's.
 

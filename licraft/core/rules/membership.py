@@ -34,11 +34,11 @@ from licraft.core.log.commands import (
     PreferLeader,
     PromoteServer,
     RemoveServer,
+    SetLeaderPriority,
     SetPublicUrl,
     SetWitness,
 )
 from licraft.core.log.events import Event, MembersChanged
-from licraft.core.log.settings_commands import SetLeaderPriority
 from licraft.core.pool.state import NEW_POOL_GRACE_S, PoolState, ServerState, ServerStatus
 from licraft.core.rules import seat_borrowing, upgrades
 from licraft.core.rules.registry import rule_for

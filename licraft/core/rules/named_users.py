@@ -25,8 +25,8 @@ from licraft.core.licenses.named_users import (
     upgrade_keys,
     user_key,
 )
+from licraft.core.log.commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
 from licraft.core.log.events import Event
-from licraft.core.log.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.registry import rule_for
 

@@ -20,9 +20,13 @@ from licraft.core.command_outcomes import (
 from licraft.core.counting import admission
 from licraft.core.counting.hold_periods import check_offline_limit, judge_period
 from licraft.core.licenses.license_terms import parse_terms
-from licraft.core.log.commands import EndKept, ExtendKept, KeepSeats
+from licraft.core.log.commands import (
+    EndOfflineCheckout,
+    ExtendOfflineCheckout,
+    StartOfflineCheckout,
+    TakePlaces,
+)
 from licraft.core.log.events import AllocationsChanged, CheckoutMoved, Event, PoolHeldChanged
-from licraft.core.log.named_user_commands import TakePlaces
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.prices import Product
 from licraft.core.rules import seat_borrowing
@@ -46,9 +50,9 @@ CLOCK_MARGIN_S = 900
 """How far small corrections may have moved the pool clock ahead of true time."""
 
 
-@rule_for(KeepSeats)
+@rule_for(StartOfflineCheckout)
 def start_offline_checkout(
-    state: PoolState, command: KeepSeats, events: list[Event]
+    state: PoolState, command: StartOfflineCheckout, events: list[Event]
 ) -> CommandOutcome:
     """Move a checkout and its seats from a server to the pool, for offline use."""
     seats = state.table.features.get(command.feature)
@@ -97,7 +101,7 @@ def start_offline_checkout(
 
 
 def _record_reason(
-    state: PoolState, command: KeepSeats | ExtendKept, holding: PoolHeldSeats
+    state: PoolState, command: StartOfflineCheckout | ExtendOfflineCheckout, holding: PoolHeldSeats
 ) -> None:
     if state.version >= REASON_SINCE and command.limits:
         holding.shortened = command.limits.explain_end(command.until_s, holding.until_s)
@@ -109,9 +113,9 @@ def _record_signer(state: PoolState, id: str, holding: PoolHeldSeats) -> None:
         state.quotas.set_signer(id, holding.vendor)
 
 
-@rule_for(ExtendKept)
+@rule_for(ExtendOfflineCheckout)
 def extend_offline_checkout(
-    state: PoolState, command: ExtendKept, events: list[Event]
+    state: PoolState, command: ExtendOfflineCheckout, events: list[Event]
 ) -> CommandOutcome:
     """Extend an offline checkout.
 
@@ -136,7 +140,10 @@ def extend_offline_checkout(
 
 
 def _admit_period(
-    state: PoolState, command: KeepSeats | ExtendKept, holding: PoolHeldSeats, events: list[Event]
+    state: PoolState,
+    command: StartOfflineCheckout | ExtendOfflineCheckout,
+    holding: PoolHeldSeats,
+    events: list[Event],
 ) -> int | CommandOutcome:
     """Return until when seats may be offline and take their named place, or return the refusal."""
     limits = command.limits
@@ -153,8 +160,10 @@ def _admit_period(
     return until_s
 
 
-@rule_for(EndKept)
-def end_offline_checkout(state: PoolState, command: EndKept, events: list[Event]) -> CommandOutcome:
+@rule_for(EndOfflineCheckout)
+def end_offline_checkout(
+    state: PoolState, command: EndOfflineCheckout, events: list[Event]
+) -> CommandOutcome:
     """End an offline checkout, and distribute its seats to servers that need them.
 
     Normally the checkout's record is deleted. But an administrator may free the seats although the

@@ -26,7 +26,7 @@ from licraft.core.counting.admission import (
 )
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.license_terms import SeatsByTerms, choose_terms, free_seats_within_limits
-from licraft.core.log.commands import EndRights, NoteRights, TakeRight
+from licraft.core.log.commands import ClaimQuota, EndClaims, RecountClaims
 from licraft.core.log.events import Event, QuotasChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductDemand
@@ -37,8 +37,8 @@ from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.core.seats.quota import QuotaClaim
 
 
-@rule_for(TakeRight)
-def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> CommandOutcome:
+@rule_for(ClaimQuota)
+def claim_quota(state: PoolState, command: ClaimQuota, events: list[Event]) -> CommandOutcome:
     """Count a checkout against pool-wide quotas, if it fits within all of them.
 
     Quotas enforce the policy's limits and reservations, and the seats licensed per product version.
@@ -63,7 +63,7 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
     return outcome
 
 
-def _try_claim(state: PoolState, command: TakeRight, events: list[Event]) -> CommandOutcome:
+def _try_claim(state: PoolState, command: ClaimQuota, events: list[Event]) -> CommandOutcome:
     existing = state.quotas.claims.get(command.id)
     demand = command.product
     if command.feature not in state.table.features:
@@ -80,7 +80,7 @@ def _try_claim(state: PoolState, command: TakeRight, events: list[Event]) -> Com
 
 
 def _try_claim_product(
-    state: PoolState, command: TakeRight, demand: ProductDemand, events: list[Event]
+    state: PoolState, command: ClaimQuota, demand: ProductDemand, events: list[Event]
 ) -> CommandOutcome:
     """Claim seats of a product together with their units, and join its group if it is leveled."""
     new = demand.claim
@@ -161,7 +161,7 @@ def awaits_policy_recount(state: PoolState) -> bool:
     return bool(silent) and any(state.servers[name].is_active for name in silent)
 
 
-def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome:
+def _try_add_quota_claim(state: PoolState, command: ClaimQuota) -> CommandOutcome:
     quotas = state.quotas
     id = command.id
     count = command.count
@@ -192,16 +192,16 @@ def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome
     return _add_claim_with_terms(state, command, claim)
 
 
-def _needs_new_terms(command: TakeRight, existing: QuotaClaim) -> bool:
+def _needs_new_terms(command: ClaimQuota, existing: QuotaClaim) -> bool:
     has = existing.terms if command.proofs is None else existing.proved_terms
     return command.changes_terms or not has or _adds_signer(command, existing)
 
 
-def _adds_signer(command: TakeRight, existing: QuotaClaim) -> bool:
+def _adds_signer(command: ClaimQuota, existing: QuotaClaim) -> bool:
     return command.proofs is not None and existing.signer not in ("", command.signer)
 
 
-def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim) -> CommandOutcome:
+def _add_claim_with_terms(state: PoolState, command: ClaimQuota, new: QuotaClaim) -> CommandOutcome:
     """Choose license terms that have room for a checkout, in place of any that it had."""
     quotas = state.quotas
     id = command.id
@@ -235,7 +235,7 @@ def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim)
 
 
 def _restore_claim(
-    state: PoolState, command: TakeRight, existing: QuotaClaim, *, has_new_terms: bool
+    state: PoolState, command: ClaimQuota, existing: QuotaClaim, *, has_new_terms: bool
 ) -> None:
     """Put a checkout's earlier claim back, without its terms if it gets new ones."""
     if has_new_terms and _adds_signer(command, existing):
@@ -245,9 +245,9 @@ def _restore_claim(
     )
 
 
-@rule_for(NoteRights)
+@rule_for(RecountClaims)
 def add_quota_claims_for_existing_checkouts(
-    state: PoolState, command: NoteRights, events: list[Event]
+    state: PoolState, command: RecountClaims, events: list[Event]
 ) -> CommandOutcome:
     """Add quota claims for existing checkouts while the quota counters are being rebuilt."""
     quotas = state.quotas
@@ -311,9 +311,9 @@ def _may_join(state: PoolState, id: str, feature: str, name: str) -> bool:
     return group is not None and group.feature == feature and is_new
 
 
-@rule_for(EndRights)
+@rule_for(EndClaims)
 def release_quota_claims(
-    state: PoolState, command: EndRights, events: list[Event]
+    state: PoolState, command: EndClaims, events: list[Event]
 ) -> CommandOutcome:
     """Release the quota claims of checkouts that have ended at a server."""
     if keys := _release_claims(state, command.ids, command.server, events):

@@ -15,9 +15,8 @@ from licraft.core.command_outcomes import (
 )
 from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.licenses.named_users import add_named_users, is_valid_user_key, upgrade_keys
-from licraft.core.log.commands import RestorePart, RestorePool
+from licraft.core.log.commands import RestorePart, RestorePool, SetOldCa, SetPool
 from licraft.core.log.events import AllocationsChanged, Event, SiteChanged
-from licraft.core.log.settings_commands import SetOldCa, SetPool
 from licraft.core.pool.backup import (
     are_pool_held_seats_consistent,
     copy_feature_settings,

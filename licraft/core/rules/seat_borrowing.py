@@ -18,7 +18,7 @@ from licraft.core.command_outcomes import (
     refused_outcome,
 )
 from licraft.core.licenses.license import CodeStatus
-from licraft.core.log.commands import Borrow, EndBorrow, Release, Solicit
+from licraft.core.log.commands import Borrow, EndBorrow, Release, RequestLoan
 from licraft.core.log.events import (
     AllocationsChanged,
     BorrowEnded,
@@ -136,8 +136,10 @@ def _release_seats_to_borrower(
     return CommandOutcome(CommandEffect.DONE, count)
 
 
-@rule_for(Solicit)
-def ask_server_to_lend(state: PoolState, command: Solicit, events: list[Event]) -> CommandOutcome:
+@rule_for(RequestLoan)
+def ask_server_to_lend(
+    state: PoolState, command: RequestLoan, events: list[Event]
+) -> CommandOutcome:
     """Ask a server to lend seats to a peer that needs them, and record that it was asked."""
     seats = state.table.features.get(command.feature)
     pending = seats.pending.get(command.borrower) if seats else None

@@ -15,8 +15,8 @@ from licraft.core.command_outcomes import (
     refused_outcome,
 )
 from licraft.core.leases import LEASES_PER_TTL
+from licraft.core.log.commands import ForgetTtl, RecordBackup, SetOldCa, SetPool
 from licraft.core.log.events import Event
-from licraft.core.log.settings_commands import ForgetTtl, RecordBackup, SetOldCa, SetPool
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.registry import rule_for

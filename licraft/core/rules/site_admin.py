@@ -15,14 +15,14 @@ from licraft.core.counting.site_write_offs import (
     list_protected_leases,
 )
 from licraft.core.licenses.license_terms import parse_terms
-from licraft.core.log.events import Event, SiteChanged
-from licraft.core.log.site_commands import (
+from licraft.core.log.commands import (
     AddSite,
     RemoveSite,
     RevokeSite,
     SetSiteLimits,
     WriteOffSite,
 )
+from licraft.core.log.events import Event, SiteChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import licenses
 from licraft.core.rules.registry import rule_for

@@ -8,8 +8,8 @@ decides when the current pool has been silent for long enough.
 from __future__ import annotations
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome
+from licraft.core.log.commands import AdmitSitePool, RecordSiteCandidate
 from licraft.core.log.events import Event, SiteChanged
-from licraft.core.log.site_commands import AdmitSitePool, NoteSiteCandidate
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.registry import rule_for
 from licraft.core.site_records.site_membership import SINCE, SiteGap
@@ -22,9 +22,9 @@ _UPLOAD_DELAY_S = 330
 """By how much the uploads of a connected site can be behind its last renewal."""
 
 
-@rule_for(NoteSiteCandidate)
+@rule_for(RecordSiteCandidate)
 def note_site_candidate(
-    state: PoolState, command: NoteSiteCandidate, events: list[Event]
+    state: PoolState, command: RecordSiteCandidate, events: list[Event]
 ) -> CommandOutcome:
     """Record a candidate, which makes the site's current pool renew its lease if it is there."""
     site = state.sites.get(command.site)

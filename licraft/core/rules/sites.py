@@ -16,15 +16,15 @@ from licraft.core.command_outcomes import (
 )
 from licraft.core.counting.lease_admission import admit_offer, list_held_seats, make_lease_claim
 from licraft.core.counting.lease_periods import SuccessionPlanner
-from licraft.core.log.events import AllocationsChanged, Event, SiteChanged
-from licraft.core.log.site_commands import (
+from licraft.core.log.commands import (
     AddSiteSeats,
     EndSiteLease,
     FreeNewSiteSeats,
-    NoteDemand,
+    PublishDemand,
     RenewedSeats,
     RenewSite,
 )
+from licraft.core.log.events import AllocationsChanged, Event, SiteChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import licenses, seat_borrowing
 from licraft.core.rules.pool_held_seats import (
@@ -49,8 +49,8 @@ _PICKUP_S = 60
 """How long seats that a site was never told about are kept for its next request."""
 
 
-@rule_for(NoteDemand)
-def note_demand(state: PoolState, command: NoteDemand, events: list[Event]) -> CommandOutcome:
+@rule_for(PublishDemand)
+def note_demand(state: PoolState, command: PublishDemand, events: list[Event]) -> CommandOutcome:
     """Record which seats the requests at a server are waiting for."""
     server = state.servers.get(command.server)
     if server is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from licraft.core.log.commands import KeepSeats
+from licraft.core.log.commands import StartOfflineCheckout
 from licraft.core.log.events import Event
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import licenses
@@ -22,7 +22,7 @@ def advance_version(state: PoolState, version: int, events: list[Event]) -> None
     if version <= before:
         return
     state.version = version
-    if before < KeepSeats.SINCE and version >= SINCE:
+    if before < StartOfflineCheckout.SINCE and version >= SINCE:
         state.has_own_holder_keys = True
     if state.license.sequence:  # A newer version may interpret the license differently.
         licenses.sync_seats_with_license(state, events)

@@ -13,8 +13,7 @@ from licraft.core.command_outcomes import (
 )
 from licraft.core.counting.leased_license import advance_lease, count_code_seats
 from licraft.core.licenses.license import UNCOUNTED_SEATS, LicenseCode, LicenseFile
-from licraft.core.log.events import Event, PolicyChanged, SiteChanged
-from licraft.core.log.site_commands import (
+from licraft.core.log.commands import (
     AcceptLease,
     AdoptPolicy,
     BeginExchange,
@@ -24,6 +23,7 @@ from licraft.core.log.site_commands import (
     SetTurns,
     ShrinkLease,
 )
+from licraft.core.log.events import Event, PolicyChanged, SiteChanged
 from licraft.core.pool.ldap_groups import LdapState
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import licenses

@@ -12,7 +12,7 @@ from licraft.core.command_outcomes import (
     DenialCode,
     refused_outcome,
 )
-from licraft.core.log.commands import NoteWaiters, OfferSeats, ServeFirst
+from licraft.core.log.commands import OfferSeats, PublishWaiters, ServeFirst
 from licraft.core.log.events import Event, QuotasChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.registry import rule_for
@@ -57,9 +57,9 @@ def move_to_queue_front(
     return DONE
 
 
-@rule_for(NoteWaiters)
+@rule_for(PublishWaiters)
 def record_quota_waiters(
-    state: PoolState, command: NoteWaiters, events: list[Event]
+    state: PoolState, command: PublishWaiters, events: list[Event]
 ) -> CommandOutcome:
     """Record which requests at a server are waiting for each seat limit or reservation.
 

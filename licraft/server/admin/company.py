@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.log.commands import RemoveAuthorization
+from licraft.core.log.commands import RecordRevocation
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.problems import SITE_UNREACHED, Problem
 from licraft.schema.queue import QueueList
@@ -224,9 +224,7 @@ class CompanyHandlers:
         if isinstance(holder, Problem):
             return holder
         holder = f"{to_safe_line(holder[:_MAX_TEXT_CHARS])} at the site {site}".lstrip()
-        if isinstance(
-            outcome := await self.changes.commit(RemoveAuthorization(id, holder)), Problem
-        ):
+        if isinstance(outcome := await self.changes.commit(RecordRevocation(id, holder)), Problem):
             return outcome
         requester = REQUESTER.get() or AdminRequester("an administrator", "")
         operation = RevokeCheckout(checkout, requester.who, requester.where)

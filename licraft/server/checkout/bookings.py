@@ -19,7 +19,7 @@ from msgspec import UNSET
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.counting.hold_periods import judge_booking_change
-from licraft.core.log.commands import ChangeBooking, Command, EndBooking, KeepBooking, PlanBooking
+from licraft.core.log.commands import ChangeBooking, Command, EndBooking, PlanBooking, StartBooking
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
 from licraft.core.seats.ledger import LedgerCheckout
@@ -198,7 +198,7 @@ class BookingManager:
         origin = capture_origin(checkout_request.client)
 
         def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> Command:
-            return KeepBooking(
+            return StartBooking(
                 self._context.name, job, checkouts, client, duration_s, planned, products, origin
             )
 

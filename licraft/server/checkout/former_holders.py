@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 
-from licraft.core.log.commands import Claim
+from licraft.core.log.commands import RequestHandover
 from licraft.core.log.events import BorrowOpened, CheckoutMoved
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.schema.checkouts import CheckoutRequest
@@ -155,7 +155,7 @@ class FormerHolders:
         if not event.has_moved and event.server == self._context.name:
             self._missing.add(event.id)
 
-    def on_handover_requested(self, event: Claim) -> None:
+    def on_handover_requested(self, event: RequestHandover) -> None:
         """Note that a peer is fetching a checkout for its holder."""
         self._record_arrival(event.id)
 

@@ -29,7 +29,7 @@ from licraft.core.licenses.editions import SHARE
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.licensed_prices import LicensedPrice
-from licraft.core.log.commands import TakeRight
+from licraft.core.log.commands import ClaimQuota
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
@@ -567,7 +567,7 @@ class ProofIssuer:
         if command is not None and self._has_room(command):
             self._context.proposer.submit(command)
 
-    def _has_room(self, command: TakeRight) -> bool:
+    def _has_room(self, command: ClaimQuota) -> bool:
         """Return whether a quota claim from `_build_claim` is likely to succeed."""
         quotas = self._state.quotas
         is_counted = quotas.claims.get(command.id, _NO_CLAIM).is_proved_for(command.signer)
@@ -596,7 +596,7 @@ class ProofIssuer:
 
     def _build_claim(
         self, id: str, feature: str, count: int, code_filter: CodeFilter
-    ) -> TakeRight | None:
+    ) -> ClaimQuota | None:
         """Build the command that counts existing seats as proved. Return None if none is needed."""
         if not count:
             return None

@@ -23,7 +23,12 @@ from licraft.core.counting.hold_periods import (
 )
 from licraft.core.licenses.editions import edition_of
 from licraft.core.licenses.license_terms import parse_terms
-from licraft.core.log.commands import EndKept, EndRights, ExtendKept, KeepSeats
+from licraft.core.log.commands import (
+    EndClaims,
+    EndOfflineCheckout,
+    ExtendOfflineCheckout,
+    StartOfflineCheckout,
+)
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.quota import awaits_policy_recount
 from licraft.core.seats.borrow_types import BorrowReason
@@ -245,7 +250,7 @@ class OfflineCheckoutHandler:
         limits = self._find_policy_limits(new, request.client, rule)
         if check_offline_limit(self._state, new, limits) is not None:
             # Deny it before it takes any seats. This server may have missed a return.
-            await self._committer.commit(request.id, EndRights(self._context.name, ()))
+            await self._committer.commit(request.id, EndClaims(self._context.name, ()))
             full = check_offline_limit(self._state, new, limits)
             if full is not None and request.id not in self._state.pool_held:
                 return 403, self._offline_limit_error(new, full.used, rule, limits)
@@ -283,7 +288,7 @@ class OfflineCheckoutHandler:
                 return self._respond_to_retry(known, request)
             return plan.status, plan
         outcome = await self._transfer_to_pool(
-            KeepSeats(
+            StartOfflineCheckout(
                 *(self._context.name, request.id, new.feature, new.count, new.client),
                 until_s=plan.until_s,
                 about=self._encode_fingerprint(request.machine),
@@ -402,7 +407,7 @@ class OfflineCheckoutHandler:
         if isinstance(plan, Problem):
             return plan
         machine = self._encode_fingerprint(request.machine)
-        extension = ExtendKept(id, plan.until_s, machine, plan.limits)
+        extension = ExtendOfflineCheckout(id, plan.until_s, machine, plan.limits)
         outcome = await self._committer.commit(id, extension)
         if isinstance(outcome, Problem):
             return outcome
@@ -492,7 +497,7 @@ class OfflineCheckoutHandler:
         # Always commit, because this server may not have applied the offline checkout yet.
         holding = self._state.pool_held.get(id)
         outcome = await self._committer.commit(
-            id, EndKept(id, holding.feature if holding else "", HoldEndReason.RETURNED)
+            id, EndOfflineCheckout(id, holding.feature if holding else "", HoldEndReason.RETURNED)
         )
         return outcome if isinstance(outcome, Problem) else None
 
@@ -505,7 +510,7 @@ class OfflineCheckoutHandler:
         if id not in self._state.pool_held:
             if (denial := self._responses.check_can_serve()) is not None:
                 return denial
-            barrier = self._context.proposer.submit(EndRights(self._context.name, ()))
+            barrier = self._context.proposer.submit(EndClaims(self._context.name, ()))
             if await wait_for_outcome(barrier) is None:
                 return self._responses.commit_error()
         return self._state.pool_held.get(id)
@@ -613,7 +618,7 @@ class OfflineCheckoutHandler:
 
     # -- committing -------------------------------------------------------------------------
 
-    async def _transfer_to_pool(self, command: KeepSeats) -> CommandOutcome | Problem:
+    async def _transfer_to_pool(self, command: StartOfflineCheckout) -> CommandOutcome | Problem:
         """Move a checkout's seats from this server to the replicated state, for offline use."""
         grants = self._grants
         ids = [command.id]

@@ -19,9 +19,8 @@ from dataclasses import dataclass
 
 from licraft.core.codec import encode_command, encode_entry, join_encoded_commands
 from licraft.core.command_outcomes import CommandOutcome
-from licraft.core.log.commands import Command, FormPool, LogEntry, unwrap_audited
+from licraft.core.log.commands import Command, FormPool, LogEntry, SetPool, unwrap_audited
 from licraft.core.log.events import AppliedEntry
-from licraft.core.log.settings_commands import SetPool
 from licraft.core.pool.state import PoolState
 from licraft.errors import NotExecuted, OutcomeUnknown, Overloaded, ProposalError, TooLarge
 from licraft.replication.engine import MAX_COMMAND_BYTES, Engine

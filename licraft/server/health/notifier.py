@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from licraft.alerts import alerts
 from licraft.core.command_outcomes import DONE, DenialCode
-from licraft.core.log.commands import NoteTrouble
+from licraft.core.log.commands import RecordAlerts
 from licraft.core.pool.alerts import DeliveryReceipt, TrackedAlert
 from licraft.core.rules.alerts import DETAILS_SINCE, MAX_TRACKED_ALERTS
 from licraft.errors import ProposalError
@@ -153,7 +153,7 @@ class Notifier:
             return
         self._due_s = context.now() + _CHECK_S
         self._reset_recovered_channels()
-        leads = status.leads and context.state.version >= NoteTrouble.SINCE
+        leads = status.leads and context.state.version >= RecordAlerts.SINCE
         diff = (
             diff_alerts(context.state, [*self._alert_source(), *self._advice()]) if leads else None
         )
@@ -312,7 +312,7 @@ class Notifier:
 
     def _build_delivery_progress_command(
         self, diff: AlertDiff | None, raised: list[RaisedAlert]
-    ) -> NoteTrouble | None:
+    ) -> RecordAlerts | None:
         """Return the Raft command that records what each notification channel has sent.
 
         Return None if nothing has changed.
@@ -349,13 +349,13 @@ class Notifier:
                 )
         if not (told or receipts):
             return None
-        return NoteTrouble(
+        return RecordAlerts(
             self._context.name, told=tuple(told), receipts=tuple(receipts[:MAX_CHANGES])
         )
 
     def _build_alert_change_command(
         self, raised: list[RaisedAlert], resolved: list[str]
-    ) -> NoteTrouble | None:
+    ) -> RecordAlerts | None:
         """Return the Raft command that raises and resolves the given alerts, if there are any."""
         context = self._context
         tracked_alerts = self._context.state.tracked_alerts
@@ -368,13 +368,13 @@ class Notifier:
         begun = tuple((each.key, each.text) for each in raised)
         details = tuple(each.details for each in raised)
         now_s = int(context.clock.wall())
-        return NoteTrouble(context.name, begun, tuple(resolved), details=details, time_s=now_s)
+        return RecordAlerts(context.name, begun, tuple(resolved), details=details, time_s=now_s)
 
-    def _start_commit(self, command: NoteTrouble | None) -> None:
+    def _start_commit(self, command: RecordAlerts | None) -> None:
         if command is not None:
             self._context.tasks.start(self._commit_and_emit_events(command), _COMMIT_TASK)
 
-    async def _commit_and_emit_events(self, command: NoteTrouble) -> None:
+    async def _commit_and_emit_events(self, command: RecordAlerts) -> None:
         state = self._context.state
         resolved = [
             alert_from_notice(state.tracked_alerts[key])

@@ -26,7 +26,7 @@ from licraft.core.licenses.license import (
     license_text_digest,
     pack_license,
 )
-from licraft.core.log.commands import InstallLicense, LicenseConflict, LogEntry
+from licraft.core.log.commands import InstallLicense, LogEntry, ReportLicenseConflict
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError, NotExecuted, ProposalError, TextError
 from licraft.licensing.codes import LIMITS_SINCE, describe_code, read_code
@@ -559,7 +559,7 @@ class LicenseManager:
             return
         sequence = refused.pool_sequence if refused else 0
         try:
-            await self._proposer.submit(LicenseConflict(self._server, sequence, digest))
+            await self._proposer.submit(ReportLicenseConflict(self._server, sequence, digest))
         except ProposalError as error:
             log.warning("could not report the status of the license file to the pool: %s", error)
             self._is_reconcile_due = True

@@ -1,10 +1,10 @@
 """Moving checkouts between servers, together with their seats, when clients fail over.
 
-The client's new server requests a *handover* with a `Claim` command, and the old server responds by
-committing `HandOver`. If the old server is down, the new server *adopts* the checkout instead. The
-old server keeps the checkout in its ledger until the move is committed, and the new server adds it
-to its ledger before it can grant the seats to anyone else. The seats therefore count as in use
-throughout.
+The client's new server requests a *handover* with a `RequestHandover` command, and the old server
+responds by committing `HandOver`. If the old server is down, the new server *adopts* the checkout
+instead. The old server keeps the checkout in its ledger until the move is committed, and the new
+server adds it to its ledger before it can grant the seats to anyone else. The seats therefore count
+as in use throughout.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from licraft.core.command_outcomes import CommandOutcome
-from licraft.core.log.commands import Adopt, Claim, HandOver
+from licraft.core.log.commands import Adopt, HandOver, RequestHandover
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState
 from licraft.errors import NotExecuted
@@ -45,7 +45,7 @@ class _PendingHandover:
     `requested_s` is when a client's heartbeat last caused the request to be sent.
     """
 
-    command: Claim
+    command: RequestHandover
     details: TokenDetails | None
     result: asyncio.Future[CheckoutMoved]
     requested_s: float
@@ -115,7 +115,7 @@ class CheckoutMover:
         if claim is None:
             if len(self._pending_handovers) >= MAX_PENDING_HANDOVERS:
                 return None
-            command = Claim(
+            command = RequestHandover(
                 fields.id,
                 fields.feature,
                 fields.count,
@@ -189,7 +189,7 @@ class CheckoutMover:
 
     # -- handing a checkout over ----------------------------------------------------------
 
-    def on_handover_requested(self, event: Claim) -> None:
+    def on_handover_requested(self, event: RequestHandover) -> None:
         """Hand over the checkout that a peer requests, or report that it is not on this server."""
         if event.issuer != self._server or not self._lease.is_valid():
             return

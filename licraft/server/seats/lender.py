@@ -11,7 +11,7 @@ from itertools import islice
 from math import inf
 
 from licraft.core.command_outcomes import CommandOutcome
-from licraft.core.log.commands import Release, Solicit
+from licraft.core.log.commands import Release, RequestLoan
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import LendLevel
 from licraft.core.seats.borrowing import spare_seats
@@ -30,9 +30,9 @@ class Lender:
     def __init__(self, context: ServerContext, grants: GrantManager) -> None:
         self._context = context
         self._grants = grants
-        self._unanswered: set[Solicit] = set()
+        self._unanswered: set[RequestLoan] = set()
 
-    def schedule_lend_response(self, event: Solicit) -> None:
+    def schedule_lend_response(self, event: RequestLoan) -> None:
         """Schedule a response if the leader is asking this server to lend seats to a peer.
 
         The response is deferred so that this server can first process its completed seat transfers.
@@ -42,7 +42,7 @@ class Lender:
             self._unanswered.add(event)
             asyncio.get_running_loop().call_soon(self._respond_to_lend_request, event)
 
-    def _respond_to_lend_request(self, event: Solicit) -> None:
+    def _respond_to_lend_request(self, event: RequestLoan) -> None:
         seats = self._grants.state.table.features.get(event.feature)
         borrow = seats.pending.get(event.borrower) if seats else None
         if seats is None or borrow is None or borrow.id != event.borrow:

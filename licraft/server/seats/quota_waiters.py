@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from licraft.core.log.commands import NoteWaiters
+from licraft.core.log.commands import PublishWaiters
 from licraft.core.seats.wait_queue import QuotaWaiters
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.seats.wait_history import HISTORY_PREFIX, name_history
@@ -222,7 +222,7 @@ class QuotaWaiterRegistry:
         """Return the quotas that have waiters on this server, or had any when last published."""
         return [*self._waiters, *self._replicated.state.servers[self._server].quota_turns]
 
-    def build_publish_command(self, keys: Sequence[str]) -> NoteWaiters | None:
+    def build_publish_command(self, keys: Sequence[str]) -> PublishWaiters | None:
         """Build the Raft command that tells peers who is waiting on the quotas in `keys`.
 
         Only a sample of the waiting requests' queue positions is sent. Return None if no sample has
@@ -235,7 +235,7 @@ class QuotaWaiterRegistry:
             if not quota.startswith(LOCAL_PREFIX)
         )
         changed = tuple((quota, new) for quota, new in samples if new != known.get(quota, ()))
-        return NoteWaiters(self._server, changed) if changed else None
+        return PublishWaiters(self._server, changed) if changed else None
 
     def _sample_queue_keys(self, quota: str) -> QuotaWaiters:
         return tuple(

@@ -18,7 +18,7 @@ from itertools import count
 import msgspec
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.log.site_commands import FinishLeaving
+from licraft.core.log.commands import FinishLeaving
 from licraft.core.rules.uplink import has_returned_all_seats
 from licraft.errors import PeerUnreachable
 from licraft.reports.log.log_events import CurrentCheckouts

@@ -30,9 +30,9 @@ from licraft.core.log.commands import (
     LogEntry,
     Release,
     RemoveServer,
+    RequestLoan,
     SetBorrowing,
     SetDistribution,
-    Solicit,
 )
 from licraft.core.log.events import AppliedEntry, CheckoutMoved, ServerCameUp
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -327,7 +327,7 @@ class TableMachine(RuleBasedStateMachine):
         borrow = self.feature.pending.get(to)
         count = min(count, self.unused(giver))
         if borrow is not None and self.acts(giver):
-            self.commit(Solicit(CAD, to, borrow.id, giver, level))
+            self.commit(RequestLoan(CAD, to, borrow.id, giver, level))
             self.lent(Release(CAD, giver, count, to, borrow.id, level, leader), giver)
 
     @rule(giver=servers, to=servers, floor=st.integers(0, 9), cap=st.integers(0, 9), which=some)

@@ -20,13 +20,13 @@ from licraft.core.command_outcomes import CommandEffect
 from licraft.core.log.commands import (
     ChangeBooking,
     EndBooking,
-    EndKept,
-    ExtendKept,
-    KeepBooking,
-    KeepSeats,
+    EndOfflineCheckout,
+    ExtendOfflineCheckout,
     LendBooked,
     PlanBooking,
     ReturnBooked,
+    StartBooking,
+    StartOfflineCheckout,
 )
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.rules import bookings, server_liveness
@@ -95,7 +95,7 @@ class PoolHeldMachine(TableMachine):
         count = self.holders.records[server][id]
         until_s = self.pool.state.time_s + days * DAY_S
         known, deployed = id in self.pool.state.pool_held, self.feature.deployed
-        command = KeepSeats(server, id, CAD, count, NOBODY, until_s, "lap7")
+        command = StartOfflineCheckout(server, id, CAD, count, NOBODY, until_s, "lap7")
         outcome = self.commit(command, server)
         assert (outcome.effect is CommandEffect.DONE) == (not known and not is_step_checkout(id))
         assert self.feature.deployed <= deployed
@@ -113,7 +113,7 @@ class PoolHeldMachine(TableMachine):
         count = self.holders.records[server][id]
         self.jobs += 1
         job, now_s = f"job{self.jobs}", self.pool.state.time_s
-        command = KeepBooking(server, job, ((id, CAD, count),), NOBODY, days * DAY_S, planned)
+        command = StartBooking(server, job, ((id, CAD, count),), NOBODY, days * DAY_S, planned)
         if planned:
             assert self.commit(command, server).effect is not CommandEffect.DONE, "it was given up"
             plan = PlanBooking(job, ((CAD, count),), NOBODY, now_s, days * DAY_S)
@@ -137,7 +137,7 @@ class PoolHeldMachine(TableMachine):
 
     def ending(self, id, why):
         booked = self.kept[id].purpose is HoldPurpose.BOOKING
-        return EndBooking(job_of_checkout(id), why) if booked else EndKept(id, CAD, why)
+        return EndBooking(job_of_checkout(id), why) if booked else EndOfflineCheckout(id, CAD, why)
 
     def forget_kept(self, id):
         checkout = self.kept.pop(id).checkout
@@ -149,7 +149,7 @@ class PoolHeldMachine(TableMachine):
     def extend(self, which, days):
         id = sorted(self.kept)[which % len(self.kept)]
         until_s = self.pool.state.time_s + days * DAY_S
-        if self.commit(ExtendKept(id, until_s)).effect is CommandEffect.DONE:
+        if self.commit(ExtendOfflineCheckout(id, until_s)).effect is CommandEffect.DONE:
             self.kept[id].until_s = max(until_s, self.kept[id].until_s)
 
     @precondition(lambda self: self.bookings() and self.acting())

@@ -18,15 +18,19 @@ from licraft.core.licenses.license import LicenseCode, LicenseFile
 from licraft.core.licenses.named_users import NamedUserList, Place, PlaceRequest
 from licraft.core.log import commands as core
 from licraft.core.log import commands as site
-from licraft.core.log.claim_commands import RekeyClaim, RenameClaim
-from licraft.core.log.ldap_commands import SetLdapLogin
-from licraft.core.log.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
-from licraft.core.log.settings_commands import (
+from licraft.core.log.commands import (
+    AssignUser,
     ForgetTtl,
     RecordBackup,
+    RecordFirstUse,
+    RekeyClaim,
+    RemoveUser,
+    RenameClaim,
+    SetLdapLogin,
     SetLeaderPriority,
     SetOldCa,
     SetPool,
+    TakePlaces,
 )
 from licraft.core.pool.ldap_groups import LdapGroupStatus, LdapLogin, LdapSync
 from licraft.core.pool.policy import PolicyFile
@@ -260,7 +264,7 @@ def _lend(s: Scene) -> site.LendBooked:
     entry, product = booked_seats_id(job_of_checkout(id), feature), None
     if (kept := s.state.pool_held.get(entry)) is not None and kept.product is not None:
         feature, product = kept.feature, kept.product._replace(seats=1)
-    claim = site.TakeRight(
+    claim = site.ClaimQuota(
         *(s.server.name, id, feature, 1, s.state.quotas.policy, (), (), (), s.version, (), entry),
         terms=s.one_of(None, (("basic", 2, 2), ("pro", 1, 1))),
         sequence=s.state.license.sequence,
@@ -359,14 +363,14 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         ignores_limits=s.state.index % 3 == 0,
     ),
     core.Release: _release,
-    core.Solicit: lambda s: core.Solicit(
+    core.RequestLoan: lambda s: core.RequestLoan(
         s.feature, (borrow := s.borrow).server, borrow.id, s.other.name, s.pick(core.LendLevel)
     ),
     core.EndBorrow: lambda s: core.EndBorrow(
         s.feature, (borrow := s.borrow).server, borrow.id, s.often
     ),
     # Checkouts move
-    core.Claim: lambda s: core.Claim(
+    core.RequestHandover: lambda s: core.RequestHandover(
         s.id, s.feature, s.few, s.server.name, s.other.name, s.other.incarnation
     ),
     core.HandOver: lambda s: core.HandOver(
@@ -395,7 +399,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     core.InstallLicense: lambda s: core.InstallLicense(
         s.license(), s.one_of(None, s.state.license.sequence)
     ),
-    core.LicenseConflict: lambda s: core.LicenseConflict(
+    core.ReportLicenseConflict: lambda s: core.ReportLicenseConflict(
         s.server.name, s.state.license.sequence, s.one_of("", "other")
     ),
     core.SetClock: lambda s: core.SetClock(s.state.time_s - s.random.randint(0, 2 * DAY_S)),
@@ -412,7 +416,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         ),
         s.one_of((), ("floor",), ("enabled", "cap")),
     ),
-    core.RemoveAuthorization: lambda s: core.RemoveAuthorization(s.id, "ann at ws1"),
+    core.RecordRevocation: lambda s: core.RecordRevocation(s.id, "ann at ws1"),
     core.Audited: lambda s: core.Audited("admin 1", "10.0.0.1", s.pick(ORDERS)(s)),
     # A site's own rules
     site.InstallPolicy: _install_policy,
@@ -459,20 +463,20 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     RemoveUser: lambda s: RemoveUser(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
     SetOldCa: lambda s: SetOldCa(s.one_of("", "2027-01-18", "2027-02-30", "soon")),
     ForgetTtl: lambda s: ForgetTtl(s.state.ttl_index),
-    site.NoteTrouble: lambda s: site.NoteTrouble(
+    site.RecordAlerts: lambda s: site.RecordAlerts(
         s.server.name,
         ((s.one_of("a", "b"), f"trouble {s.new}"),) if s.often else (),
         (s.one_of("a", "b"),) if s.seldom else (),
         ((s.one_of("a", "b"), s.seldom),),
     ),
     site.ServeFirst: lambda s: site.ServeFirst(s.id, "ann"),
-    site.NoteWaiters: lambda s: site.NoteWaiters(
+    site.PublishWaiters: lambda s: site.PublishWaiters(
         s.server.name, ((s.one_of("a", "b"), s.one_of((), ((s.few, (s.state.index,)),))),)
     ),
     site.OfferSeats: lambda s: site.OfferSeats(
         s.server.name, (s.one_of("a", "b"),), s.one_of((), ("a",)), s.one_of(None, 0, s.state.index)
     ),
-    site.TakeRight: lambda s: site.TakeRight(
+    site.ClaimQuota: lambda s: site.ClaimQuota(
         s.server.name,
         s.id,
         s.feature,
@@ -488,14 +492,14 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         sequence=s.state.license.sequence,
         product=s.product_demand,
     ),
-    site.NoteRights: lambda s: site.NoteRights(
+    site.RecountClaims: lambda s: site.RecountClaims(
         s.server.name,
         s.state.quotas.recount_index,
         ((id := s.id, s.feature, s.few * s.often, s.keys),),
         s.often,
         products={id: demand.claim} if (demand := s.product_demand) else {},
     ),
-    site.EndRights: lambda s: site.EndRights(s.server.name, (s.id, s.id)),
+    site.EndClaims: lambda s: site.EndClaims(s.server.name, (s.id, s.id)),
     RenameClaim: lambda s: RenameClaim(s.server.name, s.pick(s.state.quotas.claims, "a"), s.id),
     RekeyClaim: lambda s: RekeyClaim(
         s.server.name,
@@ -508,7 +512,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of((), (("a", 2),)),
     ),
     # Pool-held seats
-    site.KeepSeats: lambda s: site.KeepSeats(
+    site.StartOfflineCheckout: lambda s: site.StartOfflineCheckout(
         s.server.name,
         s.new,
         s.feature,
@@ -521,14 +525,16 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         product=s.product,
         limits=_hold_limits(s),
     ),
-    site.ExtendKept: lambda s: site.ExtendKept(s.away, s.until_s, limits=_hold_limits(s)),
-    site.EndKept: lambda s: site.EndKept(
+    site.ExtendOfflineCheckout: lambda s: site.ExtendOfflineCheckout(
+        s.away, s.until_s, limits=_hold_limits(s)
+    ),
+    site.EndOfflineCheckout: lambda s: site.EndOfflineCheckout(
         s.away, s.feature, HoldEndReason.WRITTEN_OFF if s.often else s.pick(HoldEndReason)
     ),
     site.PlanBooking: lambda s: site.PlanBooking(
         s.job, tuple(s.booked(True).items()), CLIENT, s.state.time_s + 10, s.one_of(10, DAY_S)
     ),
-    site.KeepBooking: lambda s: site.KeepBooking(
+    site.StartBooking: lambda s: site.StartBooking(
         s.server.name,
         s.job,
         tuple((f"{s.new}.{name}", name, count) for name, count in s.booked(False).items()),
@@ -549,9 +555,9 @@ ORDERS = [
     PLAUSIBLE[kind]
     for kind in (
         *(core.AddServer, core.RemoveServer, core.Drain, core.PreferLeader, SetLeaderPriority),
-        *(core.InstallLicense, core.SetClock, core.RemoveAuthorization),
+        *(core.InstallLicense, core.SetClock, core.RecordRevocation),
         *(core.SetDistribution, core.AddAllocations, core.SetBorrowing),
-        *(site.InstallPolicy, site.ServeFirst, site.EndKept, site.EndBooking),
+        *(site.InstallPolicy, site.ServeFirst, site.EndOfflineCheckout, site.EndBooking),
     )
 ]
 """The commands that administrators request."""
@@ -560,11 +566,11 @@ FREQUENT = {
     **{core.ServerUp: 4, core.RenewLease: 4, core.Borrow: 2, core.Release: 4},
     **{
         site.LendBooked: 4,
-        site.KeepBooking: 2,
+        site.StartBooking: 2,
         site.ChangeBooking: 2,
-        site.TakeRight: 2,
-        site.KeepSeats: 2,
-        site.EndKept: 2,
+        site.ClaimQuota: 2,
+        site.StartOfflineCheckout: 2,
+        site.EndOfflineCheckout: 2,
     },
     core.Adopt: 4,
     **site_scenes.FREQUENT,
@@ -572,8 +578,8 @@ FREQUENT = {
     **{
         core.SetBorrowing: 0.2,
         core.AddAllocations: 0.3,
-        core.LicenseConflict: 0.2,
-        core.RemoveAuthorization: 0.1,
+        core.ReportLicenseConflict: 0.2,
+        core.RecordRevocation: 0.1,
     },
 }
 """The weights of the commands that do not have the default frequency."""

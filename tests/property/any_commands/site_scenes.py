@@ -1,7 +1,7 @@
 """Plausible commands of parent pools and of sites, for the random walk."""
 
 from licraft.core.licenses.license import LicenseCode
-from licraft.core.log import site_commands as commands
+from licraft.core.log import commands
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.site_records.sites import SeatClass, SeatDemand, Site, SiteLease, SiteLimits
 from licraft.core.site_records.uplink import (
@@ -77,13 +77,15 @@ def _accept(s):
 
 
 PLAUSIBLE = {
-    commands.NoteDemand: lambda s: commands.NoteDemand(s.server.name, (SeatDemand(s.feature),)),
+    commands.PublishDemand: lambda s: commands.PublishDemand(
+        s.server.name, (SeatDemand(s.feature),)
+    ),
     commands.AddSite: lambda s: commands.AddSite(s.one_of("lyon", "oslo"), s.new, _limits(s)),
     commands.SetSiteLimits: lambda s: commands.SetSiteLimits(_name(s), _limits(s)),
     commands.RevokeSite: lambda s: commands.RevokeSite(_name(s)),
     commands.WriteOffSite: lambda s: commands.WriteOffSite(_name(s), s.often),
     commands.RemoveSite: lambda s: commands.RemoveSite(_name(s)),
-    commands.NoteSiteCandidate: lambda s: commands.NoteSiteCandidate(_name(s), s.new),
+    commands.RecordSiteCandidate: lambda s: commands.RecordSiteCandidate(_name(s), s.new),
     commands.AdmitSitePool: _admit,
     commands.LeaveParent: lambda _: commands.LeaveParent(),
     commands.FinishLeaving: lambda _: commands.FinishLeaving(),

@@ -34,10 +34,10 @@ from licraft.core.licenses.license import LicenseFile
 from licraft.core.log.commands import (
     Command,
     InstallLicense,
-    LicenseConflict,
     LogEntry,
     Release,
     RenewLease,
+    ReportLicenseConflict,
     ServerUp,
     unwrap_audited,
 )
@@ -219,7 +219,7 @@ class LicenseMachine(RuleBasedStateMachine):
     def commit(self, server: Server, command: Command) -> CommandOutcome:
         """Commit a license manager's proposal, and check the outcome against the oracle."""
         plain = unwrap_audited(command)
-        if isinstance(plain, LicenseConflict):
+        if isinstance(plain, ReportLicenseConflict):
             self.oracle.report_conflict(server.name, plain.sequence, contradicts=bool(plain.sha256))
             return self.put(command, server.name)
         assert isinstance(plain, InstallLicense)

@@ -25,7 +25,7 @@ from support.tokens.token_mutants import STATE_MUTANTS
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.leveling import make_member
-from licraft.core.log.commands import Adopt, EndRights, HandOver, TakeRight
+from licraft.core.log.commands import Adopt, ClaimQuota, EndClaims, HandOver
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.licensing.prices import build_price
 
@@ -113,7 +113,7 @@ class LevelingMachine(RuleBasedStateMachine):
             claim = make_member(code.feature, seats, parse_price(code), user)
         demand = ProductDemand(claim, cap=code.count, owner=(user, "") if use.group else ())
         sequence = self.state.license.sequence
-        command = TakeRight(
+        command = ClaimQuota(
             server, id, UNITS, offer, 0, (), (), (), sequence=sequence, product=demand
         )
         (outcome,) = self.pool.ask(server, command).outcomes
@@ -129,7 +129,7 @@ class LevelingMachine(RuleBasedStateMachine):
         id, program = self.pick(number)
         sender = sender or program.server
         if self.is_up(sender):
-            self.pool.ask(sender, EndRights(sender, (id,)))
+            self.pool.ask(sender, EndClaims(sender, (id,)))
             if sender == program.server:
                 del self.programs[id]
 

@@ -15,7 +15,7 @@ from support.runner.profiles import examples
 from support.virtual.named_users import install, request_for, sign
 
 from licraft.core.licenses import named_places
-from licraft.core.log.named_user_commands import AssignUser, RemoveUser
+from licraft.core.log.commands import AssignUser, RemoveUser
 from licraft.core.rules import named_users as rules
 from licraft.schema.checkouts import Authorization
 from licraft.schema.problems import Problem

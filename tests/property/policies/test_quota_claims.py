@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from licraft.core.apply import apply
 from licraft.core.counting.admission import find_shortage
 from licraft.core.counting.proposed_claim import ProposedClaim
-from licraft.core.log.commands import EndRights, LogEntry, NoteRights, TakeRight
+from licraft.core.log.commands import ClaimQuota, EndClaims, LogEntry, RecountClaims
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.rules.quota import move_claim, release_server_quota_claims
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -53,7 +53,7 @@ def pool() -> PoolState:
     state.servers = {name: ServerState(name, "", "", 1, ServerStatus.UP) for name in SERVERS}
     state.table.features["cad"] = FeatureSeats("cad", SEATS, deployed=SEATS, free=SEATS)
     for serial, name in enumerate(SERVERS, start=1):
-        note = NoteRights(name, 0, (), complete=True)
+        note = RecountClaims(name, 0, (), complete=True)
         apply(state, serial, LogEntry(name, 1, 1, (note,)))
     return state
 
@@ -66,13 +66,13 @@ def test_no_limit_is_exceeded_and_no_reservation_is_violated(steps):
         if what == "take":
             demand = POLICY.quota_demand("cad", PolicyClient(user), TODAY)
             parts = demand.keys, demand.limits, demand.reserved
-            command = TakeRight(server, str(index), "cad", count, 1, *parts)
+            command = ClaimQuota(server, str(index), "cad", count, 1, *parts)
             (outcome,) = apply(state, index, LogEntry(server, 1, index, (command,))).outcomes
             if outcome.effect == "done":
                 held[str(index)] = (user, count)
         elif what == "end" and id:
             (owner,) = state.quotas.claims[id].servers
-            apply(state, index, LogEntry(owner, 1, index, (EndRights(owner, (id,)),)))
+            apply(state, index, LogEntry(owner, 1, index, (EndClaims(owner, (id,)),)))
             del held[id]
         elif what == "move" and id:
             (owner,) = state.quotas.claims[id].servers

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from licraft.core.apply import apply
-from licraft.core.log.commands import EndRights, LogEntry, NoteRights, TakeRight
+from licraft.core.log.commands import ClaimQuota, EndClaims, LogEntry, RecountClaims
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.policies.policy import read_policy
@@ -77,7 +77,7 @@ class Pool:
         assert not self.policy.errors
         self.state.quotas = self.state.quotas.copy_for_new_policy(number, 0)
         held = tuple((id, "cad", n, self.demand(who).keys) for id, who, n in self.held)
-        assert self.commit(NoteRights("alpha", 0, held, complete=True))
+        assert self.commit(RecountClaims("alpha", 0, held, complete=True))
 
     def demand(self, user):
         return self.policy.quota_demand("cad", PolicyClient(user), TODAY)
@@ -93,12 +93,12 @@ class Pool:
             found = self.policy.list_version_reservations("cad", TODAY)
             newer = tuple((key, seats) for _, key, seats in found)
         parts = demand.keys, demand.limits, demand.reserved, self.version, newer
-        command = TakeRight("alpha", id, "cad", count, self.state.quotas.policy, *parts)
+        command = ClaimQuota("alpha", id, "cad", count, self.state.quotas.policy, *parts)
         granted = self.commit(command) and count <= self.seats - self.used()
         if granted:
             self.held.append((id, user, count))
         else:
-            self.commit(EndRights("alpha", (id,)))
+            self.commit(EndClaims("alpha", (id,)))
         return granted
 
     def may_have(self, user, count):
@@ -128,7 +128,7 @@ def test_free_seats_go_to_those_who_have_a_reservation_and_others_get_the_rest(v
         elif what == "end" and pool.used(one):
             ended = next(each for each in pool.held if each[1] == one)
             pool.held.remove(ended)
-            pool.commit(EndRights("alpha", (ended[0],)))
+            pool.commit(EndClaims("alpha", (ended[0],)))
         elif what == "license":
             pool.license(other)
         elif what == "policy":

@@ -10,8 +10,8 @@ from licraft.core.codec import CodecError, decode_entry, encode_entry
 from licraft.core.log import commands as core
 from licraft.core.log.commands import (
     EndBooking,
-    EndKept,
-    ExtendKept,
+    EndOfflineCheckout,
+    ExtendOfflineCheckout,
     InstallPolicy,
     LogEntry,
     ServeFirst,
@@ -23,10 +23,16 @@ from licraft.server.state_change_events import ChangeEventEmitter
 from licraft.testing import InProcessPool, run_virtual
 
 ORDERS = (
-    *(core.Drain, core.PreferLeader, core.InstallLicense, core.LicenseConflict, core.SetClock),
-    *(core.SetDistribution, core.AddAllocations, core.SetBorrowing, core.RemoveAuthorization),
-    *(core.Solicit, core.EndBorrow, core.Claim, core.ForgetMoves),
-    *(InstallPolicy, ServeFirst, ExtendKept, EndKept, EndBooking),
+    *(
+        core.Drain,
+        core.PreferLeader,
+        core.InstallLicense,
+        core.ReportLicenseConflict,
+        core.SetClock,
+    ),
+    *(core.SetDistribution, core.AddAllocations, core.SetBorrowing, core.RecordRevocation),
+    *(core.RequestLoan, core.EndBorrow, core.RequestHandover, core.ForgetMoves),
+    *(InstallPolicy, ServeFirst, ExtendOfflineCheckout, EndOfflineCheckout, EndBooking),
 )
 """Commands that any server may commit, even after other commands have made them obsolete."""
 FEATURES = "cad", "old", "sim"

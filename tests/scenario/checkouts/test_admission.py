@@ -9,7 +9,7 @@ from support.virtual.proved_seats import CUSTOMER, DAY_S, Site
 from support.virtual.scenario_helpers import count_committed, heartbeat_and_confirm
 
 from licraft.core import state_version
-from licraft.core.log.commands import EndKept, TakeRight
+from licraft.core.log.commands import ClaimQuota, EndOfflineCheckout
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.seats.pool_held_seats import HoldEndReason
 from licraft.offline.ticket import parse_ticket
@@ -214,7 +214,7 @@ async def test_a_price_code_can_forbid_write_offs():
         await office.install(office.code(4), office.price(1, no_write_off=True))
         seat = await office.go_offline("ann", "flow")
         await office.install(office.code(4), office.price(1))
-        write_off = EndKept(seat.id, "cad", HoldEndReason.WRITTEN_OFF)
+        write_off = EndOfflineCheckout(seat.id, "cad", HoldEndReason.WRITTEN_OFF)
         assert (await office.next_server().proposer.submit(write_off)).code == "not_licensed"
 
 
@@ -566,7 +566,7 @@ async def test_a_shared_seat_is_not_upgraded_to_a_code_without_the_proof():
         await office.ask("ann", version="2")
         before = office.pool.log.index
         assert (await office.ask("ann", proof=True)).version == "1"
-        assert count_committed(office.pool, TakeRight, before) == 1
+        assert count_committed(office.pool, ClaimQuota, before) == 1
 
 
 async def test_a_new_limit_on_offline_seats_counts_the_existing_ones():
@@ -598,7 +598,7 @@ async def test_a_step_and_another_part_wait_quietly_for_a_second_proved_seat():
         before = office.pool.log.index
         denial = await ask_for_cad_and_flow_with_proofs(office, booking="job", wait=5.0)
         assert denial.code == "no_seats"
-        assert count_committed(office.pool, TakeRight, before) <= 2
+        assert count_committed(office.pool, ClaimQuota, before) <= 2
 
 
 async def test_a_step_does_not_have_the_version_of_a_booked_code_that_is_gone():

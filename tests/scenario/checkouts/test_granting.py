@@ -6,7 +6,7 @@ import pytest
 from support.virtual.scenario_helpers import count_committed, expect_denial, must_checkout
 
 from licraft.core.codec import decode_entry
-from licraft.core.log.commands import Release, RenewLease, Solicit
+from licraft.core.log.commands import Release, RenewLease, RequestLoan
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.problems import Problem
 from licraft.testing import COMMITTED, DROPPED, Fate, InProcessPool, late, run_virtual
@@ -305,4 +305,4 @@ async def test_full_pool_solicits_each_server_only_once(at):
         assert (await expect_denial(pool, at)).code == "no_seats"
         others = len(pool.names) - 1
         assert count_committed(pool, Release, before) == others
-        assert count_committed(pool, Solicit, before) == others - (at != pool.leader)
+        assert count_committed(pool, RequestLoan, before) == others - (at != pool.leader)

@@ -15,7 +15,7 @@ from support.virtual.scenario_helpers import (
 )
 
 from licraft.core.codec import decode_entry
-from licraft.core.log.commands import Borrow, Release, RenewLease, Solicit
+from licraft.core.log.commands import Borrow, Release, RenewLease, RequestLoan
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.testing import DROPPED, LOST, UNHEARD, Fate, InProcessPool, late, twice
 
@@ -266,11 +266,11 @@ async def test_a_free_seat_is_not_denied_because_its_server_is_slow():
 async def test_lost_solicit_command_is_retried(fate):
     async with InProcessPool(3, threshold=1.0) as pool:
         await pool.install({"cad": 3}, distribution={"cad": "gamma:3"})
-        pool.log.fate = fate_of(Solicit, fate)
+        pool.log.fate = fate_of(RequestLoan, fate)
         taking = asyncio.ensure_future(must_checkout(pool, "beta", 3, wait=20.0))
         await pool.advance(3.0)
         assert not taking.done()
-        pool.log.fate = fate_of(Solicit, late(0.0))
+        pool.log.fate = fate_of(RequestLoan, late(0.0))
         await pool.until(taking.done, within_s=5.0)
         assert allocated(pool, "beta") == {"beta": 3}
 

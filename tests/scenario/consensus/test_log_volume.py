@@ -3,7 +3,7 @@
 import asyncio
 
 from licraft.core.client_identity import ClientIdentity
-from licraft.core.log.commands import KeepSeats
+from licraft.core.log.commands import StartOfflineCheckout
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
@@ -46,7 +46,9 @@ async def test_offline_seats_that_expire_together_produce_few_log_entries():
         until_s = alpha.state.time_s + HOUR_S
         await asyncio.gather(
             *(
-                alpha.proposer.submit(KeepSeats("alpha", f"l{n}", "cad", 1, ANN, until_s, "lap7"))
+                alpha.proposer.submit(
+                    StartOfflineCheckout("alpha", f"l{n}", "cad", 1, ANN, until_s, "lap7")
+                )
                 for n in range(2000)
             )
         )

@@ -14,7 +14,7 @@ from support.virtual.scenario_helpers import (
     send_one_heartbeat,
 )
 
-from licraft.core.log.commands import Claim
+from licraft.core.log.commands import RequestHandover
 from licraft.schema.checkouts import (
     CheckoutRequest,
     CheckoutsRequest,
@@ -58,7 +58,7 @@ async def test_heartbeats_at_other_servers_renew_the_seat_where_it_is():
             assert (result.status, result.ttl, result.token) == ("renewed", TTL_S, None)
             assert result.server == "alpha"
         assert (in_use(pool, "alpha"), used(pool)) == (1, 1)
-        assert count_committed(pool, Claim, index) == 0
+        assert count_committed(pool, RequestHandover, index) == 0
 
 
 async def test_a_forwarded_heartbeat_delivers_a_release_request():

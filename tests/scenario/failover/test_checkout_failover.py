@@ -30,7 +30,7 @@ from support.virtual.scenario_helpers import (
     send_one_heartbeat,
 )
 
-from licraft.core.log.commands import Adopt, Claim, HandOver
+from licraft.core.log.commands import Adopt, HandOver, RequestHandover
 from licraft.core.pool.state import ServerStatus
 from licraft.schema.problems import Problem
 from licraft.testing import late
@@ -80,7 +80,7 @@ async def test_checkout_claimed_by_two_servers_at_once_is_not_lost():
             assert (moved.status, moved.server) == ("adopted", server)
             token = moved.token
             await pool.advance(0.5)
-        usual, delayed = pool.log.fate, fate_of(Claim, late(0.2))
+        usual, delayed = pool.log.fate, fate_of(RequestHandover, late(0.2))
         pool.log.fate = lambda name, command: (delayed if name == "gamma" else usual)(name, command)
         answers = await asyncio.gather(
             send_one_heartbeat(pool, "beta", token), send_one_heartbeat(pool, "gamma", token)

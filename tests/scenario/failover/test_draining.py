@@ -16,7 +16,7 @@ from support.virtual.scenario_helpers import (
 )
 
 from licraft.core.command_outcomes import CommandEffect
-from licraft.core.log.commands import Adopt, Borrow, Drain, HandOver, Solicit
+from licraft.core.log.commands import Adopt, Borrow, Drain, HandOver, RequestLoan
 from licraft.core.pool.state import ServerStatus
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.errors import NotExecuted
@@ -258,7 +258,7 @@ async def test_a_drained_server_is_not_asked_for_seats_and_gets_none():
         await pool.until(lambda: allocated(pool)["gamma"] == 2, within_s=1.0)
         before = pool.log.index
         assert (await expect_denial(pool, "beta", 8)).code == "no_seats"
-        assert count_committed(pool, Solicit, before) == 0
+        assert count_committed(pool, RequestLoan, before) == 0
         await pool.install({"cad": 12, "sim": 4}, distribution={"sim": "gamma:3^beta:1"})
         assert allocated(pool)["gamma"] == 2
         sim = pool.server("alpha").state.table.features["sim"]

@@ -6,7 +6,7 @@ import pytest
 from support.virtual.scenario_helpers import fate_of, is_recovering
 
 from licraft.core import state_version
-from licraft.core.log.commands import KeepBooking
+from licraft.core.log.commands import StartBooking
 from licraft.schema.bookings import BookingChange, BookingEnd, BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.server.seats import transfer
@@ -369,7 +369,7 @@ async def test_nothing_is_booked_before_all_servers_are_upgraded(pool, monkeypat
 async def test_a_booking_that_may_still_commit_is_not_reported_as_failed(pool):
     async with pool:
         await pool.install({"cad": 9})
-        pool.log.fate = fate_of(KeepBooking, late(6.0))
+        pool.log.fate = fate_of(StartBooking, late(6.0))
         assert (await book(pool, "alpha", {"cad": 2}))[1].code == "outcome_unknown"
         await pool.advance(10.0)
         assert pool_held_count(pool) == 2

@@ -6,7 +6,7 @@ import pytest
 from support.virtual.scenario_helpers import count_committed
 from support.virtual.seat_users import TTL_S, open_office
 
-from licraft.core.log.commands import Claim
+from licraft.core.log.commands import RequestHandover
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
@@ -164,7 +164,10 @@ async def test_a_request_waits_for_the_difference_while_its_seat_lingers(at):
         assert (await office.ask("ann", 2, at=at)).code == "no_seats"
         waiting = asyncio.ensure_future(office.take("ann", 2, at=at, wait=9))
         await office.pool.advance(3.0)
-        assert (lingering(office), count_committed(office.pool, Claim, before)) == ([1], 0)
+        assert (lingering(office), count_committed(office.pool, RequestHandover, before)) == (
+            [1],
+            0,
+        )
         await office.check_in(bob)
         await asyncio.wait_for(waiting, 2.0)
 

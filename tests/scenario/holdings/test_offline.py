@@ -3,7 +3,7 @@
 import pytest
 from support.virtual.scenario_helpers import fate_of
 
-from licraft.core.log.commands import EndKept
+from licraft.core.log.commands import EndOfflineCheckout
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
@@ -243,7 +243,7 @@ async def test_a_return_that_may_still_commit_is_not_reported_as_failed(pool):
         pool.log.heal()
         await pool.advance(10.0)
         assert seats(pool) == (1, 1)
-        pool.log.fate = fate_of(EndKept, late(8.0))
+        pool.log.fate = fate_of(EndOfflineCheckout, late(8.0))
         unsure = await pool.server("alpha").return_offline(seat.id, request)
         assert unsure.code == "outcome_unknown"
         await pool.advance(10.0)

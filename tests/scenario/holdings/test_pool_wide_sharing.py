@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from support.virtual.scenario_helpers import count_committed, heartbeat_and_confirm
 
-from licraft.core.log.commands import Claim
+from licraft.core.log.commands import RequestHandover
 from licraft.schema.checkouts import (
     Authorization,
     CheckoutRequest,
@@ -289,7 +289,7 @@ async def test_a_lingering_seat_stays_where_it_is_if_its_user_is_over_a_limit(po
             *(request_seat(pool, at, at, wait=3.0) for at in ("beta", "gamma"))
         )
         assert [problem.code for problem in denied] == ["limit_reached"] * 2
-        assert count_committed(pool, Claim, before) == 0
+        assert count_committed(pool, RequestHandover, before) == 0
 
 
 async def test_seats_linger_for_two_users_whose_requests_had_the_same_id(pool):

@@ -7,7 +7,7 @@ import pytest
 
 from licraft.alerts import alerts, legacy_alerts
 from licraft.core import state_version
-from licraft.core.log.commands import NoteTrouble
+from licraft.core.log.commands import RecordAlerts
 from licraft.core.rules.alerts import MAX_TRACKED_ALERTS
 from licraft.schema.pool import PoolSettings
 from licraft.server.health import delivery_queue
@@ -313,7 +313,7 @@ async def test_notifications_of_an_old_leader_are_neither_repeated_nor_resolved(
         await pool.set_alerts(expiring(11), for_s=0.0)
         told = tuple((key, False) for key in old)
         await pool.server("alpha")._context.proposer.submit(
-            NoteTrouble("alpha", tuple(old.items()), told=told)
+            RecordAlerts("alpha", tuple(old.items()), told=told)
         )
         await pool.advance(60.0)
         await upgrade(pool, monkeypatch)

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 from support.virtual.scenario_helpers import count_committed, heartbeat_and_confirm, slow_threads
 
-from licraft.core.log.commands import EndRights, TakeRight
+from licraft.core.log.commands import ClaimQuota, EndClaims
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.server.checkout.quotas import claim_cache
@@ -85,7 +85,7 @@ async def test_only_a_busy_server_reuses_claims_and_it_returns_them_afterward():
             await cycle(pool, server, user)
         await pool.advance(0.1)
         assert shared(pool) == len(users)
-        assert count_committed(pool, TakeRight, before) == 0
+        assert count_committed(pool, ClaimQuota, before) == 0
         await pool.advance(4.0)
         assert counters(pool) == {}
 
@@ -97,7 +97,7 @@ async def test_simultaneous_checkins_are_released_in_one_command():
         before = pool.server(server).state.index
         await asyncio.gather(*(pool.checkin(server, seat.token) for seat in seats))
         await pool.until(lambda: not counters(pool), "all claims are released")
-        assert count_committed(pool, EndRights, before) == 1
+        assert count_committed(pool, EndClaims, before) == 1
 
 
 async def test_limit_holds_for_concurrent_requests_at_servers_with_idle_cached_claims(pool):
@@ -323,7 +323,7 @@ async def test_checkin_through_another_server_frees_the_cached_claim_at_once(poo
         before = pool.server(first).state.index
         await cycle(pool, first)
         await pool.advance(0.1)
-        assert count_committed(pool, TakeRight, before) == 0
+        assert count_committed(pool, ClaimQuota, before) == 0
 
 
 async def test_checkout_that_a_cached_claim_covers_can_be_replaced_by_a_larger_one(pool):

@@ -6,7 +6,7 @@ import pytest
 from support.virtual.scenario_helpers import count_committed
 
 from licraft.core import state_version
-from licraft.core.log.commands import InstallPolicy, NoteRights, StageLdapChanges, SyncLdapGroups
+from licraft.core.log.commands import InstallPolicy, RecountClaims, StageLdapChanges, SyncLdapGroups
 from licraft.core.pool.policy import PolicyFile
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.ldap_groups import LdapSyncRequest
@@ -468,7 +468,10 @@ async def test_a_shared_seat_counts_toward_the_groups_of_all_its_users(pool, dir
         assert (await seat(pool, "ivy")).id == (await seat(pool, "ann")).id
         before, rights = pool.log.index, pool.server("beta").state.quotas
         await pool.advance(3)
-        assert (list(rights.counts.values()), count_committed(pool, NoteRights, before)) == ([1], 0)
+        assert (list(rights.counts.values()), count_committed(pool, RecountClaims, before)) == (
+            [1],
+            0,
+        )
         directory.groups["design"] = ["bob", "cy"]
         await sync(pool, "design")
         await pool.advance(1)

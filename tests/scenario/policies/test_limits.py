@@ -4,7 +4,7 @@ import asyncio
 
 from support.virtual.scenario_helpers import count_committed
 
-from licraft.core.log.commands import TakeRight
+from licraft.core.log.commands import ClaimQuota
 from licraft.schema.checkouts import Authorization, CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.testing import InProcessPool
@@ -251,7 +251,7 @@ async def test_requests_waiting_for_quota_commit_nothing_and_are_served_by_prior
             await pool.advance(1)
         before = pool.server("alpha").state.index
         await pool.advance(30)
-        assert count_committed(pool, TakeRight, before) == 0
+        assert count_committed(pool, ClaimQuota, before) == 0
         await pool.checkin("alpha", held.token)
         await asyncio.gather(*waiting)
         assert order == ["eve", "ann", "bob"]

@@ -9,7 +9,7 @@ import pytest
 from support.virtual.scenario_helpers import fate_of, heartbeat_and_confirm
 
 from licraft.client.proof import LicenseProofVerifier
-from licraft.core.log.commands import EndRights, NoteRights, TakeRight
+from licraft.core.log.commands import ClaimQuota, EndClaims, RecountClaims
 from licraft.core.pool.invariants import check_invariants
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate, public_text
@@ -454,7 +454,7 @@ async def test_an_expired_checkout_gets_its_product_again(pool):
 async def test_units_stay_set_aside_while_a_join_may_still_be_committed(pool):
     async with pool:
         await pool.install({"units": 21}, distribution={"units": "beta:21"}, prices=LEVELED)
-        pool.log.fate = fate_of(TakeRight, late(2.0))
+        pool.log.fate = fate_of(ClaimQuota, late(2.0))
         joining = await start(pool, ask(pool, "mesh", at="beta"))
         joining.cancel()
         assert (await ask(pool, "units", 21, at="beta")).code
@@ -501,8 +501,8 @@ async def take_covered(pool):
     claimer.tick, claimer.claim_cache._epoch = tick_once_recalled, (-1, -1)
     products = {share: replace(rights.claims[seat.id].product, is_cached=True)}
     noted = ((share, "units", 0, ()),)
-    await beta.proposer.submit(NoteRights("beta", begun, noted, False, products=products))
-    await beta.proposer.submit(EndRights("beta", (seat.id,)))
+    await beta.proposer.submit(RecountClaims("beta", begun, noted, False, products=products))
+    await beta.proposer.submit(EndClaims("beta", (seat.id,)))
     await pool.advance(0.5)
     assert list(beta.state.quotas.claims) == [share]
     return seat

@@ -10,7 +10,7 @@ from support.virtual.scenario_helpers import count_committed
 from support.virtual.sites import Company
 
 from licraft.client.proof import LicenseProofVerifier
-from licraft.core.log.commands import Borrow, LendBooked, Release, TakeRight
+from licraft.core.log.commands import Borrow, ClaimQuota, LendBooked, Release
 from licraft.licensing.keys import public_text
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingRequest
@@ -196,7 +196,7 @@ async def test_waiting_commits_nothing(pool):
         waiting.append(await wait_for(pool, "bob", "big", alternatives=["small", "sim"], at=1))
         index = pool.server("alpha").state.index
         await pool.advance(10.0)
-        assert not any(count_committed(pool, kind, index) for kind in (Borrow, Release, TakeRight))
+        assert not any(count_committed(pool, kind, index) for kind in (Borrow, Release, ClaimQuota))
         assert all(each.cancel() for each in waiting)
 
 

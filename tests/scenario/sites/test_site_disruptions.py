@@ -17,7 +17,7 @@ from support.virtual.site_steps import (
 )
 from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
-from licraft.core.log.site_commands import RenewSite
+from licraft.core.log.commands import RenewSite
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.sites import SiteSettings, SiteWriteOff
 from licraft.server.health.site_alerts import site_alerts

@@ -5,7 +5,7 @@ import pytest
 from support.virtual.site_steps import LEASE_PATH, send
 from support.virtual.sites import LEASE_S, Company, ask, back_up, restore
 
-from licraft.core.log.site_commands import AcceptLease
+from licraft.core.log.commands import AcceptLease
 from licraft.core.site_records.uplink import FeatureLease
 from licraft.schema.sites import SiteMessage, SiteWriteOff
 from licraft.server.consensus.pool_key import PoolKey

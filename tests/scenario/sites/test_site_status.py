@@ -14,7 +14,7 @@ from support.virtual.sites import LEASE_S, TTL_S, Company, ask, back_up, restore
 from docs.reference import load_generator
 from licraft.api.metrics.server_metrics import render_metrics
 from licraft.cli.common.views.pool_summary import format_pool_summary
-from licraft.core.log.site_commands import AddSite, RenewSite
+from licraft.core.log.commands import AddSite, RenewSite
 from licraft.schema.events import EventKind
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.sites import SiteLimitsBody, SiteWriteOff

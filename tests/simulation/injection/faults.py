@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from licraft.core.codec import decode_entry
-from licraft.core.log.commands import Adopt, Claim, Command, HandOver, unwrap_audited
+from licraft.core.log.commands import Adopt, Command, HandOver, RequestHandover, unwrap_audited
 from licraft.errors import DataError
 from licraft.schema.servers import ServerAnswer
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
@@ -295,7 +295,7 @@ class FaultInjector:
         if name not in self.pool.running:
             return
         self.kill(name)
-        kind = self.rng.choice((Adopt, Adopt, Claim))
+        kind = self.rng.choice((Adopt, Adopt, RequestHandover))
         delay_s = self.rng.uniform(0.5, 2.0)
         if kind is Adopt:
             self.delay(Adopt, delay_s)

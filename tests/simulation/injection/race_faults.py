@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from licraft.core.log.commands import Adopt, Claim, HandOver, Reclaim, ServerDown
+from licraft.core.log.commands import Adopt, HandOver, Reclaim, RequestHandover, ServerDown
 
 if TYPE_CHECKING:
     from simulation.injection.faults import FaultInjector
@@ -102,8 +102,8 @@ class RaceFaults:
         """A server dies after claiming a checkout and before the handover is committed."""
         run, rng, plan = self._run, self._run.rng, self._run.plan
         run.delay(HandOver, rng.uniform(0.1, 2 * plan.lease_s))
-        claim = await run.proposal(lambda c: isinstance(c, Claim), plan.ttl_s)
-        if isinstance(claim, Claim):
+        claim = await run.proposal(lambda c: isinstance(c, RequestHandover), plan.ttl_s)
+        if isinstance(claim, RequestHandover):
             await asyncio.sleep(rng.uniform(0.01, 0.2))
             if claim.server in run.pool.running:
                 run.kill(claim.server)
@@ -138,8 +138,8 @@ class RaceFaults:
     async def _hidden_move(self):
         """Some handovers to a dead server end up in a snapshot, and others in the log."""
         run, rng, plan = self._run, self._run.rng, self._run.plan
-        claim = await run.proposal(lambda c: isinstance(c, Claim), plan.ttl_s)
-        if not isinstance(claim, Claim) or claim.server not in run.pool.running:
+        claim = await run.proposal(lambda c: isinstance(c, RequestHandover), plan.ttl_s)
+        if not isinstance(claim, RequestHandover) or claim.server not in run.pool.running:
             return
         name = claim.server
         engine = run.pool.engine(name)
@@ -161,9 +161,9 @@ class RaceFaults:
         """
         run, rng, plan = self._run, self._run.rng, self._run.plan
         late_s = rng.uniform(2.0, 2 * plan.lease_s)
-        run.delay(Claim, late_s)
-        claim = await run.proposal(lambda c: isinstance(c, Claim), plan.ttl_s)
-        if isinstance(claim, Claim):
+        run.delay(RequestHandover, late_s)
+        claim = await run.proposal(lambda c: isinstance(c, RequestHandover), plan.ttl_s)
+        if isinstance(claim, RequestHandover):
             run.network.repeat(claim.id, claim.server)
             await asyncio.sleep(late_s + 0.5)
 

@@ -18,8 +18,14 @@ from typing import Generic, TypeVar
 from consistency import sold, wire
 
 from licraft.core.codec import decode_entry
-from licraft.core.log.commands import Command, RenewLease, unwrap_audited
-from licraft.core.log.site_commands import AcceptLease, AddSiteSeats, RenewSite
+from licraft.core.log.commands import (
+    AcceptLease,
+    AddSiteSeats,
+    Command,
+    RenewLease,
+    RenewSite,
+    unwrap_audited,
+)
 from licraft.core.pool.state import PoolState
 from licraft.schema.checkouts import Authorization
 from simulation.checkers.conserved import Conserved

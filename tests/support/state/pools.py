@@ -19,9 +19,9 @@ from licraft.core.log.commands import (
     Reclaim,
     Release,
     RenewLease,
+    RequestLoan,
     ServerDown,
     ServerUp,
-    Solicit,
 )
 from licraft.core.log.events import AppliedEntry
 from licraft.core.pool.invariants import check_invariants
@@ -193,7 +193,7 @@ class Pool:
         self, giver: str, borrower: str, level: LendLevel = LendLevel.SPARE
     ) -> AppliedEntry:
         """Commit the leader's request that `giver` lend seats to `borrower`."""
-        return self.now(Solicit(CAD, borrower, f"{borrower}-1", giver, level))
+        return self.now(RequestLoan(CAD, borrower, f"{borrower}-1", giver, level))
 
     def end(self, server: str, *, exhausted: bool, id: str = "") -> AppliedEntry:
         """End a borrow request of `server`."""

@@ -13,22 +13,22 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.log.commands import (
     Adopt,
+    ClaimQuota,
     Command,
     EndBooking,
-    EndKept,
-    EndRights,
-    ExtendKept,
+    EndClaims,
+    EndOfflineCheckout,
+    ExtendOfflineCheckout,
     HandOver,
     InstallPolicy,
-    KeepBooking,
-    KeepSeats,
     LendBooked,
-    NoteRights,
     PlanBooking,
+    RecountClaims,
     ReturnBooked,
     ServeFirst,
     ServerUp,
-    TakeRight,
+    StartBooking,
+    StartOfflineCheckout,
 )
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState
@@ -111,12 +111,12 @@ def quota_claim_commands(draw: DrawFn, state: PoolState, server: str) -> Command
     """Draw a command that takes or releases a quota claim."""
     held = sorted(state.quotas.claims)
     if held and draw(late):
-        return EndRights(server, (draw(st.sampled_from(held)), "none"))
+        return EndClaims(server, (draw(st.sampled_from(held)), "none"))
     keys = draw(st.sampled_from([(), *[(key,) for key in COUNTS], tuple(COUNTS[:2])]))
     limits = tuple((key, draw(st.integers(1, 6))) for key in keys if draw(st.booleans()))
     reserved = draw(st.sampled_from([(), (("together", 3), ("others", 0)), (("others", 0),)]))
     version = draw(st.sampled_from([None, "", *VERSIONS]))
-    return TakeRight(
+    return ClaimQuota(
         server,
         draw(some_ids),
         draw(features_of(state)),
@@ -138,7 +138,7 @@ def quota_backfill_commands(draw: DrawFn, state: PoolState, server: str) -> Comm
     held = draw(st.lists(some_ids, max_size=2, unique=True))
     keys = draw(st.sampled_from([(), ("together",)]))
     checkouts = tuple((id, draw(features_of(state)), draw(few), keys) for id in held)
-    return NoteRights(server, state.quotas.recount_index - draw(late), checkouts, not draw(late))
+    return RecountClaims(server, state.quotas.recount_index - draw(late), checkouts, not draw(late))
 
 
 @st.composite
@@ -147,7 +147,9 @@ def offline_checkout_commands(draw: DrawFn, state: PoolState, server: str) -> Co
     most = draw(st.none() | few)
     group, until_s = ("all" if most else ""), state.time_s + draw(days_s)
     id, feature, client = draw(some_ids), draw(features_of(state)), draw(clients)
-    return KeepSeats(server, id, feature, draw(few), client, until_s, "lap7", group, most)
+    return StartOfflineCheckout(
+        server, id, feature, draw(few), client, until_s, "lap7", group, most
+    )
 
 
 @st.composite
@@ -156,9 +158,9 @@ def offline_update_commands(draw: DrawFn, state: PoolState, server: str) -> Comm
     away = [id for id, kept in state.pool_held.items() if kept.purpose is HoldPurpose.OFFLINE]
     id = draw(st.sampled_from(away or ["none"]))
     if draw(st.booleans()):
-        return ExtendKept(id, state.time_s + draw(days_s))
+        return ExtendOfflineCheckout(id, state.time_s + draw(days_s))
     feature = state.pool_held[id].feature if away else "cad"
-    return EndKept(id, feature, draw(st.sampled_from(HoldEndReason)))
+    return EndOfflineCheckout(id, feature, draw(st.sampled_from(HoldEndReason)))
 
 
 @st.composite
@@ -178,7 +180,7 @@ def booking_commands(draw: DrawFn, state: PoolState, server: str) -> Command:
         if draw(late):
             return PlanBooking(job, tuple(wanted.items()), client, state.time_s, lasts_s)
     seats = tuple((f"{job}-{name}", name, count) for name, count in wanted.items())
-    return KeepBooking(server, job, seats, client, lasts_s, job in planned)
+    return StartBooking(server, job, seats, client, lasts_s, job in planned)
 
 
 @st.composite

@@ -12,52 +12,59 @@ from hypothesis.strategies import DrawFn, SearchStrategy
 from licraft.core.apply import apply
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.licenses.license import LicenseCode, LicenseFile
-from licraft.core.log.claim_commands import RekeyClaim, RenameClaim
 from licraft.core.log.commands import (
+    AcceptLease,
     AddAdministrator,
     AddAllocations,
     AddServer,
     Adopt,
+    AssignUser,
     Audited,
     BindServer,
     Borrow,
     ChangeBooking,
-    Claim,
+    ClaimQuota,
     Command,
     Drain,
     DropServer,
     EndBooking,
     EndBorrow,
-    EndKept,
-    EndRights,
-    ExtendKept,
+    EndClaims,
+    EndOfflineCheckout,
+    ExtendOfflineCheckout,
     FailLdapSync,
     ForgetMoves,
+    ForgetTtl,
     FormPool,
     HandOver,
     InstallLicense,
     InstallPolicy,
-    KeepBooking,
-    KeepSeats,
     LendBooked,
-    LicenseConflict,
     LogEntry,
     Member,
     MoveServer,
-    NoteRights,
-    NoteTrouble,
-    NoteWaiters,
     OfferSeats,
     PlanBooking,
     PreferLeader,
     PromoteServer,
+    PublishWaiters,
     Reclaim,
+    RecordAlerts,
+    RecordBackup,
+    RecordFirstUse,
+    RecordRevocation,
+    RecountClaims,
     Redistribute,
+    RekeyClaim,
     Release,
     RemoveAdministrator,
-    RemoveAuthorization,
     RemoveServer,
+    RemoveUser,
+    RenameClaim,
     RenewLease,
+    ReportLicenseConflict,
+    RequestHandover,
+    RequestLoan,
     RestorePart,
     RestorePool,
     ReturnBooked,
@@ -67,24 +74,19 @@ from licraft.core.log.commands import (
     SetBorrowing,
     SetClock,
     SetDistribution,
-    SetPublicUrl,
-    SetWitness,
-    SignalServer,
-    Solicit,
-    StageLdapChanges,
-    SyncLdapGroups,
-    TakeRight,
-)
-from licraft.core.log.ldap_commands import SetLdapLogin
-from licraft.core.log.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
-from licraft.core.log.settings_commands import (
-    ForgetTtl,
-    RecordBackup,
+    SetLdapLogin,
     SetLeaderPriority,
     SetOldCa,
     SetPool,
+    SetPublicUrl,
+    SetWitness,
+    SignalServer,
+    StageLdapChanges,
+    StartBooking,
+    StartOfflineCheckout,
+    SyncLdapGroups,
+    TakePlaces,
 )
-from licraft.core.log.site_commands import AcceptLease
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import RULES
@@ -172,9 +174,9 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     Release: st.builds(
         Release, texts, texts, integers, texts, texts, st.sampled_from(LendLevel), st.booleans()
     ),
-    Solicit: st.builds(Solicit, texts, texts, texts, texts, st.sampled_from(LendLevel)),
+    RequestLoan: st.builds(RequestLoan, texts, texts, texts, texts, st.sampled_from(LendLevel)),
     EndBorrow: st.builds(EndBorrow, texts, texts, texts, st.booleans()),
-    Claim: st.builds(Claim, texts, texts, integers, texts, texts, integers),
+    RequestHandover: st.builds(RequestHandover, texts, texts, integers, texts, texts, integers),
     HandOver: st.builds(
         HandOver,
         texts,
@@ -190,7 +192,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     Adopt: st.builds(Adopt, texts, texts, integers, any_client, texts, integers, texts),
     ForgetMoves: st.builds(ForgetMoves, integers),
     InstallLicense: st.builds(InstallLicense, any_license, st.none() | integers),
-    LicenseConflict: st.builds(LicenseConflict, texts, integers, texts),
+    ReportLicenseConflict: st.builds(ReportLicenseConflict, texts, integers, texts),
     PreferLeader: st.builds(PreferLeader, texts),
     AddServer: st.builds(AddServer, any_member),
     MoveServer: st.builds(MoveServer, any_member),
@@ -230,32 +232,35 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     SetPublicUrl: st.builds(SetPublicUrl, texts, st.sampled_from(["", "https://gateway/licenses"])),
     SetOldCa: st.builds(SetOldCa, st.sampled_from(["", "2027-01-18"])),
     ForgetTtl: st.builds(ForgetTtl, integers),
-    NoteTrouble: st.builds(
-        NoteTrouble,
+    RecordAlerts: st.builds(
+        RecordAlerts,
         texts,
         st.lists(st.tuples(texts, texts), max_size=3).map(tuple),
         st.lists(texts, max_size=3).map(tuple),
         st.lists(st.tuples(texts, st.booleans()), max_size=3).map(tuple),
     ),
     ServeFirst: st.builds(ServeFirst, texts, texts),
-    NoteWaiters: st.builds(NoteWaiters),
+    PublishWaiters: st.builds(PublishWaiters),
     OfferSeats: st.builds(OfferSeats),
-    TakeRight: st.builds(TakeRight),
-    NoteRights: st.builds(NoteRights),
-    **{kind: st.builds(kind) for kind in (EndRights, RenameClaim, RekeyClaim)},
+    ClaimQuota: st.builds(ClaimQuota),
+    RecountClaims: st.builds(RecountClaims),
+    **{kind: st.builds(kind) for kind in (EndClaims, RenameClaim, RekeyClaim)},
     **{kind: st.builds(kind) for kind in (StageLdapChanges, SyncLdapGroups, FailLdapSync)},
     SetLdapLogin: st.builds(SetLdapLogin),
-    **{kind: st.builds(kind) for kind in (KeepSeats, ExtendKept, EndKept, PlanBooking)},
-    **{kind: st.builds(kind) for kind in (KeepBooking, ChangeBooking, EndBooking)},
+    **{
+        kind: st.builds(kind)
+        for kind in (StartOfflineCheckout, ExtendOfflineCheckout, EndOfflineCheckout, PlanBooking)
+    },
+    **{kind: st.builds(kind) for kind in (StartBooking, ChangeBooking, EndBooking)},
     **{kind: st.builds(kind) for kind in (LendBooked, ReturnBooked, TakePlaces)},
     **{kind: st.builds(kind, texts, texts) for kind in (AssignUser, RecordFirstUse, RemoveUser)},
-    **{kind: st.builds(kind) for kind in RULES if kind.__module__.endswith(".site_commands")},
+    **{kind: st.builds(kind) for kind in RULES if kind.__module__.endswith((".sites", ".uplink"))},
     AcceptLease: st.builds(
         AcceptLease, catalog=st.none() | st.builds(NewCatalog, codes=st.tuples(any_code))
     ),
 }
 
-any_command[RemoveAuthorization] = st.builds(RemoveAuthorization, texts, texts)
+any_command[RecordRevocation] = st.builds(RecordRevocation, texts, texts)
 any_command[Audited] = st.builds(Audited, texts, texts, st.one_of(*any_command.values()))
 
 
@@ -402,7 +407,7 @@ def unsequenced_commands(draw: DrawFn, state: PoolState) -> Command:
         if draw(st.booleans()):
             return EndBorrow(feature, borrow.server, id, True)
         level = draw(st.sampled_from(LendLevel))
-        return Solicit(feature, borrow.server, id, draw(servers), level)
+        return RequestLoan(feature, borrow.server, id, draw(servers), level)
     if kind == "prefer":
         return PreferLeader(draw(servers))
     if kind == "down":
@@ -456,8 +461,10 @@ def admin_commands(draw: DrawFn, state: PoolState, number: int) -> Command:
             base = state.license.sequence - draw(st.sampled_from([0, 0, 1]))
             command = InstallLicense(made.license, base)
         case _:
-            told = LicenseConflict(server, state.license.sequence, draw(st.sampled_from(["", "a"])))
-            command = told if seats else RemoveAuthorization("A", "1 of cad")
+            told = ReportLicenseConflict(
+                server, state.license.sequence, draw(st.sampled_from(["", "a"]))
+            )
+            command = told if seats else RecordRevocation("A", "1 of cad")
     return Audited(f"admin {number}", "10.0.0.1", command)
 
 

@@ -10,11 +10,11 @@ from itertools import chain, repeat
 from licraft.core.codec import decode_entry
 from licraft.core.log.commands import (
     Adopt,
-    Claim,
     Command,
     ForgetMoves,
     HandOver,
     Reclaim,
+    RequestHandover,
     ServerDown,
     unwrap_audited,
 )
@@ -82,7 +82,7 @@ def late_handover_keeps_the_checkout_for_its_full_ttl(again: int = 2):
             _, first = await pool.checkout("alpha", request)
             assert isinstance(first, Authorization)
             await pool.advance(4.0)
-            pool.log.fate = fate_of(Claim, late(6.0))
+            pool.log.fate = fate_of(RequestHandover, late(6.0))
             claim = asyncio.ensure_future(send_one_heartbeat(pool, "beta", first.token))
             await pool.advance(1.0)
             _, other = await pool.checkout(

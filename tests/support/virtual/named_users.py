@@ -2,7 +2,7 @@
 
 from itertools import count
 
-from licraft.core.log.named_user_commands import AssignUser, RemoveUser
+from licraft.core.log.commands import AssignUser, RemoveUser
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo

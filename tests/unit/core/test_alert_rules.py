@@ -3,14 +3,14 @@
 from support.state.pools import ALPHA, Pool
 
 from licraft.core.codec import decode_state, encode_state
-from licraft.core.log.commands import NoteTrouble
+from licraft.core.log.commands import RecordAlerts
 from licraft.core.pool.alerts import AlertDetails, DeliveryReceipt
 from licraft.core.rules.alerts import MAX_TRACKED_ALERTS
 from licraft.core.state_version import LATEST_STATE_VERSION
 
 
 def note(pool, **what):
-    pool.ask(ALPHA, NoteTrouble(ALPHA, **what))
+    pool.ask(ALPHA, RecordAlerts(ALPHA, **what))
     assert decode_state(encode_state(pool.state)) == pool.state
     return {
         key: (n.text, n.is_notified, n.is_resolved) for key, n in pool.state.tracked_alerts.items()

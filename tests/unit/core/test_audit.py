@@ -20,7 +20,7 @@ from licraft.core.log.commands import (
     InstallLicense,
     Member,
     PreferLeader,
-    RemoveAuthorization,
+    RecordRevocation,
     RemoveServer,
     SetDistribution,
 )
@@ -85,7 +85,7 @@ def test_a_record_has_the_person_the_change_and_the_state_before_and_after():
             "done",
         ),
         (
-            RemoveAuthorization("alpha-1-7", "1 of cad, ann@ws12"),
+            RecordRevocation("alpha-1-7", "1 of cad, ann@ws12"),
             "remove authorization id=alpha-1-7 holder=1 of cad, ann@ws12",
             "",
             "",
@@ -150,7 +150,7 @@ def test_an_administrator_can_neither_move_seats_nor_wrap_a_request_twice(comman
 def test_texts_and_records_are_bounded_whatever_a_server_proposes():
     pool = licensed(30)
     for n in range(MAX_RECENT_RECORDS + 10):
-        ask(pool, RemoveAuthorization("i" * 5_000, "h" * 5_000), who=f"{n}" * 9_000, where="w" * 99)
+        ask(pool, RecordRevocation("i" * 5_000, "h" * 5_000), who=f"{n}" * 9_000, where="w" * 99)
     tail = pool.state.audit
     assert (tail.count, len(tail.recent)) == (MAX_RECENT_RECORDS + 10, MAX_RECENT_RECORDS)
     assert max(len(r.what) for r in tail.recent) == MAX_TEXT

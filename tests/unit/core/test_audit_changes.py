@@ -5,7 +5,7 @@ from support.state.pools import ALPHA, BETA, CAD, GAMMA, licensed
 
 from licraft.core.log import commands as c
 from licraft.core.log import commands as s
-from licraft.core.log.settings_commands import SetPool
+from licraft.core.log.commands import SetPool
 from licraft.schema.audit import AuditValue, parse_audit_change
 
 
@@ -31,11 +31,11 @@ def recorded(command, who="admin 3f2a91bc (ann@ws12)"):
         ),
         (c.SetDistribution(CAD, ()), "set_distribution", {"feature": CAD}),
         (
-            c.RemoveAuthorization("x", "2 of cad, Lee, Ann@ws1"),
+            c.RecordRevocation("x", "2 of cad, Lee, Ann@ws1"),
             "remove_authorization",
             {"count": "2", "feature": CAD, "holder": "Lee, Ann@ws1"},
         ),
-        (c.RemoveAuthorization("x" * 500, "2 of cad, ann"), "remove_authorization", {}),
+        (c.RecordRevocation("x" * 500, "2 of cad, ann"), "remove_authorization", {}),
         (s.SignalServer(BETA, "stop"), "signal_server", {"server": BETA, "signal": "stop"}),
         (s.RemoveAdministrator("uwe k"), "remove_administrator", {"name": "uwe k"}),
         (SetPool(ttl_s=90.0, shown_as="Acme"), "set_pool", {"settings": "ttl_s,shown_as"}),

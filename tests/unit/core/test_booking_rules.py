@@ -8,10 +8,10 @@ from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.log.commands import (
     ChangeBooking,
     EndBooking,
-    KeepBooking,
     LendBooked,
     PlanBooking,
     ReturnBooked,
+    StartBooking,
 )
 from licraft.core.seats.pool_held_seats import (
     Booking,
@@ -38,7 +38,7 @@ def kept(pool):
 
 
 def book(pool, *checkouts, job="4711", planned=False):
-    command = KeepBooking(ALPHA, job, checkouts, NOBODY, HOUR_S, planned)
+    command = StartBooking(ALPHA, job, checkouts, NOBODY, HOUR_S, planned)
     return pool.ask(ALPHA, command).outcomes[0].effect
 
 

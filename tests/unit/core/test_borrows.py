@@ -5,7 +5,7 @@ from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, code, licensed
 
 from licraft.core.codec import decode_state, encode_state
 from licraft.core.command_outcomes import NO_EFFECT, CommandEffect, CommandOutcome, DenialCode
-from licraft.core.log.commands import Borrow, EndBorrow, LogEntry, Release, Solicit
+from licraft.core.log.commands import Borrow, EndBorrow, LogEntry, Release, RequestLoan
 from licraft.core.log.events import AllocationsChanged, BorrowEnded, BorrowOpened, SeatsBorrowed
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, BorrowSource, LendLevel
 
@@ -287,7 +287,7 @@ def test_free_seats_reach_a_fail_over_only_after_the_leader_gave():
     assert pool.seats() == {"free": 1, ALPHA: 10, BETA: 6, GAMMA: 13}
 
 
-# Solicit and EndBorrow
+# RequestLoan and EndBorrow
 
 
 def test_the_level_at_which_a_server_was_solicited_is_recorded():
@@ -295,7 +295,7 @@ def test_the_level_at_which_a_server_was_solicited_is_recorded():
     pool.borrow(BETA, 3)
     for level in (LendLevel.SPARE, LendLevel.UNUSED):
         applied = pool.solicit(GAMMA, BETA, level)
-        assert applied.events == (Solicit(CAD, BETA, "beta-1", GAMMA, level),)
+        assert applied.events == (RequestLoan(CAD, BETA, "beta-1", GAMMA, level),)
         assert pool.pending(BETA).asked_lenders == {GAMMA: level}
     assert pool.seats() == {ALPHA: 10, BETA: 10, GAMMA: 10}
 
@@ -303,10 +303,10 @@ def test_the_level_at_which_a_server_was_solicited_is_recorded():
 @pytest.mark.parametrize(
     "late",
     [
-        Solicit(CAD, BETA, "older", GAMMA, LendLevel.SPARE),
-        Solicit(CAD, ALPHA, "beta-1", GAMMA, LendLevel.SPARE),
-        Solicit("nope", BETA, "beta-1", GAMMA, LendLevel.SPARE),
-        Solicit(CAD, BETA, "beta-1", "nobody", LendLevel.SPARE),
+        RequestLoan(CAD, BETA, "older", GAMMA, LendLevel.SPARE),
+        RequestLoan(CAD, ALPHA, "beta-1", GAMMA, LendLevel.SPARE),
+        RequestLoan("nope", BETA, "beta-1", GAMMA, LendLevel.SPARE),
+        RequestLoan(CAD, BETA, "beta-1", "nobody", LendLevel.SPARE),
         EndBorrow(CAD, BETA, "older", True),
         EndBorrow(CAD, ALPHA, "beta-1", False),
         EndBorrow("nope", BETA, "beta-1", False),

@@ -27,9 +27,9 @@ from licraft.core.log.commands import (
     RemoveServer,
     RenewLease,
     ServerUp,
+    SetLeaderPriority,
 )
 from licraft.core.log.events import AllocationsChanged, MembersChanged
-from licraft.core.log.settings_commands import SetLeaderPriority
 from licraft.core.pool.server_priority_list import priority_list
 from licraft.core.pool.state import ServerStatus
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS

@@ -27,14 +27,14 @@ from licraft.core.licenses.license import (
     unpack_license,
 )
 from licraft.core.log.commands import (
+    ClaimQuota,
     InstallLicense,
     InstallPolicy,
-    LicenseConflict,
     LogEntry,
-    NoteRights,
+    RecountClaims,
     Release,
+    ReportLicenseConflict,
     ServerUp,
-    TakeRight,
 )
 from licraft.core.log.events import AllocationsChanged, BorrowEnded, LicenseChanged
 from licraft.core.pool.policy import PolicyFile
@@ -130,11 +130,11 @@ def test_a_file_whose_text_has_other_codes_is_logged_as_it_is(text):
 
 def test_a_conflict_stays_until_its_server_or_a_newer_file_settles_it():
     pool = licensed(9)
-    pool.now(LicenseConflict(BETA, 1, "b" * 64))
-    pool.now(LicenseConflict(ALPHA, 1, "a" * 64))
+    pool.now(ReportLicenseConflict(BETA, 1, "b" * 64))
+    pool.now(ReportLicenseConflict(ALPHA, 1, "a" * 64))
     assert pool.state.license_conflicts == {ALPHA: "a" * 64, BETA: "b" * 64}
     pool.down(BETA)
-    pool.now(LicenseConflict(ALPHA, 0, ""))
+    pool.now(ReportLicenseConflict(ALPHA, 0, ""))
     assert pool.state.license_conflicts == {BETA: "b" * 64}
     pool.install(code(9), code(3, id="more"))
     assert pool.state.license_conflicts == {}
@@ -143,10 +143,10 @@ def test_a_conflict_stays_until_its_server_or_a_newer_file_settles_it():
 def test_a_file_that_does_not_contradict_the_pools_is_no_conflict():
     pool = licensed(9)
     for command in (
-        LicenseConflict("nobody", 1, "a" * 64),
-        LicenseConflict(ALPHA, 2, "a" * 64),
-        LicenseConflict(ALPHA, 0, "a" * 64),
-        LicenseConflict(ALPHA, 1, pool.state.license.sha256),
+        ReportLicenseConflict("nobody", 1, "a" * 64),
+        ReportLicenseConflict(ALPHA, 2, "a" * 64),
+        ReportLicenseConflict(ALPHA, 0, "a" * 64),
+        ReportLicenseConflict(ALPHA, 1, pool.state.license.sha256),
     ):
         assert pool.now(command).outcomes[0].effect is CommandEffect.NONE
     assert pool.state.license_conflicts == {}
@@ -316,9 +316,11 @@ def test_versions_add_up_once_all_servers_are_upgraded():
     assert (seats.entitled, seats.versions) == (5, (("2025", 3), ("2026", 2)))
     assert (seats.recount_version, rights.recount_index) == ("2026", pool.state.index)
     assert ask_for(pool, "new", "2026") is CommandEffect.NONE
-    pool.ask(ALPHA, NoteRights(ALPHA, rights.recount_index, (("old", CAD, 1, ()),), complete=True))
+    pool.ask(
+        ALPHA, RecountClaims(ALPHA, rights.recount_index, (("old", CAD, 1, ()),), complete=True)
+    )
     assert ask_for(pool, "new", "2026") is CommandEffect.NONE
-    pool.ask(BETA, NoteRights(BETA, rights.recount_index, (), complete=True))
+    pool.ask(BETA, RecountClaims(BETA, rights.recount_index, (), complete=True))
     assert [ask_for(pool, id, "2026") for id in ("new", "more")] == [
         CommandEffect.DONE,
         CommandEffect.REFUSED,
@@ -328,7 +330,7 @@ def test_versions_add_up_once_all_servers_are_upgraded():
 
 def ask_for(pool: Pool, id: str, version: str) -> CommandEffect:
     """Request a quota claim for a client of a given product version."""
-    command = TakeRight(ALPHA, id, CAD, 1, pool.state.quotas.policy, (), (), (), version)
+    command = ClaimQuota(ALPHA, id, CAD, 1, pool.state.quotas.policy, (), (), (), version)
     (outcome,) = pool.ask(ALPHA, command).outcomes
     return outcome.effect
 

@@ -8,12 +8,19 @@ from support.state.pools import ALPHA, BETA, CAD, GAMMA, Pool, licensed
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.codec import decode_state, encode_state
 from licraft.core.command_outcomes import DONE, NO_EFFECT, STALE, CommandEffect, CommandOutcome
-from licraft.core.log.commands import Adopt, Claim, ForgetMoves, HandOver, LogEntry, RemoveServer
+from licraft.core.log.commands import (
+    Adopt,
+    ForgetMoves,
+    HandOver,
+    LogEntry,
+    RemoveServer,
+    RequestHandover,
+)
 from licraft.core.log.events import AllocationsChanged, AppliedEntry, CheckoutMoved, ServerCameUp
 from licraft.core.rules.checkout_moves import MAX_MOVE_HISTORY
 
 ANN = ClientIdentity("c", "ann", "ws1", 7, "cad.exe")
-CLAIM = Claim("A", CAD, 3, GAMMA, BETA, 1)
+CLAIM = RequestHandover("A", CAD, 3, GAMMA, BETA, 1)
 HAND_OVER = HandOver("A", CAD, 3, ANN, GAMMA, BETA, 1)
 THIRDS = {ALPHA: 10, BETA: 10, GAMMA: 10}
 MOVED = {ALPHA: 10, BETA: 13, GAMMA: 7}
@@ -45,7 +52,7 @@ def test_a_claim_moves_nothing_and_requests_a_hand_over_from_the_issuer():
     pool = licensed(30)
     applied = pool.now(CLAIM)
     assert applied.outcomes == (DONE,)
-    assert applied.events == (Claim("A", CAD, 3, GAMMA, BETA, 1),)
+    assert applied.events == (RequestHandover("A", CAD, 3, GAMMA, BETA, 1),)
     assert pool.seats() == THIRDS
     assert moved_indexes(pool) == {}
 

@@ -7,7 +7,7 @@ from support.state.pools import CAD, CAM, Pool, code
 from licraft.core.apply import apply
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.codec import decode_entry, decode_state, encode_entry, encode_state, state_digest
-from licraft.core.log.commands import EndKept, KeepSeats, Release
+from licraft.core.log.commands import EndOfflineCheckout, Release, StartOfflineCheckout
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.borrow_types import LendLevel
 from licraft.core.seats.pool_held_seats import HoldEndReason
@@ -22,8 +22,11 @@ def a_feature_that_left_with_a_lost_seat() -> Pool:
     pool.renew("alpha")
     newest = code(10, id="new", version="2026", replaces="")
     pool.install(newest, code(1, feature=CAM, replaces=""))
-    pool.ask("alpha", KeepSeats("alpha", "lap7", CAM, 1, ANN, pool.state.time_s + DAY_S, "lap7"))
-    pool.now(EndKept("lap7", CAM, HoldEndReason.WRITTEN_OFF))
+    pool.ask(
+        "alpha",
+        StartOfflineCheckout("alpha", "lap7", CAM, 1, ANN, pool.state.time_s + DAY_S, "lap7"),
+    )
+    pool.now(EndOfflineCheckout("lap7", CAM, HoldEndReason.WRITTEN_OFF))
     pool.install(newest)
     pool.ask("alpha", Release(CAM, "alpha", 1, "", "", LendLevel.OFFERED, False, due=True))
     assert CAM not in pool.state.table.features

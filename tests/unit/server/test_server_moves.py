@@ -9,7 +9,7 @@ import pytest
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome
-from licraft.core.log.commands import Adopt, Claim, Command, HandOver
+from licraft.core.log.commands import Adopt, Command, HandOver, RequestHandover
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.seats.ledger import LedgerCheckout
@@ -116,7 +116,7 @@ class Bench:
 
     def asked(self, id: str = "A", count: int = 2) -> None:
         """Have gamma claim a checkout of beta."""
-        self.moves.on_handover_requested(Claim(id, "cad", count, "beta", "gamma", 2))
+        self.moves.on_handover_requested(RequestHandover(id, "cad", count, "beta", "gamma", 2))
 
     def on_disk(self) -> list[str]:
         """Return the ids that another process would find in the ledger file."""
@@ -139,7 +139,7 @@ def went(id: str = "A", count: int = 2, *, adopted: bool = False) -> CheckoutMov
 async def test_a_claim_is_repeated_not_more_often_than_needed(tmp_path):
     bench = Bench(tmp_path)
     first = bench.moves.request_handover(bench.fields(), "gamma")
-    assert bench.commands.attempted == [Claim("A", "cad", 2, "gamma", "beta", 2)]
+    assert bench.commands.attempted == [RequestHandover("A", "cad", 2, "gamma", "beta", 2)]
     assert bench.moves.request_handover(bench.fields(), "gamma") is first
     assert len(bench.commands.attempted) == 1
     bench.clock.advance(1.1)
@@ -266,7 +266,7 @@ async def test_server_without_a_lease_or_ledger_responds_to_no_claim(tmp_path):
     bench.lease.leased, bench.lease.recovers = True, 1.0
     bench.asked("B")
     bench.moves.on_handover_requested(
-        Claim("A", "cad", 2, "alpha", "gamma", 2)
+        RequestHandover("A", "cad", 2, "alpha", "gamma", 2)
     )  # Another is asked.
     assert bench.commands.submitted == []
 

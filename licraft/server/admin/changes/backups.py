@@ -10,9 +10,7 @@ from datetime import datetime
 from licraft.core.backup_parts import PART_BYTES, decode_backup, encode_backup, split_backup
 from licraft.core.codec import CodecError
 from licraft.core.command_outcomes import CommandEffect, DenialCode
-from licraft.core.log.commands import RestorePart, RestorePool
-from licraft.core.log.settings_commands import RecordBackup
-from licraft.core.log.site_commands import AddSite
+from licraft.core.log.commands import AddSite, RecordBackup, RestorePart, RestorePool
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
 from licraft.core.pool.state_copy import copy_state

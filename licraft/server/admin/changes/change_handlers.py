@@ -23,20 +23,22 @@ from licraft.core.log.commands import (
     BindServer,
     Command,
     Drain,
-    EndKept,
+    EndOfflineCheckout,
     InstallPolicy,
     Member,
     MembershipCommand,
     PreferLeader,
-    RemoveAuthorization,
+    RecordRevocation,
     RemoveServer,
     RestorePool,
     ServeFirst,
     SetBorrowing,
     SetClock,
     SetDistribution,
+    SetLeaderPriority,
+    SetOldCa,
+    SetPool,
 )
-from licraft.core.log.settings_commands import SetLeaderPriority, SetOldCa, SetPool
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
 from licraft.core.seat_distribution import format_distribution, parse_distribution
@@ -566,7 +568,7 @@ class AdminChangeHandlers:
         self, id: str, checkout: LedgerCheckout | ReportedCheckout | None
     ) -> Problem | None:
         """Record the revocation of a checkout in the audit log. Return None on success."""
-        outcome = await self.commit(RemoveAuthorization(id, _describe_holder(checkout)))
+        outcome = await self.commit(RecordRevocation(id, _describe_holder(checkout)))
         return outcome if isinstance(outcome, Problem) else None
 
     async def write_off_offline_seats(self, id: str) -> Problem | None:
@@ -578,7 +580,9 @@ class AdminChangeHandlers:
         holding = self._context.state.pool_held.get(id)
         if holding is None or holding.purpose is not HoldPurpose.OFFLINE:
             return Problem(404, DenialCode.NOT_FOUND, f"no seats with the id {id} are offline")
-        outcome = await self.commit(EndKept(id, holding.feature, HoldEndReason.WRITTEN_OFF))
+        outcome = await self.commit(
+            EndOfflineCheckout(id, holding.feature, HoldEndReason.WRITTEN_OFF)
+        )
         if not isinstance(outcome, Problem) and outcome.code is DenialCode.NOT_LICENSED:
             detail = (
                 f"{holding.feature}: its license forbids writing off offline seats; they become "

@@ -12,8 +12,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome
-from licraft.core.log.commands import Command
-from licraft.core.log.ldap_commands import SetLdapLogin
+from licraft.core.log.commands import Command, SetLdapLogin
 from licraft.core.pool.ldap_groups import LdapLogin
 from licraft.core.pool.state import ServerStatus
 from licraft.schema.problems import Problem

@@ -16,7 +16,7 @@ from licraft.core.licenses.named_users import (
     upgrade_key,
     user_key,
 )
-from licraft.core.log.named_user_commands import AssignUser, RemoveUser
+from licraft.core.log.commands import AssignUser, RemoveUser
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.errors import TextError

@@ -16,9 +16,15 @@ import msgspec
 from licraft.core.backup_parts import decode_backup
 from licraft.core.codec import CodecError
 from licraft.core.command_outcomes import CommandEffect, DenialCode
-from licraft.core.log.commands import AddAllocations, Command, SetBorrowing, SetDistribution
-from licraft.core.log.settings_commands import SetLeaderPriority, SetPool
-from licraft.core.log.site_commands import SetSiteLimits
+from licraft.core.log.commands import (
+    AddAllocations,
+    Command,
+    SetBorrowing,
+    SetDistribution,
+    SetLeaderPriority,
+    SetPool,
+    SetSiteLimits,
+)
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import format_distribution

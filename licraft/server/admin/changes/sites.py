@@ -6,9 +6,9 @@ import secrets
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting.site_write_offs import list_protected_leases
-from licraft.core.log.commands import Command
-from licraft.core.log.site_commands import (
+from licraft.core.log.commands import (
     AddSite,
+    Command,
     JoinParent,
     LeaveParent,
     RemoveSite,

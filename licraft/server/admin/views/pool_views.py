@@ -17,7 +17,7 @@ from licraft import __version__
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, license_code_statuses
 from licraft.core.licenses.license_terms import parse_terms
-from licraft.core.log.settings_commands import RecordBackup
+from licraft.core.log.commands import RecordBackup
 from licraft.core.pool.server_priority_list import priority_list
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.seat_counts import SeatCounts

@@ -15,7 +15,7 @@ from msgspec import structs
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import CodeStatus
-from licraft.core.log.named_user_commands import TakePlaces
+from licraft.core.log.commands import TakePlaces
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest

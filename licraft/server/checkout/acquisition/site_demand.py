@@ -16,7 +16,7 @@ from licraft.core.counting.site_seats import list_site_seats
 from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_terms import MAX_CANDIDATES, parse_terms
-from licraft.core.log.site_commands import NoteDemand, SetTurns
+from licraft.core.log.commands import PublishDemand, SetTurns
 from licraft.core.site_records.sites import (
     MAX_LISTED_REQUESTS,
     OwnSeats,
@@ -275,7 +275,9 @@ class DemandPublisher:
         rows = (self._sum_up_site(now) if is_site else self._sum_up_parent(now))[:_MAX_ROWS]
         if [_without_time(row) for row in rows] != [_without_time(row) for row in me.demand]:
             self._is_committing = True
-            context.proposer.submit(NoteDemand(context.name, rows)).add_done_callback(self._resume)
+            context.proposer.submit(PublishDemand(context.name, rows)).add_done_callback(
+                self._resume
+            )
 
     def _resume(self, _: object) -> None:
         self._is_committing = False

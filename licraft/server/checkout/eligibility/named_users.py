@@ -23,8 +23,7 @@ from licraft.core.licenses.named_users import (
     is_valid_user_key,
     user_key,
 )
-from licraft.core.log.commands import Command
-from licraft.core.log.named_user_commands import RecordFirstUse, TakePlaces
+from licraft.core.log.commands import Command, RecordFirstUse, TakePlaces
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import version_coverage_sort_key
 from licraft.schema.problems import NAMED_USERS, Problem

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Iterator
 
 from licraft.core.licenses.named_users import PlaceRequest, user_key
-from licraft.core.log.named_user_commands import TakePlaces
+from licraft.core.log.commands import TakePlaces
 from licraft.core.seats.ledger import CheckoutLedger
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.server.checkout.eligibility.named_users import find_place

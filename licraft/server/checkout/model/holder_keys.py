@@ -10,7 +10,7 @@ from __future__ import annotations
 import hmac
 from base64 import b32encode
 
-from licraft.core.log.commands import KeepSeats
+from licraft.core.log.commands import StartOfflineCheckout
 from licraft.core.pool.state import PoolState
 from licraft.server.consensus.pool_key import extract_key_seed
 
@@ -24,7 +24,7 @@ def derive_holder_key(state: PoolState, id: str) -> str:
 
 def is_holder_key(state: PoolState, id: str, key: str) -> bool:
     """Return whether this pool, or one that it was restored from, issued `key`."""
-    if state.version < KeepSeats.SINCE:
+    if state.version < StartOfflineCheckout.SINCE:
         return False
     keys = [derive_holder_key(state, id)]
     if any(state.restored) and not state.restore_parts:

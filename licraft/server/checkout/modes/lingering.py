@@ -16,7 +16,7 @@ from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.licenses.editions import LINGER
-from licraft.core.log.claim_commands import RenameClaim
+from licraft.core.log.commands import RenameClaim
 from licraft.core.prices import Product
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.policies.rule import PolicyRule

@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from licraft.core.log.commands import TakeRight
+from licraft.core.log.commands import ClaimQuota
 from licraft.core.seats.quota import CACHED_CLAIM_PREFIX, cached_counter, group_cache_key
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.events import LINGERING
@@ -142,7 +142,7 @@ class ClaimCache:
 
     def build_claim(
         self, id: str, feature: str, count: int, demand: QuotaDemand
-    ) -> TakeRight | None:
+    ) -> ClaimQuota | None:
         """Return the command for a new cached claim for the checkout `id`, if it should get one.
 
         If the command does not succeed, the caller must `discard` the cached claim.
@@ -165,7 +165,7 @@ class ClaimCache:
         )
         keys = demand.keys + tuple(map(cached_counter, demand.keys))
         limits = demand.limits + tuple((cached_counter(k), limit - 1) for k, limit in demand.limits)
-        return TakeRight(name, claim_id, feature, count, state.quotas.policy, keys, limits, ())
+        return ClaimQuota(name, claim_id, feature, count, state.quotas.policy, keys, limits, ())
 
     def is_busy(self) -> bool:
         """Return whether this server has recently had many limited checkouts."""

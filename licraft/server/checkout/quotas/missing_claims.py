@@ -16,7 +16,7 @@ from licraft.core.counting import admission
 from licraft.core.counting.admission import (
     count_booked_terms,
 )
-from licraft.core.log.commands import NoteRights
+from licraft.core.log.commands import RecountClaims
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product, ProductClaim
 from licraft.core.product_version import count_too_old_versions
@@ -86,14 +86,14 @@ class MissingClaimFinder:
 
     def build_command(
         self, missing_claims: Sequence[MissingClaim], *, complete: bool
-    ) -> NoteRights:
+    ) -> RecountClaims:
         """Return the command that adds the claims. `complete` ends this server's recount."""
         checkouts = tuple((each.id, each.feature, each.seats, each.keys) for each in missing_claims)
         terms = tuple((each.id, *each.terms) for each in missing_claims if each.terms is not None)
         rekeyed = tuple(each.id for each in missing_claims if each.is_rekeyed)
         recount_index = self._state.quotas.recount_index
         products = {each.id: each.product for each in missing_claims if each.product is not None}
-        return NoteRights(
+        return RecountClaims(
             self._context.name, recount_index, checkouts, complete, terms, rekeyed, products
         )
 

@@ -37,8 +37,7 @@ from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import limit_to_terms
 from licraft.core.licenses import editions
 from licraft.core.licenses.license_terms import count_choosable_seats
-from licraft.core.log.claim_commands import RenameClaim
-from licraft.core.log.commands import Command, EndRights, TakeRight
+from licraft.core.log.commands import ClaimQuota, Command, EndClaims, RenameClaim
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState, ServerStatus
 from licraft.core.prices import ProductDemand
@@ -264,7 +263,7 @@ class QuotaClaimer:
 
     async def catch_up(self) -> None:
         """Wait until this server has applied all claims and releases that are already committed."""
-        await wait_for_outcome(self._submit(EndRights(self._context.name, ())))
+        await wait_for_outcome(self._submit(EndClaims(self._context.name, ())))
 
     def is_releasing_product(self, ids: Iterable[str]) -> bool:
         """Return whether these checkouts hold a cap or a charge that is worth waiting for.
@@ -330,7 +329,7 @@ class QuotaClaimer:
         command = self.build_claim(request, demand, old_ids).to_command(self._context.name)
         return await (self._join_group(command) if is_leveled else self._commit(command))
 
-    async def _join_group(self, command: TakeRight) -> CommandEffect | Problem:
+    async def _join_group(self, command: ClaimQuota) -> CommandEffect | Problem:
         """Commit a leveled claim. Its seats stay set aside until the outcome is known."""
         grants = self._grants
         incarnation = self._grants.incarnation
@@ -344,7 +343,7 @@ class QuotaClaimer:
         return await self.await_effect(joining)
 
     async def _commit(
-        self, command: TakeRight, *, is_batched: bool = False
+        self, command: ClaimQuota, *, is_batched: bool = False
     ) -> CommandEffect | Problem:
         submit = self._context.proposer.submit_batched if is_batched else self._submit
         return await self.await_effect(submit(command))
@@ -394,7 +393,7 @@ class QuotaClaimer:
         ended = tuple(self._unsent_releases)
         self._unsent_releases = []
         if ended:
-            self._pending_release = self._submit(EndRights(self._context.name, ended))
+            self._pending_release = self._submit(EndClaims(self._context.name, ended))
             self._pending_release.add_done_callback(
                 lambda _: self._releasing.difference_update(ended)
             )

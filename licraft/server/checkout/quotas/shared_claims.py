@@ -16,7 +16,7 @@ from typing import Any
 
 from msgspec import structs
 
-from licraft.core.log.claim_commands import RekeyClaim
+from licraft.core.log.commands import RekeyClaim
 from licraft.core.product_version import covers_version
 from licraft.core.rules.claim_changes import find_full_limit
 from licraft.core.seats.ledger import LedgerCheckout

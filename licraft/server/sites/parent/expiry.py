@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from licraft.core.log.site_commands import EndSiteLease, FreeNewSiteSeats
+from licraft.core.log.commands import EndSiteLease, FreeNewSiteSeats
 from licraft.core.rules.pool_held_seats import CLOCK_MARGIN_S
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext

@@ -16,7 +16,7 @@ from msgspec import structs
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.counting.lease_admission import LeaseRoom
-from licraft.core.log.site_commands import AddSiteSeats
+from licraft.core.log.commands import AddSiteSeats
 from licraft.core.product_version import covers_version, version_coverage_sort_key
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.site_records.sites import SITE_ID_PREFIX, SeatClass, site_lease_id

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.log.commands import Command
-from licraft.core.log.site_commands import AdmitSitePool, NoteSiteCandidate
+from licraft.core.log.commands import AdmitSitePool, Command, RecordSiteCandidate
 from licraft.core.rules.site_identity import is_vacant
 from licraft.core.site_records.sites import Site
 from licraft.schema.problems import Problem
@@ -65,7 +64,7 @@ class SiteIdentityGuard:
             return None
         waited_s = self._measure_wait_s(name, site, instance)
         if instance not in site.candidates:
-            return NoteSiteCandidate(name, instance)
+            return RecordSiteCandidate(name, instance)
         return admit if waited_s >= SITE_CHECK_S else None
 
     def _measure_wait_s(self, name: str, site: Site, instance: str) -> float:

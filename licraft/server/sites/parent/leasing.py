@@ -17,7 +17,7 @@ from licraft.core.counting.lease_admission import (
 )
 from licraft.core.counting.site_write_offs import is_report_believed
 from licraft.core.licenses.license import CodeStatus
-from licraft.core.log.site_commands import RenewedSeats, RenewSite
+from licraft.core.log.commands import RenewedSeats, RenewSite
 from licraft.core.prices import ProductUse
 from licraft.core.rules.site_identity import is_newer_request
 from licraft.core.seat_distribution import MAX_SEATS

@@ -17,7 +17,7 @@ from licraft.core.counting.lease_admission import (
 )
 from licraft.core.counting.lease_periods import SuccessionPlanner
 from licraft.core.counting.leased_license import count_covering_seats
-from licraft.core.log.site_commands import LeaseCheck, RenewedSeats, RenewSite
+from licraft.core.log.commands import LeaseCheck, RenewedSeats, RenewSite
 from licraft.core.pool.state import PoolState
 from licraft.core.site_records.sites import site_lease_id
 from licraft.core.site_records.uplink import FeatureLease

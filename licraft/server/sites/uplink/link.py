@@ -17,8 +17,7 @@ import msgspec
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.counting import admission
 from licraft.core.licenses.license import OVERDRAFT, LicenseCode
-from licraft.core.log.commands import Command
-from licraft.core.log.site_commands import AcceptLease, AdoptPolicy, BeginExchange, ShrinkLease
+from licraft.core.log.commands import AcceptLease, AdoptPolicy, BeginExchange, Command, ShrinkLease
 from licraft.core.pool.ldap_groups import LdapGroup
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.prices import ProductUse

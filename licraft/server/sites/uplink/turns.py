@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec import structs
 
 from licraft.core.command_outcomes import CommandOutcome
-from licraft.core.log.site_commands import SetTurns
+from licraft.core.log.commands import SetTurns
 from licraft.core.site_records.sites import MAX_LISTED_REQUESTS, SeatDemand
 from licraft.server.context import ServerContext
 from licraft.server.sites.messages import (

@@ -1,40 +1,20 @@
-"""The Raft log commands of parent pools and of sites. The rules of `commands` apply."""
+"""Commands with which a parent pool leases seats to its sites."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from licraft.core.log.commands import Command
-from licraft.core.pool.ldap_groups import LdapGroup
-from licraft.core.pool.policy import PolicyFile
+from licraft.core.log.commands.base import Command
 from licraft.core.prices import ProductUse
 from licraft.core.site_records.sites import (
     ClassSeats,
     DaySupply,
     SeatClass,
-    SeatDemand,
     SiteLimits,
     Succession,
 )
-from licraft.core.site_records.uplink import FeatureLease, NewCatalog, ParentConnection
 from licraft.core.state_version import added_in_version
-
-# At both
-
-
-@dataclass(frozen=True, slots=True)
-class NoteDemand(Command):
-    """Replace the list of the requests that are waiting for seats at `server`."""
-
-    SINCE: ClassVar[int] = 4
-    BY: ClassVar[str] = "server"
-
-    server: str
-    demand: tuple[SeatDemand, ...]
-
-
-# At the parent
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,9 +149,10 @@ class FreeNewSiteSeats(Command):
 
 
 @dataclass(frozen=True, slots=True)
-class NoteSiteCandidate(Command):
+class RecordSiteCandidate(Command):
     """Record that the pool `instance` has asked to be a site which has another pool."""
 
+    STORED_AS: ClassVar[str] = "NoteSiteCandidate"
     SINCE: ClassVar[int] = 5
 
     site: str
@@ -192,90 +173,3 @@ class AdmitSitePool(Command):
     instance: str
     serial: int
     replaces: bool
-
-
-# At the site
-
-
-@dataclass(frozen=True, slots=True)
-class JoinParent(Command):
-    """Make this pool a site, or change how it reaches its parent."""
-
-    SINCE: ClassVar[int] = 4
-
-    connection: ParentConnection
-    replaces: bool = field(default=False, metadata=added_in_version(5))
-    wall_s: int = field(default=0, metadata=added_in_version(5))
-
-
-@dataclass(frozen=True, slots=True)
-class LeaveParent(Command):
-    """Stop granting seats, so that the site can return them all."""
-
-    SINCE: ClassVar[int] = 5
-
-
-@dataclass(frozen=True, slots=True)
-class FinishLeaving(Command):
-    """Stop contacting the parent, which has all seats and usage of a site that is leaving."""
-
-    SINCE: ClassVar[int] = 5
-
-
-@dataclass(frozen=True, slots=True)
-class ShrinkLease(Command):
-    """Lower the seats that the site may grant, by feature and class, so that it can return them."""
-
-    SINCE: ClassVar[int] = 4
-
-    seats: dict[str, dict[str, int]]
-
-
-@dataclass(frozen=True, slots=True)
-class SetTurns(Command):
-    """Replace `Uplink.turns`."""
-
-    SINCE: ClassVar[int] = 5
-
-    turns: dict[str, tuple[str, ...]]
-
-
-@dataclass(frozen=True, slots=True)
-class BeginExchange(Command):
-    """Take the next serial number for a request. `error` says why the last one failed."""
-
-    SINCE: ClassVar[int] = 4
-
-    serial: int
-    error: str
-    error_code: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class AdoptPolicy(Command):
-    """Install the policy in the parent's answer to the request `serial`, whatever its number."""
-
-    SINCE: ClassVar[int] = 4
-
-    serial: int
-    policy: PolicyFile
-    has_quotas: bool
-    groups: dict[str, LdapGroup]
-
-
-@dataclass(frozen=True, slots=True)
-class AcceptLease(Command):
-    """Put the parent's answer to the request `serial` into effect (see
-    `core.site_records.uplink.Uplink`).
-    """
-
-    SINCE: ClassVar[int] = 4
-
-    serial: int
-    leases: dict[str, FeatureLease]
-    length_s: int
-    delegation: str
-    scarce: tuple[str, ...]
-    catalog: NewCatalog | None
-    taken: tuple[tuple[str, int], ...] = ()
-    grace_s: float | None = field(default=None, metadata=added_in_version(5))

@@ -1,4 +1,4 @@
-"""The Raft log commands that change the lists of named users. The rules of `commands` apply."""
+"""Commands that assign and free the places of named users."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from licraft.core.licenses.named_users import PlaceRequest
-from licraft.core.log.commands import Command
+from licraft.core.log.commands.base import Command
 
 
 @dataclass(frozen=True, slots=True)
