@@ -161,6 +161,12 @@ upload-files: .venv/packages.stamp .venv/bin/uv
 conformance: .venv/dev.stamp .venv/packages.stamp
 	@$(BIN)/python -m pytest -s -m soak tests/conformance $(ARGS)
 
+# Every download of the current commit, with checksums, in dist/: CONTRIBUTING.rst.
+.PHONY: release
+
+release: .venv/docs.stamp .venv/packages.stamp .venv/bin/uv
+	@packaging/release
+
 clean:
 	rm -rf .venv build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

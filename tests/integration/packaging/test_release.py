@@ -1,0 +1,70 @@
+"""`make release` builds every download of one commit, with checksums."""
+
+import shutil
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from licraft import __version__
+
+ROOT = Path(__file__).resolve().parents[3]
+DOWNLOADS = [
+    "licraft-*-linux-aarch64.tar.gz",
+    "licraft-*-linux-x86_64.tar.gz",
+    "licraft-*.aarch64.rpm",
+    "licraft-*.x86_64.rpm",
+    "licraft_*.deb",
+    "licraft-helm-*.tgz",
+    "licraft-manual-*.tar.gz",
+    "licraft-*.whl",
+    "licraft_client-*.whl",
+    "licraft-cpp-*",
+    "licraft-go-*",
+    "licraft-[0-9]*.tgz",
+    "*.crate",
+    "*.jar",
+    "*.nupkg",
+]
+
+
+def build_release(clone):
+    return subprocess.run([clone / "packaging/release"], capture_output=True, text=True)
+
+
+@pytest.fixture
+def clone(tmp_path):
+    if not (ROOT / ".git").exists():
+        pytest.skip("needs the Git history")
+    subprocess.run(["git", "clone", "--quiet", "--shared", ROOT, tmp_path / "clone"], check=True)
+    (tmp_path / "clone/.venv").symlink_to(sys.prefix)
+    return tmp_path / "clone"
+
+
+@pytest.mark.gate
+def test_only_a_commit_is_released(clone):
+    (clone / "README.rst").write_text("changed")
+    assert "uncommitted changes" in build_release(clone).stderr
+    shutil.rmtree(clone / ".git")
+    assert "in a Git clone" in build_release(clone).stderr
+    assert not (clone / "dist").exists()
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(3600)
+def test_every_download_has_a_checksum(clone):
+    (clone / "config/untracked.key").write_text("secret")
+    done = build_release(clone)
+    assert done.returncode == 0, done.stdout + done.stderr
+    (release,) = (clone / "dist").iterdir()
+    assert [pattern for pattern in DOWNLOADS if not any(release.glob(pattern))] == []
+    assert release.name == f"licraft-{__version__}-{(release / 'COMMIT').read_text()[:8]}"
+
+    checked = subprocess.check_output(["sha256sum", "-c", "SHA256SUMS"], cwd=release, text=True)
+    names = {line.removesuffix(": OK") for line in checked.splitlines()}
+    assert names == {file.name for file in release.iterdir()} - {"SHA256SUMS"}
+    with tarfile.open(release / f"licraft-{__version__}.tar.gz") as source:
+        assert not [name for name in source.getnames() if "untracked" in name]
+    assert "exists" in build_release(clone).stderr
