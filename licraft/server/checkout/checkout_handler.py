@@ -153,6 +153,7 @@ class CheckoutHandler:
         elif client.id:
             id = sent = public_checkout_id(id, client.id)
         else:
+            id = public_checkout_id(id, client.id)
             client = self._id_generator.ensure_client_id(client, instead_of)
             id = sent = grants.choose_checkout_id(id, request.feature, request.count, client)
         options = (

@@ -9,6 +9,7 @@ from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.events import LINGERING
 from licraft.schema.public_client_ids import GENERATED_ID_PREFIX, hash_client_id
 
 _BYTES: Final = 16
@@ -16,6 +17,8 @@ _BATCH_SIZE: Final = 256
 _MARK: Final = ":"
 _MARK_AFTER: Final = 8
 _CHARS: Final = 2 * _BYTES + len(_MARK)
+_LINGERING_STEM: Final = LINGERING.removesuffix(".")
+"""The parts of a multi-feature checkout add a dot and a number to the request's id."""
 
 
 class IdGenerator:
@@ -77,5 +80,10 @@ def public_checkout_id(id: str, client_id: str) -> str:
 
     Checkout ids appear in listings, so the id is hashed if it equals the secret `client.id`.
     Released versions of `licraft exec` send the same value for both.
+
+    An id that looks like that of a lingering seat is hashed too, because the server would free
+    such a checkout while its client is still running.
     """
-    return hash_client_id(id) if id == client_id else id
+    if id in (client_id, _LINGERING_STEM) or id.startswith(LINGERING):
+        return hash_client_id(id)
+    return id
