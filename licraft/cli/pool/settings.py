@@ -80,7 +80,8 @@ def set_pool(
     pool after changing the ttl, because a restore waits for the ttl in the backup.
 
     The grace is the default of `licraft exec --grace`: 1h in a new pool, and 10s in an upgraded
-    one. Running jobs receive it with their next heartbeat. It does not affect client libraries.
+    one. A grace of 1h or more lasts at least twice the ttl. Running jobs receive it with their next
+    heartbeat. It does not affect client libraries.
 
     The display name does not affect license codes, which stay bound to the pool's real name.
 

@@ -368,6 +368,17 @@ class PoolState:
         return max(self.ttl_s, self.former_ttl_s)
 
     @property
+    def job_grace_s(self) -> float:
+        """The grace that jobs receive.
+
+        After a power failure, a job may have to wait a whole TTL for its own seat, which must not
+        use up its grace. A setting below the default is meant to end jobs early, and is kept.
+        """
+        if self.grace_s < NEW_POOL_GRACE_S:
+            return self.grace_s
+        return max(self.grace_s, 2 * self.longest_ttl_s)
+
+    @property
     def is_formed(self) -> bool:
         """Whether `FormPool` has been applied, so that the pool has members and timing settings."""
         return bool(self.servers)

@@ -45,7 +45,6 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
         state.ttl_index = state.index
     if command.grace_s is not None:
         state.grace_s = command.grace_s
-        events.append(command)
     if command.backup_interval_s is not None:
         if not state.backup_interval_s:
             state.backups_expected_since_s = _read_wall_clock_s(state)
@@ -62,6 +61,7 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
         state.muted = tuple(dict.fromkeys(command.muted))
     if command.mail_to is not None:
         state.mail_to = tuple(dict.fromkeys(command.mail_to))
+    events.append(command)
     return DONE
 
 

@@ -57,3 +57,16 @@ async def test_grace_is_restored_and_imported_from_a_backup():
     async with InProcessPool(1) as pool:
         done = await pool.server("alpha").admin.settings_restorer.apply_settings(backup)
         assert (done.changes, shown_grace(pool)) == (["grace: 2m (was: 1h)"], 120)
+
+
+@pytest.mark.parametrize(
+    ("grace_s", "expected_s"), [(None, 7200), (5400, 7200), (86400, 86400), (10, 10), (0, 0)]
+)
+async def test_a_long_grace_outlasts_the_recovery_from_a_power_failure(grace_s, expected_s):
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 9})
+        if grace_s is not None:
+            await set_grace(pool, float(grace_s))
+        handlers = pool.server("alpha").admin.change_handlers
+        await handlers.update_pool_settings(PoolSettings(ttl=3600.0))
+        assert (await pool.checkout("alpha", CheckoutRequest("cad")))[1].grace == expected_s

@@ -52,7 +52,7 @@ class ResponseBuilder:
         self._version = -1
         self._public_url = ""
         self.grace_s = 0.0
-        """A copy of `PoolState.grace_s`, which every grant and renewal reports."""
+        """A copy of `PoolState.job_grace_s`, which every grant and renewal reports."""
         self.site: LeasedSeats | None = None
         """Set if the pool is a site, whose lease limits every response."""
 
@@ -61,7 +61,7 @@ class ResponseBuilder:
 
         If there is a `public_url`, it is listed as the URL of every server.
         """
-        self.grace_s = state.grace_s
+        self.grace_s = state.job_grace_s
         version = priority_list_version(state, status.leader, status.term)
         if version == self._version and public_url == self._public_url:
             return
