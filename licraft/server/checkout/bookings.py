@@ -19,9 +19,11 @@ from msgspec import UNSET
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.counting.hold_periods import judge_booking_change
+from licraft.core.counting.lease_admission import awaits_license_recount
 from licraft.core.log.commands import ChangeBooking, Command, EndBooking, PlanBooking, StartBooking
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
+from licraft.core.rules.quota import awaits_policy_recount
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import (
     ACTIVITY_SINCE,
@@ -52,6 +54,7 @@ from licraft.server.checkout.hold_commits import HoldCommitter
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
+from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
 from licraft.server.consensus.admin_identity import wrap_with_requester
 from licraft.server.context import ServerContext
@@ -391,6 +394,10 @@ class BookingManager:
     ) -> Problem | None:
         """Commit a booking change, first checking out any extra seats as the booking's user."""
         index = booking.index
+        if (until_s or 0) > booking.until_s and not await self._context.wait_until(
+            partial(self._is_counted, job, booking), RECOUNT_TIMEOUT_S
+        ):
+            return self._responses.recount_error()
         changed = tuple(sorted(seats.items()))
         booked = {
             name: holding
@@ -428,6 +435,16 @@ class BookingManager:
         if isinstance(done, Problem):
             return done
         return None if done.effect is CommandEffect.DONE else self._commit_failed_error()
+
+    def _is_counted(self, job: str, booking: Booking) -> bool:
+        """Return False while the cap of a booked product may not count all running seats yet."""
+        state = self._state
+        for name in booking.features:
+            holding = state.pool_held.get(booked_seats_id(job, name))
+            seats = state.table.features.get(holding.feature) if holding else None
+            if seats and name in seats.capped_products and awaits_license_recount(seats):
+                return not awaits_policy_recount(state)
+        return True
 
     def _check_extension(self, booking: Booking, change: ChangeBooking) -> Problem | None:
         """Return a denial if a change adds time to seats that the booking may no longer hold."""

@@ -6,10 +6,10 @@ from datetime import timedelta
 
 import pytest
 from support.virtual.proved_seats import CUSTOMER, DAY_S, Site
-from support.virtual.scenario_helpers import count_committed, heartbeat_and_confirm
+from support.virtual.scenario_helpers import count_committed, fate_of, heartbeat_and_confirm
 
 from licraft.core import state_version
-from licraft.core.log.commands import ClaimQuota, EndOfflineCheckout
+from licraft.core.log.commands import ClaimQuota, EndOfflineCheckout, RecountClaims
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.seats.pool_held_seats import HoldEndReason
 from licraft.offline.ticket import parse_ticket
@@ -19,7 +19,7 @@ from licraft.schema.named_users import NamedUserRequest
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
-from licraft.testing import InProcessPool
+from licraft.testing import InProcessPool, late
 
 BASIC, PRO = {"edition": "basic"}, {"edition": "pro"}
 ASK_PRO = ["edition=pro"]
@@ -652,3 +652,19 @@ async def test_returning_an_offline_seat_spares_a_leveled_checkout_with_its_id(i
         assert office.state.table.features["cad"].leveled == 3
         await office.leave(member)
         assert office.state.table.features["cad"].leveled == 0
+
+
+async def test_a_booking_is_not_extended_before_a_new_cap_counts_the_running_seats():
+    async with open_office() as office:
+        units = office.code(40)
+        await office.install(units, office.price(1))
+        assert is_granted(await office.book(flow=1))
+        await office.pool.checkout("beta", CheckoutRequest("flow"))
+        usual = office.pool.log.fate
+        slow = fate_of(RecountClaims, late(2.0))
+        office.pool.log.fate = lambda name, entry: (slow if name == "beta" else usual)(name, entry)
+        await office.install(units, office.price(1, 1))
+        assert office.state.table.features["cad"].recounts_terms
+        longer = BookingRequest("job", {"flow": 1}, 7200.0, client=ClientInfo(user="ann"))
+        status, _ = await office.pool.server("alpha").book(longer)
+        assert status == 403
