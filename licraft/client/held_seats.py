@@ -383,13 +383,18 @@ class CheckoutManager:
                 checkout.fire_callbacks("on_suspended", left_s)
 
     def _warn_idle_timeout(self, checkout: HeldCheckout) -> None:
-        """Warn the holder of an idle seat that the pool will soon reclaim it."""
-        if checkout.idle_since is None:
-            checkout.idle_warning_sent = False
-        elif checkout.idle_after is not None and not checkout.idle_warning_sent:
+        """Warn the holder of an idle seat that the pool will soon reclaim it, until it is used."""
+        idle_since = checkout.idle_since  # Another thread may change it.
+        if checkout.warned_idle_since == idle_since:
+            return
+        if checkout.warned_idle_since is not None:
+            checkout.warned_idle_since = None
+            if not checkout.suspension_reported:
+                checkout.fire_callbacks("on_resumed")
+        if idle_since is not None and checkout.idle_after is not None:
             left_s = checkout.idle_after - checkout.idle_s()
             if left_s <= max(IDLE_WARNING_S, 2 * checkout.heartbeat_s):
-                checkout.idle_warning_sent = True
+                checkout.warned_idle_since = idle_since
                 checkout.fire_callbacks("on_suspended", max(0.0, left_s))
 
     def _was_process_paused(self, checkout: HeldCheckout) -> bool:

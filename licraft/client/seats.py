@@ -110,7 +110,8 @@ class HeldCheckout:
         """When the checkout reaches its time limit, if it has one."""
         self.ending_cause = "time_limit"
         self.idle_since: float | None = None
-        self.idle_warning_sent = False
+        self.warned_idle_since: float | None = None
+        """The start of the idle period about which the application has been warned."""
         self.delivered_release_requests: set[str] = set()
         self.sharing_key: Hashable = None
         """The request parameters under which this checkout is shared within the process, or
@@ -161,7 +162,7 @@ class HeldCheckout:
         """
         validity = self._validity
         held = validity.state is SeatState.HELD and not self.suspension_reported
-        held = held and self.idle_since is None
+        held = held and self.idle_since is None and self.warned_idle_since is None
         return held and now < validity.sent_at + validity.ttl_s
 
     def current_validity(self) -> SeatValidity:
@@ -568,7 +569,7 @@ class SeatView:
         timeout.
 
         `on_suspended` is called one minute before the seat is reclaimed, or two heartbeat intervals
-        before if that is longer.
+        before if that is longer. If `used` is called after that, `on_resumed` follows.
         """
         checkout = self._checkout
         if checkout.idle_since is None:

@@ -239,7 +239,7 @@ class Client(OfflineMethods, SeatReleaseMethods, MaintenanceMethods):
           in.
         * `on_suspended(seat, seconds_left)` is called when a renewal is one second overdue, while
           the seat is still valid. See also `Seat.until` and `Seat.idle`.
-        * `on_resumed(seat)` is called when a renewal succeeds again.
+        * `on_resumed(seat)` is called when a renewal succeeds again, or an idle warning is over.
         * `on_asked(seat, by, note)` is called once when another user asks for the seat, which stays
           valid. The client also logs a warning. The other user enters `by` and `note`, so display
           them as plain text.
