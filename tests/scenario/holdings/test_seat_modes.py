@@ -3,6 +3,7 @@
 import pytest
 from msgspec import UNSET
 
+from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo, HeartbeatRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.testing import InProcessPool
@@ -230,3 +231,23 @@ async def test_a_project_has_its_own_rules_for_idle_seats(pool, who):
             _, seat = await pool.checkout(pool.leader, CheckoutRequest("cad", client=client))
             assert (seat.idle_after is UNSET) == (fate == "renewed")
             assert (await heartbeat(pool, pool.leader, seat.token, 700.0)).status == fate
+
+
+@pytest.mark.parametrize(
+    ("who", "fate"),
+    [
+        ("everyone\n  except: project x", "renewed"),
+        ("everyone\n  except: display d", "renewed"),
+        ("without project", "renewed"),
+        ("everyone", "lost"),
+    ],
+)
+async def test_an_idle_rule_spares_a_job_step_that_may_be_exempt(pool, who, fate):
+    async with pool:
+        await pool.install({"cad": 1})
+        await install(pool, LINGER.replace("linger", "idle").replace("everyone", who).format("10m"))
+        client = ClientInfo(id="step", user="ann", project="x", display="d")
+        await pool.server(pool.leader).book(BookingRequest("job", {"cad": 1}, 60.0, client=client))
+        request = CheckoutRequest("cad", client=client, booking="job")
+        _, step = await pool.checkout(pool.leader, request)
+        assert (await heartbeat(pool, pool.leader, step.token, 700.0)).status == fate

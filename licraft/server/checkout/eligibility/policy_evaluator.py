@@ -16,6 +16,7 @@ from licraft.core.licenses.license import NO_LICENSE
 from licraft.core.pool.policy import NO_POLICY
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.seats.ledger import LedgerCheckout
+from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.errors import TextError
 from licraft.policies.ldap_membership import LdapMembership
 from licraft.policies.lint import find_unsupported_rules
@@ -304,13 +305,18 @@ class PolicyEvaluator:
         """Like `find_rule`, for the holder of a token.
 
         A request that a peer has forwarded has no address. If the token has none either, the holder
-        may be exempt, so no rule applies.
+        may be exempt, so no rule applies. The same goes for the project and display of a job step.
         """
         address = fields.address or CLIENT_ADDRESS.get()
         product = fields.product_name
         if not address and verb in self._timers_by_address:
             rules_for = self.policy.index_by_feature(verb).rules_for
             if any(map(_depends_on_address, rules_for(fields.feature) + rules_for(product))):
+                return None
+        if is_step_checkout(fields.id):
+            rules_for = self.policy.index_by_feature(verb).rules_for
+            rules = rules_for(fields.feature) + rules_for(product)
+            if any(map(_depends_on_project_or_display, rules)):
                 return None
         token = CLIENT_ADDRESS.set(address)
         try:
@@ -498,6 +504,10 @@ def _parse_policy(text: str, features: list[str], allow_ldap: bool, is_site: boo
 
 def _depends_on_address(rule: PolicyRule) -> bool:
     return "address" in rule.subjects.kinds or "address" in rule.exempt.kinds
+
+
+def _depends_on_project_or_display(rule: PolicyRule) -> bool:
+    return not {"project", "display"}.isdisjoint((*rule.subjects.kinds, *rule.exempt.kinds))
 
 
 def _make_cache_key(feature: str, client: ClientInfo | None) -> _CacheKey:
