@@ -7,6 +7,7 @@ triggered them returns.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import Context
@@ -27,6 +28,7 @@ from licraft.client._alternatives import choose_denial
 from licraft.client._argument_validation import SeatCallbacks, collect_callbacks
 from licraft.client._checkout_requests import list_choices, required_terms
 from licraft.client._client_info import build_client_info
+from licraft.client._default_client import seat as default_seat
 from licraft.client._loop_thread import Undo, Work
 from licraft.client.checkout import build_multi_feature_request, build_single_feature_request
 from licraft.client.decorator import given_arguments
@@ -42,6 +44,7 @@ from licraft.testing.price_codes import PriceCode
 T = TypeVar("T")
 
 TTL_S = 60.0
+_SEAT_SIGNATURE = inspect.signature(default_seat)
 
 
 def _invoke_callback(
@@ -184,7 +187,13 @@ class FakeClient(Client):
         **options: Any,
     ) -> Seat:
         """Check out a shared seat like `licraft.client.seat`, without `vendor_key` or `license`."""
-        return self.checkout(feature, *wish, **{**options, "shared": True})
+        if len(wish) > 4 and not isinstance(wish[4], int | float):
+            # Earlier releases take the arguments of `checkout`, which has `id` before `grace`.
+            return self.checkout(feature, *wish, **{**options, "shared": True})
+        given = _SEAT_SIGNATURE.bind(feature, *wish).arguments
+        given.pop("vendor_key", None)
+        given.pop("license", None)
+        return self.checkout(**given, **{**options, "shared": True})
 
     def _register_seat(self, seat: Seat, callbacks: SeatCallbacks) -> Seat:
         seat._register_callbacks(self._seats_with_callbacks, _invoke_callback, callbacks)

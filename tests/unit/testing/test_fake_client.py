@@ -128,3 +128,11 @@ def test_fake_client_can_replace_the_default_client(monkeypatch):
     monkeypatch.setattr("licraft.client.seat", client.seat)
     with licraft.client.seat("cad", wait=60, grace=5, vendor_key="vendor.pub") as seat:
         assert client.held == [seat]
+
+
+def test_seat_takes_the_positional_arguments_of_the_real_function():
+    client = FakeClient({"lite": 1})
+    seat = client.seat("pro", 1, 60, None, None, 3600, "vendor.pub", None, ["lite"], "a.lic")
+    assert seat.feature == "lite"
+    with pytest.raises(TypeError):
+        client.seat("lite", 1, count=1)
