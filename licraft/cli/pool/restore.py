@@ -412,13 +412,15 @@ def _warn_of_unrestored_changes(backup: Backup, *, older_files: bool) -> None:
     else:
         print_message("- later changes to the license, policy, settings and bookings")
         print_message(
-            "- seats checked out offline since: until they expire, usage can exceed the license"
+            "- seats checked out offline or renewed since: until they expire, usage can exceed "
+            "the license"
         )
     if backup.state.sites:
         print_message(
             "- sites that were added, revoked or given higher limits since: until their lease "
             "ends, usage can exceed the license"
         )
+        print_message("- later revocations of sites' credentials: run `licraft site revoke` again")
     people = backup.manifest.administrators
     if people is None or people:
         names = f" ({join_names(people)})" if people else ""
