@@ -9,7 +9,7 @@ from simulation.sites.offices import Office
 from simulation.sites.plan import Timing
 
 STATED_DELAY_S = 2.0
-"""Within this time, docs/operate/sites.rst lets a request pass one that waits in another pool."""
+"""Within this time, docs/reference/sites.rst lets a request pass one that waits in another pool."""
 
 
 @dataclass(eq=False)
