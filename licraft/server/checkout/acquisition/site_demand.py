@@ -17,6 +17,7 @@ from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_terms import MAX_CANDIDATES, parse_terms
 from licraft.core.log.commands import PublishDemand, SetTurns
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import (
     MAX_LISTED_REQUESTS,
     OwnSeats,
@@ -44,22 +45,12 @@ from licraft.server.seats.waiters import (
 )
 from licraft.util.memoization import memoize_by
 
-_SEARCH_S = 2.5
-"""How long a request without `wait` is held for seats that another site may have to return."""
-_SCARCE_SEARCH_S = 1.5
-"""The same when the sites have returned their unused seats, and no exchange of codes can help."""
-_ALTERNATIVE_S, _TOTAL_S = 0.75, 4.0
-"""The time for each further alternative, and for all together. Clients give up after 5 s."""
 _LOCAL_SEARCH_S = 0.25
 """A request that has waited less may only be waiting for seats from a peer."""
 _SCAN_COST_S = 1e-4
 """The pause between two scans, for each waiting request, so that a long queue costs little."""
 _MAX_ROWS = 1000
-_SHORT_FOR_S = 20.0
-"""How long a feature counts as short after the last request has stopped waiting for it."""
 _SHORT_PER_SITE_S = 0.2
-_CONTESTED_S = 1.0
-"""The same for a contested feature. It bridges a client's move to another server."""
 _MAX_KINDS = 8
 _CODE_NAME_LENGTH = 24
 _ANY_CODE = CodeFilter()
@@ -68,7 +59,7 @@ _ANY_CODE = CodeFilter()
 @dataclass(slots=True)
 class _Shortage:
     began_s: float
-    """When requests began to wait, or infinity if none has for `_SHORT_FOR_S`."""
+    """When requests began to wait, or infinity if none has for `timeouts.SHORT_FOR_S`."""
     seen_s: float
     rows: dict[SeatDemand, float]
     """When each kind of request was last seen waiting."""
@@ -97,7 +88,7 @@ def count_shortage_hold_s(sites: int) -> float:
     Afterward they all lease spare seats at once, and if there are too few for that, the next
     request recalls them all. With many sites, that must not happen often.
     """
-    return max(_SHORT_FOR_S, _SHORT_PER_SITE_S * sites)
+    return max(timeouts.SHORT_FOR_S, _SHORT_PER_SITE_S * sites)
 
 
 class DemandPublisher:
@@ -147,7 +138,7 @@ class DemandPublisher:
             return False
         search_s = self._search_time_s(attempt, request)
         if not search_s and self._have_seats_arrived(attempt, request):
-            search_s = _ALTERNATIVE_S
+            search_s = timeouts.ALTERNATIVE_S
         deadline_s = self._find_deadline_s(attempt, search_s)
         if attempt.phase is Phase.CONFIRMING_DENIAL or deadline_s <= self._context.now():
             return False
@@ -161,13 +152,16 @@ class DemandPublisher:
         """Return until when to hold a request, whose alternatives are tried one after another."""
         now = self._context.now()
         key = (attempt.waiter.entry.id, attempt.waiter.client.id)
-        while self._held_since and next(iter(self._held_since.values())) < now - _TOTAL_S - 1.0:
+        while (
+            self._held_since
+            and next(iter(self._held_since.values())) < now - timeouts.TOTAL_SEARCH_S - 1.0
+        ):
             del self._held_since[next(iter(self._held_since))]
         if not search_s:
             return now
         began_s = self._held_since.setdefault(key, attempt.began_s)
-        deadline_s = max(began_s + search_s, attempt.began_s + _ALTERNATIVE_S)
-        return min(deadline_s, began_s + _TOTAL_S)
+        deadline_s = max(began_s + search_s, attempt.began_s + timeouts.ALTERNATIVE_S)
+        return min(deadline_s, began_s + timeouts.TOTAL_SEARCH_S)
 
     def _search_time_s(self, attempt: AcquireAttempt, request: SeatRequest) -> float:
         state = self._context.state
@@ -180,19 +174,23 @@ class DemandPublisher:
             if above_floor is None or request.count > seats.deployed:
                 return 0.0
             if self._name_required_codes(attempt, feature):
-                return _SEARCH_S
+                return timeouts.SEARCH_S
             if not above_floor:
                 return 0.0
-            return _SCARCE_SEARCH_S if self.is_scarce(feature) else _SEARCH_S
+            return timeouts.SCARCE_SEARCH_S if self.is_scarce(feature) else timeouts.SEARCH_S
         if feature in self._gates:
-            return _SEARCH_S
+            return timeouts.SEARCH_S
         found = self._leased_seats.features().get(feature)
         if state.uplink.error or found is None or request.count > found.max_seats:
             return 0.0
         if len(found.classes) == 1 and seats.entitled >= found.max_seats:
             return 0.0
         takes_any = len(self._list_fitting_classes(attempt, feature)) == len(found.classes)
-        return _SCARCE_SEARCH_S if takes_any and feature in state.uplink.scarce else _SEARCH_S
+        return (
+            timeouts.SCARCE_SEARCH_S
+            if takes_any and feature in state.uplink.scarce
+            else timeouts.SEARCH_S
+        )
 
     def _have_seats_arrived(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
         """Return whether another pool's seats reached the free pool just after a failed search."""
@@ -225,7 +223,7 @@ class DemandPublisher:
     def is_scarce(self, feature: str) -> bool:
         """Return whether a feature has been short for long enough that all sites have reacted."""
         found = self._shortages.get(feature)
-        return found is not None and self._context.now() - found.began_s > _SEARCH_S
+        return found is not None and self._context.now() - found.began_s > timeouts.SEARCH_S
 
     def list_contested(
         self, site: str, features: Iterable[str]
@@ -248,8 +246,10 @@ class DemandPublisher:
                 shortage.began_s = min(shortage.began_s, now)
                 shortage.seen_s = shortage.rows[row] = now
         for each in self._shortages.values():
-            each.rows = {row: at_s for row, at_s in each.rows.items() if now - at_s < _CONTESTED_S}
-            if now - each.seen_s >= _SHORT_FOR_S:
+            each.rows = {
+                row: at_s for row, at_s in each.rows.items() if now - at_s < timeouts.CONTESTED_S
+            }
+            if now - each.seen_s >= timeouts.SHORT_FOR_S:
                 each.began_s = math.inf
         hold_s = count_shortage_hold_s(len(self._context.state.sites))
         self._shortages = {

@@ -11,13 +11,12 @@ from itertools import islice
 
 from licraft.core.log.commands import EndSiteLease, FreeNewSiteSeats
 from licraft.core.rules.pool_held_seats import CLOCK_MARGIN_S
+from licraft.core.site_records import timeouts
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
 
 _CHECK_INTERVAL_S = 1.0
 _ENDS_PER_ENTRY = 500
-_PICKUP_S = 15.0
-"""How long a site has to come for seats that its request in the queue has got."""
 _MARGIN_FRACTION = 0.05
 """The part of a lease by which a site's wall clock may be off after a reboot."""
 
@@ -48,7 +47,7 @@ class LeaseExpirer:
         for name, site in state.sites.items():
             if site.has_new_seats:
                 key = name, site.instance, site.serial
-                if now - self._seen_s.setdefault(key, before.get(key, now)) > _PICKUP_S:
+                if now - self._seen_s.setdefault(key, before.get(key, now)) > timeouts.PICKUP_S:
                     yield FreeNewSiteSeats(name)
             leases = [
                 (

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.log.commands import AdmitSitePool, Command, RecordSiteCandidate
 from licraft.core.rules.site_identity import is_vacant
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import Site
 from licraft.schema.problems import Problem
 from licraft.schema.sites import CHECKING_SITE, SITE_CHECK_S
@@ -15,7 +16,6 @@ from licraft.server.context import ServerContext
 from licraft.server.sites.messages import LeaseRequest, SiteRequest
 from licraft.server.sites.status import is_unreported
 
-_COMMIT_S = 4.0
 _MAX_PAUSE_S = 60.0
 """A candidate that was not heard for this long waits again: the outage may have been here."""
 
@@ -45,7 +45,7 @@ class SiteIdentityGuard:
         if (command := self._choose_command(name, site, request)) is not None:
             if denial := self._check_rate(f"{name} (new pool)"):  # Not the current pool's limit.
                 return denial
-            await wait_for_outcome(self._context.proposer.submit(command), _COMMIT_S)
+            await wait_for_outcome(self._context.proposer.submit(command), timeouts.COMMIT_S)
         site = self._context.state.sites.get(name, Site(""))
         if (site.instance, site.credential) == (instance, credential):
             self._heard_s.pop(name, None)

@@ -21,6 +21,7 @@ from licraft.core.log.commands import RenewedSeats, RenewSite
 from licraft.core.prices import ProductUse
 from licraft.core.rules.site_identity import is_newer_request
 from licraft.core.seat_distribution import MAX_SEATS
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import Site, renewal_interval_s, resolve_limits
 from licraft.core.site_records.uplink import FeatureLease
 from licraft.schema.problems import Problem
@@ -46,10 +47,6 @@ from licraft.server.sites.parent.queueing import SiteQueue
 
 _DAY_S = 86_400
 _NO_SEATS = FeatureReport()
-_GATHER_S = 3.0
-"""How long an answer waits for more seats. Those that come later are in the next answer."""
-_RECOUNT_S = 2.0
-_COMMIT_S = 4.0
 _MAX_TERMS_CHARS = 128
 _COMMIT_ATTEMPTS = 3
 _MAX_GATHERED_FEATURES = 200
@@ -124,7 +121,9 @@ class SiteLeasing:
                 products=_list_product_use(request, catalog) if state.version >= 6 else (),
             )
             command = add_promises(state, command, response.leases, catalog, request.state_version)
-            outcome = await wait_for_outcome(self._context.proposer.submit(command), _COMMIT_S)
+            outcome = await wait_for_outcome(
+                self._context.proposer.submit(command), timeouts.COMMIT_S
+            )
             if outcome is None:
                 break
             if outcome.effect is CommandEffect.DONE:
@@ -153,7 +152,7 @@ class SiteLeasing:
             )
 
         if request.catalog != (await self._catalogs.get()).digest_for(site):
-            await self._context.wait_until(is_counted, _RECOUNT_S)
+            await self._context.wait_until(is_counted, timeouts.RECOUNT_S)
 
     def _plan_offers(
         self, site: Site, request: LeaseRequest, catalog: ParentCatalog
@@ -222,7 +221,7 @@ class SiteLeasing:
             for classes, wishes, first in islice(short, _MAX_GATHERED_FEATURES)
         ]
         if gathering:
-            await asyncio.wait(gathering, timeout=_GATHER_S)
+            await asyncio.wait(gathering, timeout=timeouts.GATHER_S)
 
     def _build_answer(
         self,

@@ -14,6 +14,7 @@ from itertools import islice
 from msgspec import structs
 
 from licraft.core.counting.lease_admission import HeldSeats, list_held_seats
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import Site, resolve_limits
 from licraft.server.context import ServerContext
 from licraft.server.seats.grants import GrantManager
@@ -23,8 +24,6 @@ from licraft.server.sites.parent.gathering import SeatGatherer
 from licraft.server.sites.parent.offers import OfferedClasses
 from licraft.server.sites.parent.reservations import ReservationGuard
 
-_KEEP_S = 90.0
-"""Longer than the time between two requests of a site."""
 _JOIN_S = 0.15
 """How long new requests need to get free seats, or to become known to the other servers."""
 _RETRY_S = 1.0
@@ -85,7 +84,9 @@ class SiteQueue:
         if not any(report.queue or report.first for report in request.features.values()):
             self._withdraw(name)
             return
-        timeout = asyncio.get_running_loop().call_later(_KEEP_S, self._withdraw, name)
+        timeout = asyncio.get_running_loop().call_later(
+            timeouts.KEEP_QUEUED_S, self._withdraw, name
+        )
         new = _SiteRequests(request.instance, request.serial, catalog.digest, timeout)
         started = []
         is_same = old is not None and (old.instance, old.digest) == (new.instance, new.digest)

@@ -23,6 +23,7 @@ from licraft.core.pool.policy import PolicyFile
 from licraft.core.prices import ProductUse
 from licraft.core.rules.uplink import is_awaited, is_closed
 from licraft.core.seat_distribution import MAX_SEATS
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import resolve_limits
 from licraft.core.site_records.uplink import Catalog, CatalogEntry, NewCatalog
 from licraft.errors import LicenseError, ProposalError, TextError, TooLarge
@@ -56,16 +57,11 @@ from licraft.util.hooks import unset_hook
 
 log = logging.getLogger(__name__)
 
-_TIMEOUT_S = 10.0
 _CATALOG_TIMEOUT_S = 60.0
 _PAUSE_S = 0.05
 """The shortest time between two requests."""
 _FIRST_RETRY_S = 0.5
-_LAST_RETRY_S = 10.0
-_FIRST_ASK_AGAIN_S = 1.0
 _LAST_ASK_AGAIN_S = 30.0
-_FIRST_SWAP_AGAIN_S = 0.25
-"""Another pool holds a request until this site has swapped seats with those that others return."""
 _RETIRE_S = 0.5
 _REPLAN_S, _REPLAN_PER_FEATURE_S = 0.25, 0.0005
 """The pause between two plans while the log stands still. It is longer if planning costs more."""
@@ -102,7 +98,7 @@ class ParentLink:
         self._planned: tuple[int, float] = 0, 0.0
         """The log index of the last plan, and when the next is due."""
         self._renew_at_s = self._not_before_s = 0.0
-        self._renew_s = _LAST_RETRY_S
+        self._renew_s = timeouts.LAST_RETRY_S
         self._failures = 0
         self._joined = 0
         self._error = self._error_code = ""
@@ -237,7 +233,7 @@ class ParentLink:
         self._error_code = code
         if CHECKING_SITE in error:  # The parent decides within seconds.
             return 2 * _FIRST_RETRY_S
-        return min(_FIRST_RETRY_S * 2 ** min(rounds - 1, 10), _LAST_RETRY_S, self._renew_s)
+        return min(_FIRST_RETRY_S * 2 ** min(rounds - 1, 10), timeouts.LAST_RETRY_S, self._renew_s)
 
     async def _retire_seats(self, seats: dict[str, dict[str, int]]) -> None:
         """Take seats out of service. Only then does a report stop counting them as held."""
@@ -268,7 +264,7 @@ class ParentLink:
         self._turns.record_request()
         sent_s = self._context.now()
         response = await self._parent_client.call(
-            "lease", request, LeaseAnswer, _CATALOG_TIMEOUT_S if is_patient else _TIMEOUT_S
+            "lease", request, LeaseAnswer, _CATALOG_TIMEOUT_S if is_patient else timeouts.REQUEST_S
         )
         self.start_calls(response.calls)
         catalog = await self._read_catalog(serial, response.catalog) if response.catalog else None
@@ -329,7 +325,7 @@ class ParentLink:
                 self._queued[name] = report.first
             if response.catalog is None and gained < sum(wish.count for wish in report.more):
                 is_swap = response.contested and response.contested.get(name)
-                pause_s = _FIRST_SWAP_AGAIN_S if is_swap else _FIRST_ASK_AGAIN_S
+                pause_s = timeouts.FIRST_SWAP_AGAIN_S if is_swap else timeouts.FIRST_ASK_AGAIN_S
                 if name in before:
                     pause_s = min(2 * before[name][1], _LAST_ASK_AGAIN_S)
                 self._refusals[name] = now + pause_s, pause_s
@@ -378,7 +374,7 @@ class ParentLink:
         request.waiting = list(self._queued)
         try:
             response = await self._parent_client.call(
-                "watch", request, WatchAnswer, WATCH_S + _TIMEOUT_S
+                "watch", request, WatchAnswer, WATCH_S + timeouts.REQUEST_S
             )
             self.start_calls(response.calls)
         except ParentError:

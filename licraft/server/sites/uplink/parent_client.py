@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.uplink import ParentConnection
 from licraft.errors import LicraftError
 from licraft.schema.problems import Problem
@@ -25,8 +26,6 @@ from licraft.util.text_input import to_safe_line
 AnswerT = TypeVar("AnswerT", bound=msgspec.Struct)
 
 _MAX_ERROR_CHARS = 300
-_SLOW_S = 4.0
-"""A healthy server answers a request for a lease sooner, even if it has to gather seats."""
 
 
 class ParentError(LicraftError):
@@ -97,7 +96,7 @@ class ParentClient:
             self._url_index = url_index + 1 if url_index == self._url_index else self._url_index
             message_text = to_safe_line(f"{url}: {error}")[:_MAX_ERROR_CHARS]
             raise ParentError(message_text, error.code[:_MAX_ERROR_CHARS]) from None
-        if kind == "lease" and self._context.now() - sent_s > _SLOW_S:
+        if kind == "lease" and self._context.now() - sent_s > timeouts.SLOW_RESPONSE_S:
             self._url_index = url_index + 1
         if isinstance(reply, WrongInstance):
             self._parent_instance = reply.parent_instance

@@ -21,6 +21,7 @@ from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrowing import min_allocation_within_threshold
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import MAX_LEASE_S, EffectiveLimits, OwnSeats, SeatDemand
 from licraft.core.site_records.uplink import FeatureLease
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher, name_code
@@ -47,16 +48,6 @@ from licraft.server.sites.uplink.trades import (
 )
 from licraft.server.sites.uplink.turns import list_unserved_requests
 
-SPARE_FOR_S = 60.0
-"""How long seats must have been spare before they are returned, if nobody else needs them."""
-_ARRIVAL_S = 0.5
-"""How long new seats take to reach the requests for which they were leased."""
-_COMPLETION_S = 2.0
-"""How long a site insists on the classes that its floor is missing."""
-_COMPLETE_AT_CAP_S = 900.0
-"""The pause between two such attempts at the cap, where the site must return seats first."""
-_REGROUP_AGAIN_S = 20.0
-"""The pause between two exchanges of seats for some of one class, which the parent may not have."""
 _NO_LEASE = FeatureLease({}, {}, 0)
 _NOT_OFFERED = LeasableFeature((), EffectiveLimits(0, 0, 0), 0)
 
@@ -272,7 +263,7 @@ class LeasePlanner:
         name = class_mix.seats.feature
         trend = self._trends[name]
         uplink = self._leased_seats.uplink
-        if self._context.now() < trend.grown_s + _ARRIVAL_S:
+        if self._context.now() < trend.grown_s + timeouts.ARRIVAL_S:
             return
         waiting = (each for row in _list_waiting_rows(demand) for each in row.requests)
         # Suspended seats are an excess, which a takeover no longer counts as its own.
@@ -323,10 +314,12 @@ class LeasePlanner:
         trend = self._trends[name]
         missing = _find_missing_seats(class_mix, row, max(0, class_mix.total - report.in_use))
         is_stuck = is_short or class_mix.total + missing.count > class_mix.feature.max_seats
-        is_split = is_stuck and missing.classes != row.classes and now > trend.grown_s + _ARRIVAL_S
-        if is_split and now > trend.regrouped_s + _REGROUP_AGAIN_S:
+        is_split = (
+            is_stuck and missing.classes != row.classes and now > trend.grown_s + timeouts.ARRIVAL_S
+        )
+        if is_split and now > trend.regrouped_s + timeouts.REGROUP_AGAIN_S:
             trend.regrouped_s = now
-        if trend.grown_s < trend.regrouped_s and now < trend.regrouped_s + _COMPLETION_S:
+        if trend.grown_s < trend.regrouped_s and now < trend.regrouped_s + timeouts.COMPLETION_S:
             if is_split:
                 _shrink_to(plan, class_mix, class_mix.total - row.first, row.classes, {})
             elif self._leased_seats.count_kept(name) > class_mix.total:
@@ -351,7 +344,7 @@ class LeasePlanner:
         in_use = report.in_use
         floor = feature.limits.floor
         rows = sorted(_list_waiting_rows(demand), key=lambda row: row.since_s)
-        if class_mix.is_mixed and now < trend.grown_s + _ARRIVAL_S:
+        if class_mix.is_mixed and now < trend.grown_s + timeouts.ARRIVAL_S:
             rows = []
         waiting = sum(row.seats for row in rows)
         headroom = feature.max_seats - leased
@@ -369,7 +362,7 @@ class LeasePlanner:
         if (rest := wanted - leased - sum(wish.count for wish in more)) > 0:
             # Otherwise the parent would offer the seats again that the site has just returned.
             absent = [id for id in trend.floor if id not in class_mix.leased]
-            insists = absent and leased < floor and now < trend.completed_s + _COMPLETION_S
+            insists = absent and leased < floor and now < trend.completed_s + timeouts.COMPLETION_S
             more += _wish_for_seats(
                 class_mix, trend.floor, absent if insists else class_mix.rank_by_use(), rest
             )
@@ -391,7 +384,7 @@ class LeasePlanner:
             preferred = preferred | usable
         if is_short or needs_other_class:
             # Other servers report their use with a delay, so new seats may only seem to be unused.
-            delay_s = state.lease_s / 2 if len(state.servers) > 1 else _ARRIVAL_S
+            delay_s = state.lease_s / 2 if len(state.servers) > 1 else timeouts.ARRIVAL_S
             needed = max(floor, in_use + (0 if class_mix.is_mixed or report.first else waiting))
             retained = needed if now > trend.grown_s + delay_s else leased
         else:
@@ -494,9 +487,11 @@ class LeasePlanner:
         if not absent or class_mix.seats.is_unlimited:
             return
         headroom = class_mix.feature.max_seats - class_mix.total
-        if now > trend.completed_s + (SPARE_FOR_S if headroom > 0 else _COMPLETE_AT_CAP_S):
+        if now > trend.completed_s + (
+            timeouts.SPARE_FOR_S if headroom > 0 else timeouts.COMPLETE_AT_CAP_S
+        ):
             trend.completed_s = now
-        if now < trend.completed_s + _COMPLETION_S:
+        if now < trend.completed_s + timeouts.COMPLETION_S:
             report.more = list(
                 limit_wishes((Wish((id,), trend.floor[id]) for id in absent), headroom)
             )
@@ -569,7 +564,7 @@ def _count_held_seats(class_mix: ClassMix, retained: Mapping[str, int]) -> Count
 
 def _count_seats_to_keep(trend: _Trend, wanted: int, in_use: int, now: float) -> int:
     """Return the most seats that were wanted lately, once that has been less than the lease."""
-    is_over = now - trend.spare_since_s > 2 * SPARE_FOR_S
+    is_over = now - trend.spare_since_s > 2 * timeouts.SPARE_FOR_S
     if wanted >= trend.leased or trend.most_wanted >= trend.leased or is_over:
         trend.spare_since_s = math.inf
         trend.most_wanted = 0
@@ -577,7 +572,7 @@ def _count_seats_to_keep(trend: _Trend, wanted: int, in_use: int, now: float) ->
         return trend.leased
     trend.spare_since_s = min(trend.spare_since_s, now)
     trend.most_wanted = max(trend.most_wanted, wanted)
-    if now - trend.spare_since_s < SPARE_FOR_S:
+    if now - trend.spare_since_s < timeouts.SPARE_FOR_S:
         return trend.leased
     trend.least_in_use = in_use
     return trend.most_wanted

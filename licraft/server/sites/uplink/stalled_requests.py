@@ -10,11 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import SeatDemand
 from licraft.server.sites.messages import FeatureReport
-
-_STALLED_AFTER_S = 1.0
-"""A parent that has the seats for a request leases them in less time."""
 
 DemandByServer = Mapping[str, list[SeatDemand]]
 RowsByKind = dict[tuple[str, ...], SeatDemand]
@@ -44,7 +42,7 @@ class StallDetector:
         return {
             kind: row
             for kind, row in (rows.items() if len(rows) > 1 else ())
-            if now >= self._asked_s.get(row.requests[0].ticket, now) + _STALLED_AFTER_S
+            if now >= self._asked_s.get(row.requests[0].ticket, now) + timeouts.STALLED_AFTER_S
         }
 
 

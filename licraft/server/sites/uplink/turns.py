@@ -16,6 +16,7 @@ from msgspec import structs
 
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import SetTurns
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import MAX_LISTED_REQUESTS, SeatDemand
 from licraft.server.context import ServerContext
 from licraft.server.sites.messages import (
@@ -27,10 +28,6 @@ from licraft.server.sites.messages import (
 )
 from licraft.server.sites.uplink.class_mix import ClassMix
 
-_TURN_S = 3.0
-"""How long seats are kept for a request, which may still need those of another feature."""
-_SILENCE_S = 5.0
-"""How long a site waits for an answer before it serves its own queue."""
 _RECENT_S = 0.25
 _RECENT_AFTER_PROBE_S = 2.0
 
@@ -72,7 +69,7 @@ class TurnTracker:
         self.record_contested(response.contested)
         self._queued = _index_queues(request.features)
         for name, tickets in response.served.items():
-            ends_s = self._context.now() + _TURN_S
+            ends_s = self._context.now() + timeouts.TURN_S
             self._turns.setdefault(name, {}).update(dict.fromkeys(tickets, ends_s))
         self._queued = {
             (name, each)
@@ -103,7 +100,7 @@ class TurnTracker:
         """Tell the site's servers whose turn it is. Return whether that is committed."""
         now = self._context.now()
         uplink = self._context.state.uplink
-        if self.contested is not None and now > self._silent_since_s + _SILENCE_S:
+        if self.contested is not None and now > self._silent_since_s + timeouts.SILENCE_S:
             self.contested = {}
             self.stalled_features = ()
         names = () if self.contested is None else (*self.contested, *self.stalled_features)
