@@ -25,6 +25,7 @@ import msgspec
 from benchmarks.support.systems import FEATURE
 from licraft.core.seats.borrowing import min_allocation_within_threshold
 from licraft.core.site_records.sites import MAX_LISTED_REQUESTS
+from licraft.core.site_records.timeouts import SPARE_FOR_S
 from licraft.core.site_records.uplink import ParentConnection
 from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.daemon.parent_transport import HttpParentTransport
@@ -51,7 +52,6 @@ from licraft.server.sites.messages import (
     request_text,
 )
 from licraft.server.sites.uplink.parent_client import ParentError, read_reply
-from licraft.server.sites.uplink.planner import SPARE_FOR_S
 from licraft.server.sites.usage_upload import IDLE_UPLOAD_S
 from licraft.server.usage.log_transfer import LogBatch, LogPosition
 from licraft.server.usage.site_log_files import encode_checkouts

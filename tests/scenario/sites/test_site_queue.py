@@ -9,6 +9,7 @@ from support.virtual.named_users import install, sign
 from support.virtual.site_steps import DELAY_S, assert_served_in_order, enqueue, set_policy
 from support.virtual.sites import Company, ask
 
+from licraft.core.site_records import timeouts
 from licraft.schema.checkouts import Authorization, CheckoutsRequest, ClientInfo
 from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteLimitsBody, SiteSettings
@@ -249,7 +250,7 @@ async def test_seats_that_come_back_just_after_a_failed_search_are_granted(monke
 
 
 async def test_many_sites_do_without_spare_seats_for_longer_after_a_shortage(monkeypatch):
-    monkeypatch.setattr(site_demand, "_SHORT_FOR_S", 4.0)
+    monkeypatch.setattr(timeouts, "SHORT_FOR_S", 4.0)
     monkeypatch.setattr(site_demand, "_SHORT_PER_SITE_S", 12.0)
     async with Company({"cad": 10}, servers=1) as company:
         lyon = await company.add_site()

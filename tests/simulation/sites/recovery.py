@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from licraft.core.rules.pool_held_seats import CLOCK_MARGIN_S
 from licraft.core.site_records.sites import EffectiveLimits, resolve_limits
+from licraft.core.site_records.timeouts import SPARE_FOR_S
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.problems import Problem
 from licraft.server.sites.messages import WATCH_S
-from licraft.server.sites.uplink.planner import SPARE_FOR_S
 from simulation.holders import SafetyBroken
 from simulation.sites.company import Company
 from simulation.sites.licenses import FEATURES, Need, list_needs

@@ -8,7 +8,8 @@ from functools import lru_cache
 from unittest.mock import patch
 
 from licraft.core.codec import decode_entry
-from licraft.server.sites.parent import expiry, identity
+from licraft.core.site_records import timeouts
+from licraft.server.sites.parent import identity
 from licraft.server.sites.uplink import turns
 from licraft.server.tick_scheduler import IDLE_TICK_S
 from licraft.testing.loop import run_virtual
@@ -21,10 +22,10 @@ from simulation.sites.recovery import check_recovery
 from simulation.trace import Trace
 
 _SHORT_TIMEOUTS = (
-    (turns, "_TURN_S"),
-    (turns, "_SILENCE_S"),
+    (timeouts, "TURN_S"),
+    (timeouts, "SILENCE_S"),
     (turns, "_RECENT_AFTER_PROBE_S"),
-    (expiry, "_PICKUP_S"),
+    (timeouts, "PICKUP_S"),
     (identity, "SITE_CHECK_S"),
 )
 
