@@ -84,7 +84,7 @@ class Wish(Struct, frozen=True):
 
 
 class Trade(Struct, frozen=True):
-    """Held seats that a site `gives` up if it gets those in `wish` (see `uplink.trades`)."""
+    """Held seats that a site `gives` up if it gets those in `wish` (see `planning.trades`)."""
 
     gives: _SeatsByClass
     wish: Wish

@@ -9,15 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-
-from msgspec import structs
+from collections.abc import Mapping, Sequence
 
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import SetTurns
 from licraft.core.site_records import timeouts
-from licraft.core.site_records.sites import MAX_LISTED_REQUESTS, SeatDemand
 from licraft.server.context import ServerContext
 from licraft.server.sites.messages import (
     Contested,
@@ -26,7 +22,6 @@ from licraft.server.sites.messages import (
     LeaseRequest,
     QueuedRequest,
 )
-from licraft.server.sites.uplink.class_mix import ClassMix
 
 _RECENT_S = 0.25
 _RECENT_AFTER_PROBE_S = 2.0
@@ -119,45 +114,3 @@ class TurnTracker:
 
 def _index_queues(reports: Mapping[str, FeatureReport]) -> set[tuple[str, QueuedRequest]]:
     return {(name, each.without_age()) for name, report in reports.items() for each in report.queue}
-
-
-def list_unserved_requests(
-    class_mix: ClassMix,
-    rows: Sequence[SeatDemand],
-    requests: Sequence[QueuedRequest],
-    served: Sequence[QueuedRequest],
-    idle: int,
-    headroom: int,
-) -> Iterator[QueuedRequest]:
-    """Yield what the `requests` need beyond the floor's `idle` seats, within the cap's `headroom`.
-
-    A few ever larger requests stand for the rest of a long queue, so that later requests in other
-    pools do not get its seats first.
-    """
-    left = Counter[tuple[str, ...]]()
-    listed = Counter[tuple[str, ...]]()
-    for row in rows:
-        left[row.classes] += row.seats
-    for request in requests:
-        kind = request.classes
-        count = request.count
-        left[kind] -= count
-        if request in served or listed[kind] >= MAX_LISTED_REQUESTS:
-            continue
-        own = min(idle, count, class_mix.find_spare(kind).total()) if idle else 0
-        idle = idle - own
-        count = count - own
-        if count > headroom and not request.overtakes:
-            return
-        if not 0 < count <= headroom:
-            continue
-        yield structs.replace(request, count=count)
-        listed[kind] = listed[kind] + 1
-        headroom = headroom - count
-        if listed[kind] == MAX_LISTED_REQUESTS:
-            licensed = sum(each.licensed for each in class_mix.feature.classes if each.id in kind)
-            size = count * MAX_LISTED_REQUESTS
-            rest = min(left[kind], licensed)
-            while rest > 0 and (size := min(size, max(count, licensed // 2), headroom)) >= count:
-                yield structs.replace(request, ticket=f"{request.ticket}+{headroom}", count=size)
-                size, rest, headroom = 2 * size, rest - size, headroom - size

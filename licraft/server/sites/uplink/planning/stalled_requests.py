@@ -12,38 +12,34 @@ from dataclasses import replace
 
 from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import SeatDemand
-from licraft.server.sites.messages import FeatureReport
+from licraft.server.sites.uplink.planning.model import DemandByServer, FeaturePlan
 
-DemandByServer = Mapping[str, list[SeatDemand]]
 RowsByKind = dict[tuple[str, ...], SeatDemand]
 """The row with the first request of each kind, by the classes that the kind accepts."""
 
 
-class StallDetector:
-    """Finds the kinds of requests for one feature that the parent is not serving."""
+def update_asked_times(demand: DemandByServer, plan: FeaturePlan, now: float) -> dict[str, float]:
+    """Return the next `Trend.asked_s`, with the kinds for which a plan asks for seats."""
+    wishes = [{*each.classes} for each in plan.more] + [{*each.classes} for each in plan.queue]
+    before = plan.trend.asked_s
+    asked_s = {}
+    for kind, row in _find_first_rows(demand).items():
+        ticket = row.requests[0].ticket
+        if ticket in before or any(classes.issuperset(kind) for classes in wishes):
+            asked_s[ticket] = before.get(ticket, now)
+    return asked_s
 
-    def __init__(self) -> None:
-        self._asked_s: dict[str, float] = {}
-        """When the site began to ask for the first request of each kind, by its ticket."""
 
-    def record_report(self, demand: DemandByServer, report: FeatureReport, now: float) -> None:
-        """Note the kinds of requests for which a report asks for seats."""
-        wishes = [{*each.classes} for each in report.more] + [{*r.classes} for r in report.queue]
-        before = self._asked_s
-        self._asked_s = {}
-        for kind, row in _find_first_rows(demand).items():
-            ticket = row.requests[0].ticket
-            if ticket in before or any(classes.issuperset(kind) for classes in wishes):
-                self._asked_s[ticket] = before.get(ticket, now)
-
-    def find_stalled(self, demand: DemandByServer, now: float) -> RowsByKind:
-        """Return the stalled kinds, if several kinds are waiting."""
-        rows = _find_first_rows(demand)
-        return {
-            kind: row
-            for kind, row in (rows.items() if len(rows) > 1 else ())
-            if now >= self._asked_s.get(row.requests[0].ticket, now) + timeouts.STALLED_AFTER_S
-        }
+def find_stalled(demand: DemandByServer, asked_s: Mapping[str, float], now: float) -> RowsByKind:
+    """Return the kinds that the parent is not serving, if several kinds are waiting."""
+    rows = _find_first_rows(demand)
+    if len(rows) < 2:
+        return {}
+    return {
+        kind: row
+        for kind, row in rows.items()
+        if now >= asked_s.get(row.requests[0].ticket, now) + timeouts.STALLED_AFTER_S
+    }
 
 
 def trim_stalled(demand: DemandByServer, stalled: RowsByKind, headroom: int) -> DemandByServer:

@@ -1,7 +1,7 @@
 """Plans trades: a site exchanges held seats for some of another class, without growing its lease.
 
 A job step or a takeover already has its seats, but may need another license code for them. The site
-cannot return those seats first, and may be unable to lease more. These functions only calculate.
+cannot return those seats first, and may be unable to lease more.
 """
 
 from __future__ import annotations
@@ -14,19 +14,40 @@ from msgspec import structs
 
 from licraft.core.counting.admission import find_replaced_claim
 from licraft.core.counting.lease_admission import awaits_license_recount
+from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import OwnSeats
-from licraft.server.sites.messages import (
-    MAX_QUEUED,
-    MAX_WISHES,
-    FeatureReport,
-    QueuedRequest,
-    Trade,
-    Wish,
-)
-from licraft.server.sites.uplink.class_mix import ClassMix
+from licraft.server.sites.messages import MAX_QUEUED, MAX_WISHES, QueuedRequest, Trade, Wish
+from licraft.server.sites.uplink.planning.class_mix import ClassMix
+from licraft.server.sites.uplink.planning.model import Demand, FeaturePlan, Holdings
 
 
-def plan_trades(
+def add_trades(plan: FeaturePlan, holdings: Holdings, demand: Demand, now: float) -> FeaturePlan:
+    """Ask for other classes in place of held seats that requests are waiting to use."""
+    mix = holdings.class_mix
+    if now < plan.trend.grown_s + timeouts.ARRIVAL_S:
+        return plan
+    # Suspended seats are an excess, which a takeover no longer counts as its own.
+    own_seats = _list_own_seats(demand, plan.trend.own_seats if mix.seats.excess_seats else {})
+    trend = replace(plan.trend, own_seats=own_seats)
+    if own_seats:
+        requests = demand.list_requests()
+        unoffered = (Counter(holdings.kept) & Counter(holdings.holds)) - Counter(mix.leased)
+        trades = _plan_suspended_trades(mix, requests, own_seats, unoffered, holdings.in_use)
+        if trades := trades or _plan_trades(mix, requests, own_seats, holdings.idle):
+            plan = _request_trades(plan, trades, takes_turns=demand.turns is not None)
+            trend = replace(trend, before_trade=Counter(mix.leased))
+    elif mix.total == mix.feature.limits.cap and (trade := _plan_reverse_trade(mix, holdings.kept)):
+        plan = replace(plan, trades=[trade], more=[trade.wish])
+    return replace(plan, trend=trend)
+
+
+def _list_own_seats(demand: Demand, known: Mapping[str, OwnSeats]) -> dict[str, OwnSeats]:
+    """Return the seats that waiting requests already have, by ticket. `known` takes precedence."""
+    waiting = (each for row in demand.list_waiting_rows() for each in row.requests)
+    return {each.ticket: own for each in waiting if (own := known.get(each.ticket, each.own_seats))}
+
+
+def _plan_trades(
     class_mix: ClassMix,
     requests: Sequence[QueuedRequest],
     own_seats: Mapping[str, OwnSeats],
@@ -36,7 +57,7 @@ def plan_trades(
     state = class_mix.state
     other_claims = state.quotas.copy_counters(class_mix.seats.feature, (), "")
     rest = replace(class_mix, state=replace(state, quotas=other_claims))
-    headroom = class_mix.feature.max_seats - class_mix.total
+    headroom = class_mix.headroom
     replaced: set[str] = set()
     trades = {}
     for request in [each for each in requests if each.ticket in own_seats][:MAX_WISHES]:
@@ -69,7 +90,7 @@ def plan_trades(
     return trades
 
 
-def plan_suspended_trades(
+def _plan_suspended_trades(
     class_mix: ClassMix,
     requests: Sequence[QueuedRequest],
     own_seats: Mapping[str, OwnSeats],
@@ -85,14 +106,14 @@ def plan_suspended_trades(
     whole = replace(class_mix, leased=Counter(class_mix.leased) + unoffered)
     idle = max(0, whole.total - in_use)
     trades = {}
-    for request, trade in plan_trades(whole, requests, own_seats, idle).items():
+    for request, trade in _plan_trades(whole, requests, own_seats, idle).items():
         if trade.can_suspend and Counter(trade.gives) <= unoffered:
             trades[request] = structs.replace(trade, is_suspended=True)
             unoffered = unoffered - Counter(trade.gives)
     return trades
 
 
-def plan_reverse_trade(class_mix: ClassMix, kept: Mapping[str, int]) -> Trade | None:
+def _plan_reverse_trade(class_mix: ClassMix, kept: Mapping[str, int]) -> Trade | None:
     """Undo a trade that its request did not use. Until then, the parent has `kept` both seats."""
     leased = Counter(class_mix.leased)
     for id, count in (Counter(kept) - leased).items():
@@ -112,36 +133,38 @@ def plan_vacating_trade(
     return Trade(dict(given), Wish(tuple(others), given.total())) if given else None
 
 
-def request_trades(
-    report: FeatureReport, trades: Mapping[QueuedRequest, Trade], *, takes_turns: bool
-) -> None:
-    """Add trades to a report, and ask for their seats even if the cap has no room for them."""
-    report.trades = list(trades.values())
-    for trade in report.trades:
-        if trade.is_suspended:  # If the parent cannot move the seats, it offers them again.
-            report.keeps = dict(Counter(report.keeps) + Counter(trade.gives))
-            report.more = []
-            report.first = None
+def _request_trades(
+    plan: FeaturePlan, trades: Mapping[QueuedRequest, Trade], *, takes_turns: bool
+) -> FeaturePlan:
+    """Return a plan with `trades`, which asks for their seats even if the cap has no room."""
+    plan = replace(plan, trades=list(trades.values()))
+    if any(trade.is_suspended for trade in plan.trades):
+        plan = replace(plan, more=(), first=None)
     # The planner has already asked for free seats that would complete one class for a proof.
     trades = {r: trade for r, trade in trades.items() if trade.gives.keys().isdisjoint(r.classes)}
     if not trades:
-        return
+        return plan
     if takes_turns:
-        queue = {(each.ticket, each.classes): each for each in report.queue}
-        for request, trade in trades.items():
-            queued = structs.replace(request, count=trade.wish.count)
-            if trade.wish.count <= sum(trade.gives.values()):
-                # It returns what it takes, and earlier requests may be waiting for its job to end.
-                queued = structs.replace(queued, priority=1, overtakes=True)
-            queue[request.ticket, request.classes] = queued
-        report.queue = list(queue.values())[:MAX_QUEUED]
-        return
+        return replace(plan, queue=_queue_trades(plan.queue, trades))
     request, trade = next(iter(trades.items()))
-    first = report.first
+    first = plan.first
     if first is None or (first.classes == request.classes and first.count > trade.wish.count):
-        report.more = [each.wish for each in trades.values()]
-        report.first = trade.wish
-        report.waited_s = request.waited_s
+        more = [each.wish for each in trades.values()]
+        return replace(plan, more=more, first=trade.wish, waited_s=request.waited_s)
+    return plan
+
+
+def _queue_trades(
+    requests: Sequence[QueuedRequest], trades: Mapping[QueuedRequest, Trade]
+) -> list[QueuedRequest]:
+    queue = {(each.ticket, each.classes): each for each in requests}
+    for request, trade in trades.items():
+        queued = structs.replace(request, count=trade.wish.count)
+        if trade.wish.count <= sum(trade.gives.values()):
+            # It returns what it takes, and earlier requests may be waiting for its job to end.
+            queued = structs.replace(queued, priority=1, overtakes=True)
+        queue[request.ticket, request.classes] = queued
+    return list(queue.values())[:MAX_QUEUED]
 
 
 def _is_split(class_mix: ClassMix, count: int, ids: Sequence[str]) -> bool:

@@ -16,7 +16,7 @@ from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.site_records.sites import make_class_id
 from licraft.server.license.leased_seats import LeasableFeature, LeasedClass
-from licraft.server.sites.messages import Wish
+from licraft.server.sites.messages import MAX_WISHES, Wish, limit_wishes
 
 _MAX_SUBSTITUTES = 8
 """Each class that is tried as a substitute costs a pass over all classes."""
@@ -35,6 +35,11 @@ class ClassMix:
     def total(self) -> int:
         """The leased seats of all classes."""
         return sum(self.leased.values())
+
+    @property
+    def headroom(self) -> int:
+        """How many more seats the site may lease. It is negative if the site has too many."""
+        return self.feature.max_seats - self.total
 
     @property
     def is_mixed(self) -> bool:
@@ -130,6 +135,21 @@ class ClassMix:
         own = min(missing.count, count - others.count)
         either = Wish(missing.classes + others.classes, missing.count - own)
         return [wish for wish in (Wish(missing.classes, own), either) if wish.count]
+
+    def wish_for_seats(self, floor: Counter[str], ids: Sequence[str], count: int) -> list[Wish]:
+        """Ask for `count` seats of the classes `ids`, first those that the floor is missing."""
+        missing = [each for each in (floor - Counter(self.leased)).items() if each[0] in ids]
+        wishes = [Wish(tuple(dict.fromkeys((id, *ids))), n) for id, n in missing[: MAX_WISHES - 1]]
+        return list(limit_wishes([*wishes, Wish(tuple(ids), count)], count))
+
+    def shrink_to(
+        self, retained: int, order: Sequence[str], preferred: Mapping[str, int]
+    ) -> dict[str, int] | None:
+        """Return the lease without its spare seats above `retained`, or None if it has none."""
+        if retained >= self.total:
+            return None
+        lower = self.shrink(self.total - retained, order, preferred)
+        return None if lower == self.leased else lower
 
     def shrink(
         self, count: int, order: Sequence[str], preferred: Mapping[str, int]
