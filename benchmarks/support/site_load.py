@@ -1,7 +1,7 @@
 """Stand-ins for hundreds of sites, which send a real parent the requests that real sites send.
 
 Each signs its requests, verifies the answers, and uses a site's HTTP transport. It plans its lease
-by the rules of `planner` and `turns` in `licraft.server.sites`, for one feature whose users come
+by the rules of `planning` and `turns` in `licraft.server.sites`, for one feature whose users come
 and go at random.
 """
 

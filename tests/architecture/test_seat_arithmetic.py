@@ -14,6 +14,7 @@ DECISIONS = (
     "server/checkout/acquisition/wait_evaluator.py",
     "server/seats/borrower.py",
     "server/sites/uplink/planner.py",
+    "server/sites/uplink/planning/mixed_contested.py",
 )
 """These grant or move seats, so they must not rely on numbers that are meant for display."""
 

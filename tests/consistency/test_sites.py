@@ -9,9 +9,9 @@ from consistency.site_run import SiteRun
 from licraft.server.admin.views import company_lists
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher
 from licraft.server.checkout.eligibility.referrals import ParentReferrals
-from licraft.server.sites.uplink.planner import LeasePlanner
+from licraft.server.sites.uplink.planning.model import Demand
 
-_list_requests = LeasePlanner._list_requests
+_list_requests = Demand.list_requests
 
 
 def play(seed):
@@ -36,14 +36,14 @@ def test_a_parent_and_its_sites_agree_with_the_model(seed):
     play(seed)
 
 
-def list_requests_as_new(self, demand):
-    return [structs.replace(each, waited_s=0.0) for each in _list_requests(self, demand)]
+def list_requests_as_new(self):
+    return [structs.replace(each, waited_s=0.0) for each in _list_requests(self)]
 
 
 MUTANTS = [
     Mutant(
         "a site's waiting request loses its age",
-        {(LeasePlanner, "_list_requests"): list_requests_as_new},
+        {(Demand, "list_requests"): list_requests_as_new},
         first_seed=400_012,
         killed_by="out of turn",
     ),
