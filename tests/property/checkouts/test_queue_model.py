@@ -22,15 +22,8 @@ from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
 from licraft.server.admin.queue import pool_queue
-from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator
-from licraft.server.checkout.quotas.missing_claims import (
-    MissingClaimFinder,
-)
-from licraft.server.seats.quota_waiters import QuotaWaiterRegistry
-from licraft.server.seats.reusable_seat_offers import OfferDirectory
 from licraft.server.seats.wait_history import WaitHistory
-from licraft.server.seats.wait_queue import WaitQueue
 from licraft.testing import InProcessPool, run_virtual
 from licraft.util.clock import format_timestamp
 
@@ -293,89 +286,39 @@ def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):
     run(seed)
 
 
-_own, _arrive, _untried = (
-    pool_queue.visible_waiters,
-    WaitQueue.create_waiter,
-    WaitEvaluator._untried_offers,
-)
+_own = pool_queue.visible_waiters
+_untried = WaitEvaluator._untried_offers
+_groups = WaitEvaluator._sharing_and_linger_groups
 
 
 def _ready_only(queue):
     return [waiter for waiter in _own(queue) if waiter.condition.blocker is None]
 
 
-def _bookings_arrive_first(self, id, client, reason, waited_s=0.0, since=0):
-    return _arrive(self, id, client, reason, waited_s, since and 1)
-
-
 def _only_published_offers(self, attempt, plan):
     return tuple(offer for offer in _untried(self, attempt, plan) if offer.log_index)
 
 
-async def _always_first(self, attempt, group):
-    return None
-
-
-def _without_groups(*, of_sharing):
-    """Waiting requests are not reviewed when a shared, or a lingering, seat appears."""
-    groups = WaitEvaluator._sharing_and_linger_groups
-
-    def replacement(self, plans):
-        shared = {plan.share_group for _, plan in plans}
-        return tuple(each for each in groups(self, plans) if (each[0] in shared) != of_sharing)
-
-    return {(WaitEvaluator, "_sharing_and_linger_groups"): replacement}
+def _only_sharing_groups(self, plans):
+    """Waiting requests are not reviewed when a lingering seat appears."""
+    shared = {plan.share_group for _, plan in plans}
+    return tuple(each for each in _groups(self, plans) if each[0] in shared)
 
 
 MUTANTS = [
     Mutant("blocked requests are not listed", {(pool_queue, "visible_waiters"): _ready_only}),
     Mutant(
-        "a quota goes to whoever commits first",
-        {(QuotaWaiterRegistry, "seats_ahead"): lambda self, quota, order, fits=None: 0},
-        first_seed=10,
-    ),
-    Mutant(
-        "servers do not publish their claims",
-        {(QuotaWaiterRegistry, "build_publish_command"): lambda self, keys: None},
-        first_seed=10,
-    ),
-    Mutant(
         "a waiting request misses a lingering seat",
-        _without_groups(of_sharing=False),
+        {(WaitEvaluator, "_sharing_and_linger_groups"): _only_sharing_groups},
         first_seed=20,
-    ),
-    Mutant(
-        "a waiting request misses a shared seat", _without_groups(of_sharing=True), first_seed=111
     ),
     Mutant(
         "a denial is not checked again",
         {(WaitEvaluator, "_untried_offers"): _only_published_offers},
         first_seed=66,
     ),
-    Mutant(
-        "sharing depends on the server",
-        {(OfferDirectory, "peer_offers"): lambda self, group: []},
-        first_seed=5,
-    ),
-    Mutant(
-        "requests that arrive together take a seat each",
-        {(RemoteSeatBroker, "commit_offer"): _always_first},
-        first_seed=6,
-    ),
-    Mutant(
-        "a booking overtakes", {(WaitQueue, "create_waiter"): _bookings_arrive_first}, first_seed=1
-    ),
-    Mutant(
-        "a new policy is not applied to the queue",
-        {(WaitQueue, "reevaluate_all"): lambda self: None},
-        first_seed=88,
-    ),
-    Mutant(
-        "a new policy does not count booked seats",
-        {(MissingClaimFinder, "_find_for_pool_held"): lambda self, id: None},
-        first_seed=45,
-    ),
 ]
+"""The queue's mutants that no trace in `tests/consistency/test_trace_mutants.py` kills."""
 
 
 @pytest.mark.mutant
