@@ -31,5 +31,6 @@ The rest is the test:
     site_driver          the driver for a parent with sites, and their links
     site_run             the run for a parent with sites
     exercised            which traits a run has really used
+    regressions          named traces on which a pool and the model once disagreed
     suite                the command line, `python -m tests.consistency`
 """

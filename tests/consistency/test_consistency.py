@@ -39,30 +39,6 @@ def test_the_pool_agrees_with_the_model(seed):
     Run(generate(seed), all_views=seed % 5 == 0).play()
 
 
-REGRESSION_SEEDS = (
-    *(30433, 30692, 31203, 31359, 31966, 32071, 32336, 32577, 32826, 32927, 33062, 33619, 33829),
-    *(30749, 34047, 34407, 35270, 35551, 35586, 35989, 50265, 50510, 50977, 51010, 51307, 52037),
-    *(41099, 53104, 60031, 60111, 60375, 61421, 62172, 62431, 62749, 62676, 62954, 64035, 64117),
-    *(64234, 64954, 65031, 66182, 66287, 66523, 66708, 66921, 67094, 67352, 67435, 67927),
-    *(68016, 68463, 69229, 70092, 71227, 71422, 71817, 72109, 72602, 72781, 74571),
-    *(73851, 74183, 74925, 75271, 75914, 75963, 76429, 76655, 76950, 77707, 77809),
-    *(79037, 78964, 77927, 79491, 83969, 207549, 101216, 103397, 103558, 103846, 104011),
-    *(104635, 105074, 105206, 105903, 106596, 106669, 106900, 107386, 109175, 109409, 112642),
-    *(126844, 140534, 400_100, 400_637, 500_584, 501_123, 501_282),
-)
-
-
-@pytest.mark.gate
-@pytest.mark.parametrize("seed", REGRESSION_SEEDS)
-def test_a_seed_that_once_disagreed_agrees(seed):
-    Run(generate(seed)).play()
-
-
-@pytest.mark.gate
-def test_a_crash_does_not_revive_a_lingering_seat_whose_end_was_logged():
-    Run(generate(6896), all_views=True).play()
-
-
 @pytest.mark.gate
 def test_every_pair_of_traits_is_exercised():
     missing = set(combinations(sorted(TRAITS), 2))

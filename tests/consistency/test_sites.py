@@ -22,15 +22,12 @@ GATE_SEEDS = (
     *range(8, 14),
     *range(400_002, 400_020),
     *range(100_000, 100_008),
-    *(45394, 45420, 45757, 45863, 45955, 46376, 47171, 47847, 79728),
-    *(151_073, 152_306, 154_091),
-    *(79929, 400_020, 400_094, 153_280, 154_766, 400_207, 500_325, 500_757),
 )
 
 
 @pytest.mark.parametrize(
     "seed",
-    [*range(8), 1554, *(pytest.param(seed, marks=pytest.mark.gate) for seed in GATE_SEEDS)],
+    [*range(8), *(pytest.param(seed, marks=pytest.mark.gate) for seed in GATE_SEEDS)],
 )
 def test_a_parent_and_its_sites_agree_with_the_model(seed):
     play(seed)
