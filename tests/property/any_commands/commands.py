@@ -37,6 +37,7 @@ from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.prices import Price, Product, ProductClaim, ProductDemand
 from licraft.core.seats.allocation_table import AllocationTable, FeatureSeats, PendingBorrow
+from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, LendLevel
 from licraft.core.seats.pool_held_seats import (
     Booking,
     HoldEndReason,
@@ -114,7 +115,7 @@ class Scene:
     @property
     def borrow(self) -> PendingBorrow:
         """An open borrow of the feature, if there is one."""
-        unknown = PendingBorrow("none", self.server.name, 1, 1, core.BorrowReason.REQUEST, 1, False)
+        unknown = PendingBorrow("none", self.server.name, 1, 1, BorrowReason.REQUEST, 1, False)
         return self.pick(self.seats.pending.values(), unknown)
 
     @property
@@ -246,8 +247,8 @@ def _release(s: Scene) -> core.Release:
             if seats.max_seats_to_release(name)
         ]
         feature, name = s.pick(owing, (s.feature, s.server.name))
-        return core.Release(feature, name, 9, "", "", core.LendLevel.OFFERED, False, True)
-    to, level, turn = s.borrow, s.pick(core.LendLevel), s.one_of(0, s.state.index)
+        return core.Release(feature, name, 9, "", "", LendLevel.OFFERED, False, True)
+    to, level, turn = s.borrow, s.pick(LendLevel), s.one_of(0, s.state.index)
     parts = s.feature, s.server.name, s.some, to.server, to.id, level, s.seldom, False, s.few, turn
     return core.Release(*parts)
 
@@ -357,14 +358,14 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.server.name,
         s.few,
         s.random.randint(0, 2),
-        s.pick(core.BorrowReason),
+        s.pick(BorrowReason),
         s.one_of(0, s.state.index),
         s.often,
         ignores_limits=s.state.index % 3 == 0,
     ),
     core.Release: _release,
     core.RequestLoan: lambda s: core.RequestLoan(
-        s.feature, (borrow := s.borrow).server, borrow.id, s.other.name, s.pick(core.LendLevel)
+        s.feature, (borrow := s.borrow).server, borrow.id, s.other.name, s.pick(LendLevel)
     ),
     core.EndBorrow: lambda s: core.EndBorrow(
         s.feature, (borrow := s.borrow).server, borrow.id, s.often
@@ -411,7 +412,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     core.SetBorrowing: lambda s: core.SetBorrowing(
         s.feature,
         s.one_of("", s.server.name),
-        core.BorrowingLimits(
+        BorrowingLimits(
             s.one_of(None, False, True), s.one_of(None, 0.5), s.one_of(None, 1), s.one_of(None, 9)
         ),
         s.one_of((), ("floor",), ("enabled", "cap")),
