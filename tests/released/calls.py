@@ -15,8 +15,9 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http.client import HTTPResponse
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
@@ -26,6 +27,7 @@ from support.real.processes import wait_for
 
 from licraft.client import Client
 from licraft.errors import LicraftError
+from licraft.offline.connection_file import parse_connection
 from released import data
 
 HOST = b"127.0.0.1:7700"
@@ -61,6 +63,9 @@ def differences(folder: Path) -> Iterator[str]:
                 yield f"{told}: was {call.status}, is {status} with {answer}"
             _map_generated_values(call.answer, answer, changed)
             known = json.loads(_with(json.dumps(call.answer).encode(), changed))
+            if told.startswith("GET /v1/connection ") and status == call.status:
+                for body in (known, answer):  # The text around the encoded block is for people.
+                    body["text"] = parse_connection(body["text"].encode(), told)
             yield from (f"{told}: {fault}" for fault in data.lost(known, answer))
 
 
@@ -131,11 +136,11 @@ def read(path: Path) -> list[Call]:
     return calls
 
 
-def write(folder: Path) -> None:
+def write(folder: Path, use: Callable[[str, list[Call]], None]) -> None:
     """Record the traffic between the clients and the server of this release."""
     calls: list[Call] = []
     with data.served(folder / "data") as (url, _), _recorder(url, calls) as recorder:
-        _use(recorder, calls)
+        use(recorder, calls)
     texts = []
     for call in calls:
         request = call.request.decode().replace("\r\n", "\n")
@@ -152,14 +157,14 @@ def _recorder(url: str, calls: list[Call]) -> Iterator[str]:
 
     def serve(connection: socket.socket) -> None:
         with connection, connection.makefile("rb") as incoming:
-            while head := b"".join(iter(incoming.readline, b"\r\n")):
+            while head := b"".join(takewhile(bytes.strip, incoming)):
                 length = re.search(rb"(?i)content-length: (\d+)", head)
                 body = incoming.read(int(length[1])) if length else b""
                 request = head.replace(address.encode(), HOST) + b"\r\n" + body
                 with one_by_one:
                     status, answer = _send_request(url, request)
                     calls.append(Call(request, status, answer))
-                said = json.dumps(answer).encode()
+                said = b"" if status == 204 else json.dumps(answer).encode()
                 kind = b"application/json" if status < 400 else b"application/problem+json"
                 if b"/v1/events" in head:
                     said = b"".join(b"data: %b\n\n" % json.dumps(e).encode() for e in answer)
@@ -181,7 +186,7 @@ def _recorder(url: str, calls: list[Call]) -> Iterator[str]:
         listener.close()
 
 
-def _use(url: str, calls: list[Call]) -> None:
+def use_pool(url: str, calls: list[Call]) -> None:
     """Exercise the pool's API as clients and people do. Queries come first, before seats expire."""
     for command in ("report usage", "free cad", "policy show", "booking list"):
         data.run(command, url)
@@ -191,6 +196,9 @@ def _use(url: str, calls: list[Call]) -> None:
         client.denials()
         client.rules("cad")
         client.history()
+        client.failovers()
+        client.transfers()
+        client.connection_file()
         next(client.events(["denied"], last=1))
         with client.checkout("sim", id="call-1"):
             wait_for(lambda: b"/v1/heartbeats" in calls[-1].request, 120, "a heartbeat")
@@ -202,6 +210,8 @@ def _use(url: str, calls: list[Call]) -> None:
         client.asks()
         client.administrators()
         client.set_pool(shown_as="Acme Corp", contacts={"sim": "the lab"})
+        client.set_pool(grace=1800, backup_interval=7 * 86_400)
+        client.set_leader_priority(["alpha"])
         client.add_administrator("erin", "reads")
         client.remove_administrator("erin")
         client.change_booking("monday", {"sim": 2}, user="bob")
@@ -226,3 +236,5 @@ def _use(url: str, calls: list[Call]) -> None:
         browser.post("/v1/usage/statement/verify", json={"text": statement.read_text("utf-8")})
     with Client([url]) as client, contextlib.suppress(LicraftError):  # This pool is no site.
         client.leave_parent()
+    with Client([url]) as client:  # This is last, because later responses would show its time.
+        client.record_backup()

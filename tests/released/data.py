@@ -37,8 +37,8 @@ from licraft.vendor import read_code, write_license_file
 from released import earlier
 from released.short_log import command_of
 
-BINARY = ("journal", "snapshot")
-NOT_KEPT = ("journal.closed", "lock", "place")
+BINARY = ("journal", "journal.closed", "snapshot")
+NOT_KEPT = ("lock", "place")
 """Files without pool data. `place` has an inode, which would mark every checkout as a backup."""
 MACHINE = ["0a1b2c", "3d4e5f", "607182"]
 """The fingerprint of the machine with the offline checkout."""
@@ -118,6 +118,10 @@ CHANGES = {
 Lists used to show the id that a client had sent. That id is now secret, so lists show a name
 derived from it.
 """
+PROSE = re.compile(
+    r"\.(failovers|transfers|next_steps)\.\d+\.(text|why)$|\.held\.\d+\.reason$|\.changes\.lines$"
+)
+"""Sentences for people, in fields whose names stand for data in other responses."""
 CORRECTED = {
     f".why cad --user ann -n 5.{key}" for key in ("in_service", "in_use", "taken", "unused")
 }
@@ -144,8 +148,7 @@ def as_bytes(text: str) -> bytes:
 def unpack(folder: Path, directory: Path) -> None:
     """Decode the recorded files in `folder` into a server's data directory."""
     shutil.copytree(folder, directory, dirs_exist_ok=True)
-    for name in BINARY:
-        path = directory / "alpha" / f"{name}.txt"
+    for path in list(directory.glob("alpha/*.txt")):
         path.with_suffix("").write_bytes(as_bytes(path.read_text("ascii")))
         path.unlink()
 
@@ -319,6 +322,8 @@ def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
                 yield f"{where}.{key} is gone"
             elif key == "version" and now[key] == __version__:
                 continue  # A server's licraft version changes with every release.
+            elif PROSE.search(f"{where}.{key}"):
+                continue
             elif not CHANGES & {key, f"{where}.{key}".lstrip("."), within} and not (
                 key in GOES_ON and _is_within_an_hour(value, now[key])
             ):
@@ -367,7 +372,7 @@ def keep_directory(pool: ServerPool, folder: Path) -> None:
     ignored = shutil.ignore_patterns(*NOT_KEPT)
     shutil.copytree(pool.directory / "data/alpha", folder / "alpha", ignore=ignored)
     for path in (folder / "alpha" / binary for binary in BINARY):
-        path.with_suffix(".txt").write_text(as_text(path.read_bytes()), "ascii")
+        path.with_name(f"{path.name}.txt").write_text(as_text(path.read_bytes()), "ascii")
         path.unlink()
     shutil.copy(pool.directory / "vendor.pub", folder)
     (folder / "alpha.yaml").write_text(CONFIG)
@@ -392,6 +397,8 @@ def _live(pool: ServerPool) -> None:
     text = write_license_file(POOL, 7, [read_code(code, [pool.vendor.public]) for code in codes])
     _change(pool, "PUT", "/v1/license", content=text.encode())
     pool.wait_everywhere(partial(_is_licensed, pool), 10, "licensed")
+    _fail_over(pool)
+    _change(pool, "PUT", "/v1/priority", {"servers": ["alpha", "gamma"]})
     client = {"user": "bob", "host": "ws2", "app": "sim", "pid": 17}
     moved = pool.checkout("beta", "cad", 1, id="bob-1", client=client)["token"]
     shares = {"alpha": 6, "beta": 4, "gamma": 2}
@@ -403,12 +410,27 @@ def _live(pool: ServerPool) -> None:
         _change(pool, "DELETE", f"/v1/servers/{name}")
         wait_for(partial(_is_gone, pool, name), 90, f"{name} is gone")
     # A long TTL keeps the seats from expiring while a slow machine records or replays the data.
-    _change(pool, "PUT", "/v1/pool", {"ttl": 120})
+    _change(pool, "PUT", "/v1/pool", {"ttl": 120, "grace": 7200, "backup_interval": 86_400})
     _change(pool, "PUT", "/v1/features/cad/distribution", {"distribution": {"alpha": 10}})
     _change(pool, "PUT", "/v1/features/cad/borrowing", {"threshold": 0.7, "floor": 3, "cap": 11})
     _change(pool, "POST", "/v1/features/sim/allocations", {"count": -1})
     pool.checkout("alpha", "cad", 2, id="ann-1", client=ANN)
     pool.checkout("alpha", "sim", 1, id="ann-2", client=ANN)
+
+
+def _fail_over(pool: ServerPool) -> None:
+    """Leave the record of a failover in which a checkout expired."""
+
+    def is_recorded() -> bool:
+        records = pool.get("alpha", "/v1/failovers")["failovers"]
+        return any(record["final"] and record["expired"] for record in records)
+
+    pool.grant("gamma", wait=10, id="cy-1", client={"user": "cy", "host": "ws3"})
+    wait_for(partial(_is_logged, pool, b'"cy-1"'), 20, "alpha knows the checkout")
+    pool.kill("gamma")
+    wait_for(is_recorded, 90, "the failover has ended", poll_s=1.0)
+    pool.start("gamma", run=command_of)
+    pool.wait_ready()
 
 
 def _use(pool: ServerPool) -> None:
@@ -425,7 +447,7 @@ def _use(pool: ServerPool) -> None:
     returned = pool.checkout("alpha", "cad", 1, id="ann-4", client=ANN)["token"]
     assert pool.checkin("alpha", returned).status == 200
     assert pool.checkout("alpha", "sim", client=ANN | {"user": "eve"}).code == "excluded"
-    wait_for(partial(_is_logged, pool), 20, "the denial is in the usage log")
+    wait_for(partial(_is_logged, pool, b'"denied"'), 20, "the denial is in the usage log")
 
 
 def _administer(pool: ServerPool) -> None:
@@ -442,9 +464,9 @@ def _administer(pool: ServerPool) -> None:
         client.ask("ann-1", "needed for a demo")
 
 
-def _is_logged(pool: ServerPool) -> bool:
+def _is_logged(pool: ServerPool, text: bytes) -> bool:
     files = (pool.directory / "data/alpha/usage").glob("*.jsonl")
-    return any(b'"denied"' in file.read_bytes() for file in files)
+    return any(text in file.read_bytes() for file in files)
 
 
 def _is_licensed(pool: ServerPool, server: str) -> bool:

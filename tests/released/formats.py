@@ -11,7 +11,17 @@ from functools import partial
 from pathlib import Path
 
 from licraft.core.state_version import LATEST_STATE_VERSION
-from released import calls, data, exports, license_models, messages, replicated, text
+from released import (
+    calls,
+    data,
+    exports,
+    license_models,
+    license_updates,
+    machine_files,
+    messages,
+    replicated,
+    text,
+)
 
 FOLDER = Path(__file__).parent
 FORMATS = sorted(FOLDER.glob("format-*"))
@@ -31,12 +41,14 @@ def write_newest() -> None:
     write_pool_files(folder)
     exports.write_register(folder / "register")
     license_models.write(folder)
+    license_updates.write(folder / "updates")
+    machine_files.write(folder)
 
 
 def write_pool_files(folder: Path) -> None:
     """Record everything that needs a running pool."""
     data.write(folder / "data", partial(exports.write, folder))
-    calls.write(folder)
+    calls.write(folder, calls.use_pool)
     (folder / "answers.json").write_text(text.dump(data.answers(folder / "data")) + "\n", "utf-8")
     restored = exports.restore_archive(folder)
     (folder / "saved-pool/restored.json").write_text(text.dump(restored) + "\n", "utf-8")

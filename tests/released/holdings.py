@@ -18,6 +18,8 @@ DAY_S = 86_400
 MACHINE = ["laptop"]
 PEOPLE = ("ann", "bob", "cy", "dee")
 PRO = ["edition=pro"]
+SUITE_PRO = {"feature": "suite", "count": 1, "options": {"edition": "pro"}}
+SUITE_BASIC = {"feature": "suite", "count": 2, "options": {"edition": "basic"}}
 POLICY = """\
 number: 1
 rules:
@@ -120,7 +122,7 @@ GRANTED = (
 )
 
 
-def check_new_requests(post):
+def check_new_requests(post, denied=DENIED, granted=GRANTED):
     """Check that the held seats are still counted, and that the others can be checked out."""
 
     def decide(user, fields):
@@ -130,10 +132,10 @@ def check_new_requests(post):
 
         return wait_for(respond, READY_S, f"a decision about {fields}")
 
-    for user, fields in DENIED:
+    for user, fields in denied:
         answer = decide(user, fields)
         assert answer.get("status") in (403, 409), (user, fields, answer)
-    for user, fields in GRANTED:
+    for user, fields in granted:
         answer = decide(user, fields | {"wait": 10})
         assert "token" in answer, (user, fields, answer)
         post("/v1/checkins", {"tokens": [answer["token"]]})
@@ -185,6 +187,11 @@ class Holdings:
         self._codes[0] = make_code(self._pool.vendor, pool_key=key, **terms)
         self._install(2, self._codes)
         return self._codes[0]
+
+    def hold_renewed_edition(self):
+        """Version 6: hold the only seat of the first code, `SUITE_PRO`, and change its options."""
+        self.check_out("ann", "suite", options=PRO)
+        self.renew_first_code(SUITE_PRO | {"options": {"edition": "pro", "offline": "9d"}})
 
     def hold_remaining_seats(self):
         """Take all that was sold of the features of which `hold_excess` takes too much."""

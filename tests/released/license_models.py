@@ -88,7 +88,8 @@ def write(folder):
             pool.start()
             pool.wait_ready()
         held = holdings.Holdings(parent)
-        held.hold_every_kind()
+        held.hold_every_kind(holdings.SUITE_PRO, holdings.SUITE_BASIC)
+        held.hold_renewed_edition()
         held.hold_remaining_seats()
         site_processes.join(site, site_processes.add_site(parent, "north"))
         at_site = holdings.Holdings(site, parent)
@@ -106,8 +107,14 @@ def _write_pool(folder, pool, seats, paths):
     pool.start(run=short_log.command_of)
     pool.wait_ready()
     wait_for((directory / "snapshot").exists, READY_S, "a snapshot")
+
+    def check_out():
+        """A restarted site grants nothing until its parent has confirmed the lease."""
+        response = pool.checkout("alpha", "cad", wait=30)
+        return response.code != "recovering" and response
+
     # The last grant dates the recording (see `data.recorded_at_s`).
-    granted = pool.checkout("alpha", "cad", wait=30)
+    granted = wait_for(check_out, READY_S, "the server has recovered", poll_s=1.0)
     assert granted.status == 201, granted.body
     pool.checkin("alpha", granted["token"])
     listed = list_held(lambda path: pool.get("alpha", path).body, paths)

@@ -11,10 +11,12 @@ from support.state.pools import ALPHA, BETA, CAD, CAM, GAMMA, NAMES, TODAY, code
 from licraft.core.apply import apply
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.licenses.license import LicenseCode, LicenseFile, pack_license
+from licraft.core.licenses.license_terms import terms_of_code
 from licraft.core.log.commands import (
     AddAdministrator,
     AddAllocations,
     AddServer,
+    AddSite,
     Adopt,
     Audited,
     Borrow,
@@ -39,14 +41,17 @@ from licraft.core.log.commands import (
     PlanBooking,
     PreferLeader,
     PromoteServer,
+    PublishDemand,
     Reclaim,
     RecordAlerts,
+    RecordBackup,
     RecountClaims,
     Redistribute,
     Release,
     RemoveAdministrator,
     RemoveServer,
     RenewLease,
+    RenewSite,
     RestorePool,
     ReturnBooked,
     ServeFirst,
@@ -55,6 +60,7 @@ from licraft.core.log.commands import (
     SetBorrowing,
     SetClock,
     SetDistribution,
+    SetLeaderPriority,
     SetPool,
     SignalServer,
     StartBooking,
@@ -62,9 +68,11 @@ from licraft.core.log.commands import (
 )
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.policy import PolicyFile
-from licraft.core.pool.state import PoolState
+from licraft.core.pool.state import LeaseEnd, PoolState
+from licraft.core.prices import ProductClaim, ProductDemand, ProductUse
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, LendLevel
-from licraft.core.seats.pool_held_seats import HoldEndReason, job_step_checkout_id
+from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, job_step_checkout_id
+from licraft.core.site_records.sites import OwnSeats, SeatDemand, WaitingRequest
 from licraft.core.state_version import LATEST_STATE_VERSION
 
 ANN = ClientIdentity("c-1", "ann", "ws1", 17, "cad")
@@ -75,13 +83,17 @@ class Story:
     """A pool of three that knows the newest version; `log` has its entries."""
 
     def __init__(
-        self, *codes: LicenseCode, knows: int = LATEST_STATE_VERSION, licensed: bool = True
+        self,
+        *codes: LicenseCode,
+        knows: int = LATEST_STATE_VERSION,
+        licensed: bool = True,
+        formed_at: int = 1,
     ) -> None:
         self.state = PoolState()
         self.log: list[LogEntry] = []
         self._serials: Counter[tuple[str, int]] = Counter()
         self._license = 0
-        self.say(form())
+        self.say(replace(form(), version=formed_at))
         for name in NAMES:
             self.say(ServerUp(name, 1, 0.8, "nonce", knows))
         if licensed:
@@ -145,6 +157,11 @@ def stories() -> list[list[LogEntry]]:
         changed_bookings,
         proved_seats,
         restored_pool,
+        priority_and_backups,
+        outage,
+        replaced_licenses,
+        renewed_editions,
+        repriced_products,
     )
     return [story().log for story in told]
 
@@ -543,4 +560,111 @@ def restored_pool() -> Story:
     pool.ask(RestorePool(saved))
     pool.license(code(18), code(6, feature=CAM))
     pool.ask(RestorePool(saved))
+    return pool
+
+
+def priority_and_backups() -> Story:
+    """Version 6: a new pool's first use, grace, leader priority and backups."""
+    pool = Story(code(9), formed_at=6)
+    serial = pool.state.servers[ALPHA].lease_serial + 1
+    pool.say(RenewLease(ALPHA, 1, serial, {CAD: 1}, pool.state.clock_s, first_use=True))
+    pool.ask(SetPool(grace_s=7200.0, backup_interval_s=float(DAY_S)))
+    pool.ask(PreferLeader(BETA))
+    for servers in ((GAMMA,), (GAMMA,), (BETA, BETA), ("unknown",), (BETA, GAMMA)):
+        pool.ask(SetLeaderPriority(servers))
+    pool.time(0.1)
+    pool.say(RecordBackup())
+    pool.ask(SetPool(grace_s=0.0, backup_interval_s=0.0))
+    return pool
+
+
+def outage() -> Story:
+    """Version 6: seats leave an absent server despite its floor, and go to former holders."""
+    pool = Story(code(9, "alpha:3^beta:3^gamma:3"), formed_at=6)
+    pool.ask(SetBorrowing(CAD, GAMMA, BorrowingLimits(floor=3)))
+    pool.ask(SetBorrowing(CAD, BETA, BorrowingLimits(cap=3)))
+    pool.down(GAMMA)
+    pool.say(Adopt("a", CAD, 1, ANN, GAMMA, pool.state.servers[GAMMA].down_index, ALPHA), by=ALPHA)
+    serial = pool.state.servers[BETA].lease_serial + 1
+    renewal = RenewLease(BETA, 1, serial, {CAD: 3}, pool.state.clock_s)
+    lease_end = LeaseEnd("boot", 63, pool.state.index)
+    pool.say(replace(renewal, unconfirmed={CAD: 2}, lease_end=lease_end, resuming=(CAD,)))
+    pool.reclaim(GAMMA)
+    borrow = Borrow("b", CAD, BETA, 2, 2, BorrowReason.REQUEST, 0, False, ignores_limits=True)
+    pool.say(borrow, by=BETA)
+    pool.up(GAMMA)
+    pool.say(Redistribute())
+    pool.time(0.01)
+    return pool
+
+
+def replaced_licenses() -> Story:
+    """Version 6: a distribution and the past licenses survive wrong files and a lost server."""
+    first = code(9, "alpha:3^beta:3^gamma:3")
+    bound = replace(code(2, feature=CAM), pool_key="another")
+    pool = Story(first, bound, formed_at=6)
+    pool.ask(SetDistribution(CAD, ((ALPHA, 1), (GAMMA, 8))))
+    pool.license(first, code(2, "beta:2"))
+    pool.license(code(11))
+    pool.license(code(11, id="expired", expires=TODAY - timedelta(days=9)))
+    pool.license(bound)
+    pool.license(first, code(2, "beta:2"))
+    pool.ask(RemoveServer(GAMMA))
+    pool.down(GAMMA)
+    pool.reclaim(GAMMA)
+    pool.say(DropServer(GAMMA))
+    return pool
+
+
+def renewed_editions() -> Story:
+    """Version 6: claims for an edition across its renewal, and a shortened offline period."""
+    basic = replace(code(6, id="basic", version="1"), options=(("edition", "basic"),))
+    pro = replace(code(2, id="pro", version="2"), options=(("edition", "pro"),))
+    renewal = replace(code(2, id="renewal", version="2"), options=(*pro.options, ("linger", "1h")))
+    pool = Story(basic, pro, formed_at=6)
+
+    def take(id: str, edition: LicenseCode) -> None:
+        for name in NAMES:
+            pool.say(RecountClaims(name, pool.state.quotas.recount_index, (), True), by=name)
+        claim = ClaimQuota(
+            *(ALPHA, id, CAD, 1, pool.state.quotas.policy, (), (), ()),
+            terms=((terms_of_code(edition).key, edition.count, 0),),
+            sequence=pool.state.license.sequence,
+            sold=tuple((terms_of_code(each).key, each.count) for each in (basic, edition)),
+        )
+        pool.say(claim, by=ALPHA)
+
+    take("a", pro)
+    pool.license(basic, renewal)
+    take("b", renewal)
+    until_s = pool.state.time_s + DAY_S
+    limits = HoldLimits(shortened="the policy allows 1 day")
+    pool.say(
+        StartOfflineCheckout(ALPHA, "a", CAD, 1, ANN, until_s, "lap7", limits=limits), by=ALPHA
+    )
+    pool.say(ExtendOfflineCheckout("a", until_s + DAY_S, limits=HoldLimits()))
+    return pool
+
+
+def repriced_products() -> Story:
+    """Version 6: a cap across a change of units, and the new fields in reports about sites."""
+    pool = Story(code(12), code(12, feature=CAM), formed_at=6)
+
+    def take(id: str, units: str, *former_units: str, repriced_seats: int = 0) -> None:
+        product = ProductClaim("solve", 1, f"price in {units}", repriced_seats=repriced_seats)
+        claim = ClaimQuota(
+            *(ALPHA, id, units, 2, pool.state.quotas.policy, (), (), ()),
+            sequence=pool.state.license.sequence,
+            product=ProductDemand(product, cap=3, former_units=former_units),
+        )
+        pool.say(claim, by=ALPHA)
+
+    take("a", CAD)
+    take("b", CAM, CAD, repriced_seats=2)
+    take("b", CAM, CAD, repriced_seats=1)
+    pool.ask(AddSite("north", "credential", {}))
+    products = (ProductUse(CAD, "solve", "price in cad", 1, 2),)
+    pool.say(RenewSite("north", "credential", "instance", 1, 0, (), 60, products=products))
+    request = WaitingRequest("ticket", 1, 0, False, 500, True, OwnSeats(3, 2, ("a",), True))
+    pool.say(PublishDemand(ALPHA, (SeatDemand(CAD, seats=1, requests=(request,)),)), by=ALPHA)
     return pool

@@ -43,6 +43,9 @@ def test_a_server_keeps_every_kind_of_seat(folder, pool):
         assert list(data.lost(held["listed"], listed)) == []
         if pool == "parent":
             holdings.check_new_requests(post)
+        if pool == "parent" and folder in formats.FORMATS[5:]:
+            pro = {"feature": "suite", "options": holdings.PRO}
+            holdings.check_new_requests(post, [("eve", pro)], [("eve", {"feature": "suite"})])
 
 
 def test_a_statement_is_verified(folder):

@@ -14,7 +14,9 @@ from support.virtual.sites import Company
 
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
+from licraft.server.health.gossip import HealthReport
 from licraft.testing import InProcessPool, run_virtual
+from released import data
 
 ANN = ClientInfo(id="c-1", user="ann", host="ws1", pid=4711, app="cad")
 CLIENT = ["c-1", "ann", "ws1", 4711, "cad"]
@@ -304,3 +306,70 @@ async def test_the_fifth_release_can_call_a_site_through_a_peer():
         (result,) = map(unpack, payloads(at_alpha + at_beta, b"site result:"))
         assert json.loads(result.pop("body"))["asks"] == []
         assert result == {"id": call["id"], "site": "lyon", "is_error": False}
+
+
+FAILOVER = {
+    "id": "gamma.1",
+    "server": "gamma",
+    "failed_at": "2999-11-21T09:14:03Z",
+    "planned": True,
+    "was_leader": True,
+    "leader": "beta",
+    "leader_since": "2999-11-21T09:14:04Z",
+    "returned_at": "2999-11-21T09:20:00Z",
+    **{"checkouts": 10, "moved": 4, "ended": 3, "kept": 2, "expired": 1, "pending": 0},
+    "expired_holders": [{"user": "ann", "host": "ws7", "feature": "cad"}],
+    "final": True,
+    "text": "",
+}
+
+
+async def test_failover_records_are_exchanged_with_the_sixth_release():
+    async with InProcessPool(2) as pool:
+        handler = pool.engine("beta").handler
+
+        async def respond(sender, body):
+            return pack([FAILOVER]) if body == b"failovers?" else await handler(sender, body)
+
+        pool.engine("beta").handler = respond
+        await pool.advance(2)
+        await pool.server("alpha").admin.failovers.records.list_all()
+        (record,) = unpack(await pool.engine("beta").ask("alpha", b"failovers?", 2.0))
+        assert {key: record[key] for key in FAILOVER} == FAILOVER
+
+
+async def test_a_stop_is_announced_to_and_by_the_sixth_release():
+    async with InProcessPool(3) as pool:
+        await checked_out(pool, "beta", "b-1")
+        assert await pool.engine("beta").ask("alpha", b"stopping:" + pack(1), 2.0) == b""
+        await pool.advance(1)
+        (record,) = pool.server("alpha").admin.failovers.records.list_known()
+        assert (record.server, record.planned) == ("beta", True)
+
+        received = recorded_requests(pool, "alpha")
+        await pool.stop("gamma")
+        assert payloads(received, b"stopping:") == [pack(1)]
+
+
+async def test_a_lease_renewal_has_the_fields_of_the_sixth_release():
+    async with InProcessPool(2) as pool:
+        await checked_out(pool, "alpha", "a-1")
+        renewal = unpack(await pool.engine("beta").ask("alpha", b"renewal?", 2.0))
+        assert (renewal["unconfirmed"], renewal["resuming"], renewal["first_use"]) == ({}, [], True)
+        assert renewal["lease_end"].keys() >= {"boot", "until_s", "index"}
+
+
+def test_a_health_report_of_the_sixth_release_is_read_and_written_as_it_was():
+    update = {
+        "vendor": "91d617912ded6c03",
+        "url": "https://vendor.example/licenses/a.update",
+        "checked_at": "2026-11-21T09:00:00Z",
+        "failing_since": "2026-11-21T15:00:00Z",
+        "error": "the file is empty",
+        "note": "outdated",
+        "held": [{"feature": "cad", "codes": ["order-1"], "reason": "fewer", "rejected": True}],
+    }
+    sent = ["", [], "", None, False, [], [], None, "0.6.0", True, [update]]
+    report = unpack(pack(sent), type=HealthReport)
+    assert report.may_grant
+    assert list(data.lost(sent, unpack(pack(report))[: len(sent)])) == []
