@@ -66,6 +66,9 @@ def differences(folder: Path) -> Iterator[str]:
             if told.startswith("GET /v1/connection ") and status == call.status:
                 for body in (known, answer):  # The text around the encoded block is for people.
                     body["text"] = parse_connection(body["text"].encode(), told)
+            if told.startswith("GET /v1/usage/summaries") and status == call.status:
+                for file in (*known, *answer):  # An internal cache, empty until it is built.
+                    file["summary"] = type(file["summary"]).__name__
             yield from (f"{told}: {fault}" for fault in data.lost(known, answer))
 
 
