@@ -5,9 +5,11 @@ The server then finds seats, bookings and codes as they were when its data was r
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from pathlib import Path
+from unittest import mock
 
 from licraft.cli.main import main
 from licraft.util.clock import SystemClock
@@ -22,4 +24,8 @@ def command_of(wall_s: float, config: Path) -> list[str]:
 if __name__ == "__main__":
     behind_s = time.time() - float(sys.argv.pop(1))
     SystemClock.wall = staticmethod(lambda: time.time() - behind_s)
-    main()
+    # Within the recording's boot, the server would count the real time since then as downtime.
+    with mock.patch(
+        "licraft.util.portable.uptime.read_boot_id", return_value=f"run {os.getppid()}"
+    ):
+        main()
