@@ -78,7 +78,9 @@ collect: .venv/dev.stamp
 
 # Pin the newest versions that setup.cfg allows, and those of the archive's runtime.
 constraints: .venv/dev.stamp .venv/bin/uv
-	@$(BIN)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-annotate \
+	@# Without this constraint, uv would pin the old cryptography of Intel Macs on all platforms.
+	@echo 'cryptography>=49; sys_platform == "linux"' | $(BIN)/uv pip compile --constraints - \
+	  --quiet --upgrade --universal --python-version 3.11 --no-annotate \
 	  --extra dev --extra docs --custom-compile-command "make constraints" -o $(PINS) setup.cfg
 	@$(BIN)/python packaging/archive --update-pins
 
