@@ -107,8 +107,8 @@ class _Options:
     "ttl_s",
     metavar="TIME",
     type=DurationParam(0.2, MAX_TTL_S),
-    help="How long applications keep their seats while the server is down; default: "
-    f"{format_duration(_DEFAULT_TTL_S)}.",
+    help="How long a seat stays valid without a heartbeat. Applications outlast an outage of up to "
+    f"about 60 % of this time; default: {format_duration(_DEFAULT_TTL_S)}.",
 )
 @click.option(
     "--backup-dir",

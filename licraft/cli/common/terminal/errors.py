@@ -78,7 +78,8 @@ _REMEDIES: tuple[tuple[type[BaseException], str, str], ...] = (
     (
         PoolUnavailable,
         "",
-        "check that the servers are running and that --server or LICRAFT_SERVERS points to them",
+        "check that the servers are running, and that your connection file (`licraft connect`), "
+        "--server or LICRAFT_SERVERS points to them",
     ),
     (
         LicenseError,

@@ -235,6 +235,7 @@ def test_messages_say_what_to_do_next(capsys):
     ]
     assert "\x1b" not in lines[3]
     assert "LICRAFT_SERVERS" in lines[3]
+    assert "`licraft connect`" in lines[3]
 
 
 def test_unexpected_exception_shows_its_full_traceback(monkeypatch):
