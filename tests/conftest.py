@@ -12,7 +12,7 @@ import pysyncobj.syncobj
 import pytest
 import uvloop
 from httpx._transports import default as httpx_transport
-from support.runner import hangs, profiles, workers
+from support.runner import dates, hangs, profiles, workers
 from support.runner.connection_files import make_config_directory
 from support.virtual.failover_helpers import heartbeats_not_forwarded
 
@@ -64,6 +64,7 @@ COMPILED_DIRECTORIES = tuple(
 
 def pytest_configure(config):
     config.pluginmanager.register(hangs)
+    config.pluginmanager.register(dates)
 
 
 def pytest_addoption(parser):

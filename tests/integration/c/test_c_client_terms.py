@@ -1,7 +1,7 @@
 """The C client enforces the signed terms of a license, whatever a scripted pool sends."""
 
 import time
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 from integration.helpers.c_event_driver import (
@@ -17,6 +17,7 @@ from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.client_fakes import Reply
 from integration.helpers.client_responses import CHECKOUTS, SigningServer, unknown_field
 from support.polling import wait_for
+from support.runner.dates import today
 
 from licraft.client import Client
 from licraft.licensing.codes import make_code
@@ -25,11 +26,10 @@ from licraft.offline.saved_seats import OfflineSeatStore, SavedSeat
 from licraft.offline.ticket import Ticket, sign_ticket
 from licraft.offline.trusted_time import TrustedTime
 
-pytestmark = pytest.mark.gate
+pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("same_day")]
 
 DAY_S = 86_400
-TODAY = datetime.now(UTC).date()
-NEXT_YEAR = TODAY + timedelta(days=365)
+NEXT_YEAR = today() + timedelta(days=365)
 NO_SEATS = Reply(409, {"code": "no_seats", "detail": "all seats are in use"})
 
 
@@ -104,7 +104,7 @@ def test_the_ttl_is_limited_at_checkout_and_on_renewal(signer, program):
 
 
 def test_a_product_needs_the_vendors_units_and_the_signed_payment(signer, program):
-    expired = {"expires": TODAY - timedelta(days=3)}
+    expired = {"expires": today() - timedelta(days=3)}
     for unfit in ({"key": generate()}, {"feature": "coins"}, {"pool_key": None}, expired):
         signer.sell_product({}, unfit)
         assert "for the units that were paid" in program.take().text
@@ -124,9 +124,9 @@ def test_a_product_has_the_lower_max_ttl_of_its_codes(signer, program):
 
 
 def test_a_product_ends_with_the_grace_period_of_its_latest_units(signer, program):
-    signer.sell_product({"expires": NEXT_YEAR}, {"expires": TODAY})
-    assert (program.take().held, program.text("expires")) == (1, str(TODAY))
-    last_day = TODAY + timedelta(days=20)
+    signer.sell_product({"expires": NEXT_YEAR}, {"expires": today()})
+    assert (program.take().held, program.text("expires")) == (1, str(today()))
+    last_day = today() + timedelta(days=20)
     terms = {"pool_key": signer.pool_key, "expires": last_day, "grace_days": 0}
     signer.units_code = make_code(signer.vendor, feature="units", count=9, **terms)
     wait_for(lambda: program.text("expires") == str(last_day))
@@ -136,7 +136,7 @@ def test_a_product_ends_with_the_grace_period_of_its_latest_units(signer, progra
 
 
 def test_a_heartbeat_delivers_a_renewal(signer, program):
-    signer.code = signer.make_code(version="2025", expires=TODAY, options={"edition": "pro"})
+    signer.code = signer.make_code(version="2025", expires=today(), options={"edition": "pro"})
     assert program.take(version="2025", options="edition=pro").held
     pro = {"expires": NEXT_YEAR, "options": {"edition": "pro"}}
     for unfit in [
@@ -146,7 +146,7 @@ def test_a_heartbeat_delivers_a_renewal(signer, program):
     ]:
         signer.code = unfit
         signer.wait_for_heartbeats()
-        assert program.text("expires") == str(TODAY)
+        assert program.text("expires") == str(today())
     signer.code = signer.make_code(version="2026", **pro)
     wait_for(lambda: program.text("expires") == str(NEXT_YEAR))
     program.do("days", 100)
@@ -158,7 +158,7 @@ def test_a_heartbeat_delivers_a_renewal(signer, program):
 def test_a_seat_ends_after_the_grace_period_although_the_pool_renews_it(
     signer, program, grace_days, kept_days
 ):
-    signer.code = signer.make_code(expires=TODAY, grace_days=grace_days)
+    signer.code = signer.make_code(expires=today(), grace_days=grace_days)
     assert program.take().held
     program.do("days", kept_days)  # One more day is tolerated, in case midnight passes.
     wait_for(lambda: len(signer.server.calls(CHECKOUTS)) == 2)
@@ -168,18 +168,18 @@ def test_a_seat_ends_after_the_grace_period_although_the_pool_renews_it(
     program.do("days", kept_days + 2)
     assert program.until(ENDED)[-1] == ENDED
     ended = program.held()
-    assert (ended.code, f"its license expired on {TODAY}" in ended.text) == (LOST, True)
+    assert (ended.code, f"its license expired on {today()}" in ended.text) == (LOST, True)
     last = signer.server.calls(CHECKOUTS)[2]["id"]
     wait_for(lambda: any(last in str(body) for body in signer.server.calls("/v1/checkins")))
 
 
 def hold_until_renewed(signer, program, version, *steps):
     """Hold a seat while its code expires, with a renewal installed on a server of that version."""
-    signer.version, signer.code = version, signer.make_code(expires=TODAY)
+    signer.version, signer.code = version, signer.make_code(expires=today())
     assert program.take().held
     signer.code = signer.make_code(expires=NEXT_YEAR)
     signer.wait_for_heartbeats()
-    assert program.text("expires") == str(TODAY), "only version 3 signs the delivered code"
+    assert program.text("expires") == str(today()), "only version 3 signs the delivered code"
     signer.server.plan(CHECKOUTS, *steps)
     program.do("days", 2)
 
@@ -217,7 +217,7 @@ def test_a_denied_request_for_a_proof_is_repeated_before_giving_up(signer, progr
     hold_until_renewed(signer, program, 2, NO_SEATS)
     wait_for(lambda: len(signer.server.calls(CHECKOUTS)) == 2)
     signer.wait_for_heartbeats()
-    assert (program.held().held, program.text("expires")) == (1, str(TODAY))
+    assert (program.held().held, program.text("expires")) == (1, str(today()))
     program.do("days", 20)
     assert_renewed_unnoticed(signer, program)
 
@@ -229,7 +229,7 @@ def test_an_unsigned_replacement_is_kept_but_gets_no_new_code(signer, program):
     wait_for(lambda: signer.replaced != {None})
     signer.version = 3
     signer.wait_for_heartbeats(3)
-    assert (program.held().held, program.text("expires")) == (1, str(TODAY))
+    assert (program.held().held, program.text("expires")) == (1, str(today()))
 
 
 def test_an_offline_ticket_must_stay_within_the_signed_terms(signer, claims, tmp_path, monkeypatch):
@@ -257,7 +257,7 @@ def test_an_offline_ticket_must_stay_within_the_signed_terms(signer, claims, tmp
 
 
 def test_both_clients_show_the_last_day_of_a_renewal_that_they_would_accept(signer, program):
-    soon, later = TODAY + timedelta(days=5), NEXT_YEAR + timedelta(days=9)
+    soon, later = today() + timedelta(days=5), NEXT_YEAR + timedelta(days=9)
 
     def renewal(key=signer.vendor, **terms):
         usual = {"feature": "cad", "count": 1, "pool_key": signer.pool_key, "expires": NEXT_YEAR}
@@ -290,7 +290,7 @@ def test_both_clients_show_the_last_day_of_a_renewal_that_they_would_accept(sign
 
 
 def test_a_heartbeat_announces_a_renewal_which_does_not_extend_the_current_code(signer, program):
-    signer.code = signer.make_code(expires=TODAY, grace_days=0)
+    signer.code = signer.make_code(expires=today(), grace_days=0)
     assert program.take().license_days == 0
     signer.renewals = {signer.code: signer.make_code(starts=NEXT_YEAR, expires=NEXT_YEAR)}
     wait_for(lambda: program.held().license_days > 360)

@@ -27,6 +27,7 @@ from integration.helpers.c_programs import CAPTURE_TEXT, ROOT, CProgram
 from integration.helpers.c_programs import commands_fixture as commands_fixture
 from integration.helpers.client_responses import CHECKIN, GRANT, SigningServer, encode, problem
 from support.polling import wait_for
+from support.runner.dates import today
 
 from licraft.client import Client, NotLicensed, machine_id
 from licraft.licensing.codes import make_code
@@ -35,15 +36,14 @@ from licraft.offline import trial_clock
 from licraft.offline.machine_id import format_machine_id
 from licraft.offline.trial_clock import DAY_S, TrialRecord, parse_record
 
-pytestmark = pytest.mark.gate
+pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("same_day")]
 
 HERE, ELSEWHERE = machine_id(), format_machine_id([("system", b"other")])
-TODAY = datetime.now(UTC).date()
 ADVICE = f". Send the vendor this machine ID: {HERE}"
 
 
 def day(offset: int):
-    return TODAY + timedelta(days=offset)
+    return today() + timedelta(days=offset)
 
 
 class Customer:

@@ -3,11 +3,12 @@
 import os
 import subprocess
 import sys
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from support.real.bound_licenses import install
+from support.runner.dates import today
 
 from licraft.client import Client
 from licraft.licensing.codes import make_code
@@ -18,7 +19,7 @@ from released.upgrade_fixtures import python as python
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
-TODAY = datetime.now(UTC).date()
+pytestmark = pytest.mark.usefixtures("same_day")
 APPLICATION = """
 import sys
 from licraft.client import Client
@@ -34,7 +35,7 @@ def kind_fixture(tmp_path, monkeypatch):
 
 
 def day(number):
-    return TODAY + timedelta(days=number)
+    return today() + timedelta(days=number)
 
 
 def install_renewed_license(servers):
