@@ -108,7 +108,7 @@ class _Options:
     metavar="TIME",
     type=DurationParam(0.2, MAX_TTL_S),
     help="How long a seat stays valid without a heartbeat. Applications outlast an outage of up to "
-    f"about 60 % of this time; default: {format_duration(_DEFAULT_TTL_S)}.",
+    f"{handover.SAFE_PART_OF_TTL:.0%} of this time; default: {format_duration(_DEFAULT_TTL_S)}.",
 )
 @click.option(
     "--backup-dir",

@@ -37,7 +37,7 @@ from licraft.schema.pool import PoolView
 from licraft.util.atomic_files import write_atomically
 from licraft.util.value_parsing import format_duration
 
-_SAFE_PART_OF_TTL = 0.6
+SAFE_PART_OF_TTL = 0.6
 """An outage may begin just before a heartbeat, which is due after a third of the ttl."""
 _REQUEST_SUFFIX = "-request.txt"
 
@@ -111,7 +111,7 @@ def print_summary(layout: Layout, service: Service, view: PoolView, output: Path
         f"  Vendor keys  {keys or 'none'}\n"
         f"{_describe_updates(server)}"
         f"  Outages      applications keep their seats for at least "
-        f"{format_duration(round(_SAFE_PART_OF_TTL * view.ttl))} (ttl: {format_duration(view.ttl)})"
+        f"{format_duration(round(SAFE_PART_OF_TTL * view.ttl))} (ttl: {format_duration(view.ttl)})"
     )
     sudo = "sudo " if layout.is_system else ""
     licraft = sudo + ("licraft" if shutil.which("licraft") else shlex.join(find_own_command()))

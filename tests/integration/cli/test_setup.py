@@ -99,7 +99,7 @@ def test_setup_can_be_repeated_while_a_seat_is_held(office, vendor, tmp_path):
 @pytest.mark.soak
 def test_a_restore_replaces_only_a_stopped_server(office, vendor, tmp_path):
     office.create(vendor, tmp_path)
-    assert "up to 20s" in office.setup("--ttl", "20s")
+    assert "at least 12s (ttl: 20s)" in office.setup("--ttl", "20s")
     restore = ["--restore", office.layout.backups, "--now"]
     assert "running with a license" in office.setup(*restore, "--yes", status=2)
     assert "is named office" in office.setup("--pool", "other", status=2)
@@ -109,7 +109,7 @@ def test_a_restore_replaces_only_a_stopped_server(office, vendor, tmp_path):
     # The administrator runs a plain setup first, whose empty backup is the newest.
     shutil.rmtree(office.layout.pool)
     office.setup("--pool", "office", "--address", "127.0.77.1", "--port", office.port)
-    assert "up to 20s" in office.setup(*restore, "--yes")
+    assert "at least 12s (ttl: 20s)" in office.setup(*restore, "--yes")
     with run_application(tmp_path, vendor):
         assert "Healthy" in office.run("status")
 
