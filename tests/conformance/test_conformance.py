@@ -94,6 +94,7 @@ def place_fixture(tmp_path_factory):
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(1800)  # The first test compiles the libraries for all platforms.
 @pytest.mark.parametrize("name", PACKAGES)
 def test_a_readme_leads_from_the_package_to_a_proved_seat(name, place, licraft_pool):
     skip_unless_available(name)
