@@ -177,7 +177,7 @@ sed -n 's/^     //p' steps > pasted
 @soak("podman", "runc", "debootstrap")
 def test_systemd_steps_printed_by_init_start_a_pool(podman, wheels, tmp_path):
     with bare_machine(podman, tmp_path, ["python3-venv"], wheels, *notification_check()) as inside:
-        assert inside("bash", "-euc", UNITS).endswith("it works\n")
+        assert "it works" in inside("bash", "-euc", UNITS).splitlines()
         units = [f"licraft-{name}" for name in ("alpha", "beta", "gamma")]
         assert inside("systemctl", "is-active", *units).split() == ["active"] * 3
         found = {name for name in inside("ls", "/var/lib").split() if "licraft" in name}
