@@ -177,7 +177,9 @@ sed -n 's/^     //p' steps > pasted
 @soak("podman", "runc", "debootstrap")
 def test_systemd_steps_printed_by_init_start_a_pool(podman, wheels, tmp_path):
     with bare_machine(podman, tmp_path, ["python3-venv"], wheels, *notification_check()) as inside:
-        assert "it works" in inside("bash", "-euc", UNITS).splitlines()
+        *_, result, warning = inside("bash", "-euc", UNITS).splitlines()
+        assert result == "it works"
+        assert "only loopback addresses" in warning
         units = [f"licraft-{name}" for name in ("alpha", "beta", "gamma")]
         assert inside("systemctl", "is-active", *units).split() == ["active"] * 3
         found = {name for name in inside("ls", "/var/lib").split() if "licraft" in name}
