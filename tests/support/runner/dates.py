@@ -18,4 +18,4 @@ def today():
 def same_day():
     """Wait until midnight has passed if it is near, so that `today` is constant during a test."""
     while time.time() % DAY_S > DAY_S - MARGIN_S:
-        time.sleep(1)
+        time.sleep(1)  # The programs under test read the real clock, so time must pass.
