@@ -15,6 +15,7 @@ from support.virtual.delayed_commands import (
     late_handover_keeps_the_checkout_for_its_full_ttl,
     late_server_down_takes_no_seat_from_a_client,
     move_hidden_by_a_snapshot_is_not_masked_by_the_next_move,
+    rebooted_server_keeps_the_seats_of_its_lost_ledger,
     resumed_machine_does_not_grant_reclaimed_seats,
     returning_server_learns_which_checkouts_were_adopted,
     seat_renewed_at_the_end_of_a_lease_is_not_reclaimed_early,
@@ -452,6 +453,7 @@ SERVER_MUTANTS = [
         {(ServerLease, "start_recovery"): lambda self, renewed_s, *, has_ceilings: None},
         10,
         {"faults": CRASHES, "servers": 3},
+        scenario=rebooted_server_keeps_the_seats_of_its_lost_ledger,
         first_seed=8,
     ),
     Mutation(

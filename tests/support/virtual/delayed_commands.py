@@ -389,3 +389,19 @@ async def _checkout_at_any(pool: InProcessPool, names: tuple[str, ...]) -> Autho
         if isinstance(answer, Authorization):
             break
     return answer
+
+
+def rebooted_server_keeps_the_seats_of_its_lost_ledger():
+    """A client's next heartbeat is late, and another client wants its seats meanwhile."""
+
+    async def program():
+        async with make_failover_pool() as pool:
+            await pool.install({"cad": SEATS})
+            relied_on_s = pool.now() + TTL_S
+            await must_checkout(pool, "gamma", SEATS)
+            pool.crash("gamma")
+            pool.start("gamma", reboot=True)
+            await expect_denial(pool, "alpha", wait=relied_on_s - pool.now())
+            await must_checkout(pool, "alpha", SEATS, wait=TTL_S)
+
+    run_virtual(program())
