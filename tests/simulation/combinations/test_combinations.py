@@ -73,7 +73,7 @@ MUTANTS = [
     Mutant(
         "failover-drops-the-claim",
         {(checkout_moves, "move_claim"): drop_claim},
-        first_seed=11,
+        first_seed=26,
         killed_by="has lost its proof",
     ),
     Mutant(

@@ -63,6 +63,7 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.waiters import WaitCondition, Waiter
 
 _RETRY_DELAY_S = 0.05
+_SLOW_RETRY_DELAY_S = 1.0
 _JOIN_TIMEOUT_S = 0.25
 _RELEASE_TIMEOUT_S = 0.5
 _MAX_LATE_PASSES = 20
@@ -695,9 +696,14 @@ class SeatAcquirer:
         now = self._context.now()
         if attempt.recount_since_s is None:
             attempt.recount_since_s = now
-        if now > attempt.recount_since_s + RECOUNT_TIMEOUT_S:
+        left_s = attempt.timeouts.deadline_s - now
+        if now <= attempt.recount_since_s + RECOUNT_TIMEOUT_S:
+            await asyncio.sleep(_RETRY_DELAY_S)
+        elif left_s > 0:
+            # A recovering server needs a whole `ttl`. Retry less often, as each pass may commit.
+            await asyncio.sleep(min(left_s + _RETRY_DELAY_S, _SLOW_RETRY_DELAY_S))
+        else:
             return Denied(request, self._responses.recount_error())
-        await asyncio.sleep(_RETRY_DELAY_S)
         return Retry(RetryReason.RECOUNTING)
 
     async def _handle_refused_claim(
