@@ -452,9 +452,10 @@ SERVER_MUTANTS = [
         "does not wait after the loss of its record",
         {(ServerLease, "start_recovery"): lambda self, renewed_s, *, has_ceilings: None},
         10,
-        {"faults": CRASHES, "servers": 3},
+        # A short `ttl` would pass while the server awaits its former holders.
+        {"faults": CRASHES, "servers": 3, "ttl_s": 40.0},
         scenario=rebooted_server_keeps_the_seats_of_its_lost_ledger,
-        first_seed=8,
+        first_seed=9,
     ),
     Mutation(
         "answers before the record is written",
