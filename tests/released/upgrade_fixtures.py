@@ -25,8 +25,12 @@ RELEASES = {
     "5a956fb1": "0.4",
     "de368df9": "0.5.0",
     "aa71ad0c": "0.5.1.dev0",
+    "2594e621": "0.6.0",
 }
 """The version that `licraft status` shows for each released commit."""
+
+SOAK_ONLY = ("de368df9", "2594e621")
+"""The releases that have the same formats as a later release, or as today's code."""
 
 DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*", "sniffio==1.3.*"))
 """What a release needs in addition to today's development environment."""
@@ -43,10 +47,9 @@ def install_release(commit, directory):
         subprocess.run([sys.executable, "-m", "pip", *install], check=True)
 
 
-# 0.5.0 has the formats of 0.5.1, so the gate leaves it to the soak.
 @pytest.fixture(
     params=[
-        pytest.param(commit, marks=[pytest.mark.soak] if commit == "de368df9" else [])
+        pytest.param(commit, marks=[pytest.mark.soak] if commit in SOAK_ONLY else [])
         for commit in RELEASES
     ]
 )
