@@ -20,6 +20,8 @@ from simulation.trace import Trace
 pytestmark = pytest.mark.gate
 
 SEEDS = (42, 9, 26, 61, 17, 100057, 113010)
+NAMED_EDITION_SEEDS = (50, 92)
+"""Too many named users ask for one of several editions, which few other seeds produce."""
 
 
 def lose_moved_checkout(self, fields):
@@ -55,7 +57,7 @@ MUTANTS = [
     Mutant(
         "ignores-classes-of-named-users",
         {(named_places, "_can_enter"): lambda names, wanted, held: True},
-        first_seed=17,
+        first_seed=50,
         killed_by="too many named users",
     ),
     Mutant(
@@ -120,4 +122,5 @@ def test_a_seed_begins_with_its_configuration_in_the_consistency_test():
 @pytest.mark.soak
 def test_a_mutant_is_killed(mutant):
     """If this gets slow, set the mutant's first seed to the one that `pytest -rP` shows."""
-    assert_killed_by_a_seed(mutant, run, dict.fromkeys((*SEEDS, *range(1, 41))), run_product)
+    seeds = dict.fromkeys((*SEEDS, *NAMED_EDITION_SEEDS, *range(1, 41)))
+    assert_killed_by_a_seed(mutant, run, seeds, run_product)
