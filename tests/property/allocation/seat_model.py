@@ -57,7 +57,8 @@ class ModelServer:
     wall_s: int = 0
     last: int = 0
     leaving: bool = False
-    adopted: set[str] = field(default_factory=set)
+    moved_away: set[str] = field(default_factory=set)
+    """The checkouts that it has handed over, or that peers have adopted."""
 
 
 @dataclass
@@ -116,7 +117,9 @@ class SeatModel:
             case ServerUp(server=name, incarnation=number) if name in self._voters():
                 life = self.lives[name]
                 if number == life.incarnation + 1:
-                    self.lives[name] = ModelServer(number, "up", wall_s=life.wall_s)
+                    self.lives[name] = ModelServer(
+                        number, "up", wall_s=life.wall_s, moved_away=life.moved_away
+                    )
                     self._forget(name)
             case RenewLease(server=name) if name in self._voters():
                 life = self.lives[name]
@@ -152,8 +155,8 @@ class SeatModel:
             case Adopt(issuer=giver, server=to) if to in self._voters() and giver in self.lives:
                 life = self.lives[giver]
                 down = (life.state, life.down_at) == ("down", command.down_index)
-                if down and command.id not in life.adopted and self._carry(command):
-                    life.adopted.add(command.id)
+                if down and command.id not in life.moved_away:
+                    self._carry(command)
             case EndBorrow(feature=feature, server=name):
                 wish = self.wishes.get(feature, {}).get(name)
                 if wish and wish.id == command.borrow:
@@ -199,14 +202,15 @@ class SeatModel:
             wish.open = True
             self._draw(feature, command.to)
 
-    def _carry(self, command: HandOver | Adopt) -> bool:
+    def _carry(self, command: HandOver | Adopt):
         """Move a whole checkout from one server to another, or nothing."""
         feature, count = command.feature, command.count
         if count < 1 or self.seats.get(feature, {}).get(command.issuer, 0) < count:
-            return False
+            return
         for _ in range(count):
             self._move(feature, command.issuer, command.server)
-        return True
+        self.lives[command.issuer].moved_away.add(command.id)
+        self.lives[command.server].moved_away.discard(command.id)
 
     def _move(self, feature: str, source: str, to: str) -> bool:
         seats = self.seats[feature]

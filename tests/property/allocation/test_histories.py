@@ -6,15 +6,16 @@ position.
 """
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from seat_model import FREE, SeatModel
 from support.runner.profiles import examples
-from support.state.pools import FEATURES
+from support.state.pools import ALPHA, BETA, CAD, FEATURES, GAMMA, licensed
 from support.state.strategies import histories
 
 from licraft.core.apply import apply
+from licraft.core.client_identity import ClientIdentity
 from licraft.core.codec import encode_state
-from licraft.core.log.commands import Audited
+from licraft.core.log.commands import Adopt, Audited, HandOver
 from licraft.core.pool.audit import AuditTail
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.pool.state import PoolState
@@ -37,7 +38,22 @@ def state_bytes(state: PoolState, *, audit: bool = True) -> bytes:
     return data
 
 
+def make_late_adoption(*, has_returned):
+    """Return a log in which a peer tries to adopt a checkout that gamma once handed over."""
+    pool = licensed(30)
+    checkout = ("A", CAD, 3, ClientIdentity("c", "ann", "ws1", 7, "cad"))
+    pool.ask(GAMMA, HandOver(*checkout, GAMMA, BETA, 1))
+    if has_returned:
+        pool.ask(BETA, HandOver(*checkout, BETA, GAMMA, 1))
+    pool.up(GAMMA)
+    pool.down(GAMMA)
+    pool.ask(ALPHA, Adopt(*checkout, GAMMA, pool.state.index, ALPHA))
+    return pool.log
+
+
 @given(histories())
+@example(make_late_adoption(has_returned=False))
+@example(make_late_adoption(has_returned=True))
 def test_the_seats_are_where_the_model_has_them(log):
     state, model = PoolState(), SeatModel()
     for index, entry in enumerate(log, 1):
