@@ -12,7 +12,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from licraft.core.licenses.license import CodeStatus
+from licraft.core.licenses.editions import SERVER_OPTIONS
+from licraft.core.licenses.license import OVERDRAFT, REPLACES, CodeStatus
 from licraft.errors import LicenseError
 from licraft.licensing.codes import MAX_CODE_CHARS, distrust, make_code, read_code, sign_payload
 from licraft.licensing.keys import VendorPublicKey, generate
@@ -52,6 +53,7 @@ def payload_of(code: str) -> bytes:
 
 printable = st.text(st.characters(codec="utf-8", categories=["L", "N", "P", "S"]), min_size=1)
 names = printable.map(lambda text: re.sub(r"[/\\]|^\.{1,2}$", "_", text)[:64])
+free_text_options = names.filter(lambda name: name not in {*SERVER_OPTIONS, OVERDRAFT, REPLACES})
 days = st.dates(date(2000, 1, 1), date(2100, 1, 1))
 
 
@@ -68,7 +70,7 @@ def fields(draw: st.DrawFn) -> dict[str, Any]:
         "starts": starts,
         "expires": draw(st.none() | st.integers(0, 9999).map(lambda n: first + timedelta(n))),
         "pool": draw(st.none() | st.from_regex(NAME_PATTERN, fullmatch=True)),
-        "options": draw(st.dictionaries(names, st.text(max_size=50), max_size=4)),
+        "options": draw(st.dictionaries(free_text_options, st.text(max_size=50), max_size=4)),
     }
 
 
