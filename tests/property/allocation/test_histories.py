@@ -6,7 +6,7 @@ position.
 """
 
 import pytest
-from hypothesis import example, given
+from hypothesis import given
 from seat_model import FREE, SeatModel
 from support.runner.profiles import examples
 from support.state.pools import ALPHA, BETA, CAD, FEATURES, GAMMA, licensed
@@ -38,8 +38,8 @@ def state_bytes(state: PoolState, *, audit: bool = True) -> bytes:
     return data
 
 
-def make_late_adoption(*, has_returned):
-    """Return a log in which a peer tries to adopt a checkout that gamma once handed over."""
+@pytest.mark.parametrize("has_returned", [False, True])
+def test_the_model_agrees_on_an_adoption_after_a_handover(has_returned):
     pool = licensed(30)
     checkout = ("A", CAD, 3, ClientIdentity("c", "ann", "ws1", 7, "cad"))
     pool.ask(GAMMA, HandOver(*checkout, GAMMA, BETA, 1))
@@ -48,13 +48,15 @@ def make_late_adoption(*, has_returned):
     pool.up(GAMMA)
     pool.down(GAMMA)
     pool.ask(ALPHA, Adopt(*checkout, GAMMA, pool.state.index, ALPHA))
-    return pool.log
+    compare_with_model(pool.log)
 
 
 @given(histories())
-@example(make_late_adoption(has_returned=False))
-@example(make_late_adoption(has_returned=True))
 def test_the_seats_are_where_the_model_has_them(log):
+    compare_with_model(log)
+
+
+def compare_with_model(log):
     state, model = PoolState(), SeatModel()
     for index, entry in enumerate(log, 1):
         apply(state, index, entry)
