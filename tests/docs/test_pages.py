@@ -12,6 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from support.runner.dates import wait_if_near_midnight
 
 from docs.page import steps
 from docs.reader import Reader, Untrue
@@ -64,6 +65,7 @@ def follow(page: Path, place: Path, *, installed: bool = True) -> None:
     The README's reader has a clone, in which licraft is `installed` already or not. A page's
     files are kept only where it fails.
     """
+    wait_if_near_midnight()  # Pages run in threads, and start at any time.
     folder = place / "reader"
     if page == README:
         shutil.copytree(ROOT, folder, ignore=MADE)
@@ -108,6 +110,17 @@ PAGE_TEST = test_a_page_works_word_for_word
 def test_the_readme_works_in_a_clean_clone(tmp_path: Path) -> None:
     """Its commands install licraft and all that it needs."""
     follow(README, tmp_path, installed=False)
+
+
+def test_no_page_signs_a_license_with_a_fixed_expiry_date() -> None:
+    """Such a page would stop working on that day."""
+    fixed = re.compile(r'expires(?: |=|": ")\d{4}-')
+    assert [
+        f"{name_of(page)}:{step.line}"
+        for page in PAGES
+        for step in steps(page.read_text(encoding="utf-8"))
+        if fixed.search(getattr(step, "text", ""))
+    ] == []
 
 
 def test_the_readme_needs_no_sphinx() -> None:

@@ -14,10 +14,9 @@ from support.real.synthetic_usage import (
     SEATS,
     product_days,
     start_server_with_usage,
-    today,
-    wait_if_near_midnight,
     year,
 )
+from support.runner.dates import today
 
 from licraft.licensing.codes import make_code
 from licraft.server.usage.log_files import UsageFiles
@@ -42,12 +41,12 @@ def browser():
         yield started
 
 
-@pytest.fixture(scope="module")
-def pool(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("use") / "pool"
-    running = start_server_with_usage(directory, year(), changed="support.patches.gated_counting")
-    yield running
-    running.close()
+@pytest.fixture
+def pool(share_for_a_day, tmp_path):
+    changed = "support.patches.gated_counting"
+    return share_for_a_day(
+        lambda: start_server_with_usage(tmp_path / "use", year(), changed=changed)
+    )
 
 
 @pytest.fixture
@@ -226,7 +225,6 @@ def test_a_week_and_18_months_are_sorted_and_saved_as_json(open_ui):
 
 
 def test_2000_features_with_long_names_and_gaps_in_the_log_print_on_one_page(open_ui, tmp_path):
-    wait_if_near_midnight()
     many = {f"com.example.suite.simulation.nonlinear.solver-{n}": 1500 for n in range(1997)}
     time = f"{today() - timedelta(1)}T20:00:00Z"
     text = "usage-000007-2026-03-01.jsonl.gz cannot be read: it is corrupt"

@@ -26,7 +26,7 @@ from licraft.offline.saved_seats import OfflineSeatStore, SavedSeat
 from licraft.offline.ticket import Ticket, sign_ticket
 from licraft.offline.trusted_time import TrustedTime
 
-pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("same_day")]
+pytestmark = pytest.mark.gate
 
 DAY_S = 86_400
 NEXT_YEAR = today() + timedelta(days=365)

@@ -2,7 +2,7 @@
 
 import subprocess
 from contextlib import closing
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 from integration.helpers.c_event_driver import GRANTED, NOT_LICENSED, NOT_PROVED, NOTHING
@@ -14,6 +14,7 @@ from released.upgrade_fixtures import python as python
 from support.polling import wait_for
 from support.real.bound_licenses import install
 from support.real.processes import SHORT_LEASE_S
+from support.runner.dates import today
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import load_private_key, public_text
@@ -21,8 +22,7 @@ from licraft.licensing.keys import load_private_key, public_text
 pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.soak
 
-TOMORROW = datetime.now(UTC).date() + timedelta(days=1)
-NEXT_YEAR = TOMORROW + timedelta(days=365)
+NEXT_YEAR = today() + timedelta(days=365)
 
 
 @pytest.fixture(name="kind")
@@ -39,7 +39,7 @@ def install_only_seat(servers, sequence, expires):
 
 
 def hold_through_a_renewal(servers, claims, days_later):
-    install_only_seat(servers, 10, TOMORROW)
+    install_only_seat(servers, 10, today() + timedelta(days=1))
     key = public_text(servers.vendor.public)
     program = claims(list(servers.urls.values()), token=servers.client, vendor_key=key)
     refused = program.take(options="edition=basic", wait_ms=10_000)

@@ -36,7 +36,7 @@ from licraft.offline import trial_clock
 from licraft.offline.machine_id import format_machine_id
 from licraft.offline.trial_clock import DAY_S, TrialRecord, parse_record
 
-pytestmark = [pytest.mark.gate, pytest.mark.usefixtures("same_day")]
+pytestmark = pytest.mark.gate
 
 HERE, ELSEWHERE = machine_id(), format_machine_id([("system", b"other")])
 ADVICE = f". Send the vendor this machine ID: {HERE}"

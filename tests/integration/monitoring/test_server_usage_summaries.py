@@ -8,7 +8,7 @@ import httpx
 import pytest
 from click.testing import CliRunner
 from support.real.processes import wait_for
-from support.real.synthetic_usage import start_server_with_usage, wait_if_near_midnight, year
+from support.real.synthetic_usage import start_server_with_usage, year
 
 from licraft.cli.main import cli
 from licraft.cli.report import usage_logs
@@ -20,7 +20,6 @@ DAYS = 12
 @pytest.fixture(scope="module")
 def pool(tmp_path_factory):
     """A server that is upgraded with a log of one file per day, all but one from a peer."""
-    wait_if_near_midnight()
     *earlier, last = lines = list(year(DAYS))
     running = start_server_with_usage(tmp_path_factory.mktemp("summaries") / "pool", [last])
     try:

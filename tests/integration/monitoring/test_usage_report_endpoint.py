@@ -12,20 +12,17 @@ from pathlib import Path
 
 import pytest
 from support.real.processes import wait_for
-from support.real.synthetic_usage import FORMULA, SEATS, start_server_with_usage, today, year
+from support.real.synthetic_usage import FORMULA, SEATS, start_server_with_usage, year
+from support.runner.dates import today
 from support.samples import usage_year
 
 WITHIN_S = 90
 GATED = "support.patches.gated_counting"
 
 
-@pytest.fixture(scope="module")
-def pool(tmp_path_factory):
-    running = start_server_with_usage(
-        tmp_path_factory.mktemp("use") / "pool", year(), changed=GATED
-    )
-    yield running
-    running.close()
+@pytest.fixture
+def pool(share_for_a_day, tmp_path):
+    return share_for_a_day(lambda: start_server_with_usage(tmp_path / "use", year(), changed=GATED))
 
 
 @pytest.fixture

@@ -19,7 +19,6 @@ from released.upgrade_fixtures import python as python
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
-pytestmark = pytest.mark.usefixtures("same_day")
 APPLICATION = """
 import sys
 from licraft.client import Client

@@ -6,11 +6,9 @@ Mondays only. `sim` has exactly enough seats. Yesterday, a policy also denied th
 
 import itertools
 import shutil
-import signal
 from collections.abc import Iterable, Iterator, Mapping
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime, timedelta
 from pathlib import Path
-from time import sleep
 
 import msgspec
 
@@ -18,33 +16,13 @@ from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent, SeatChange
 from licraft.server.usage.log_files import UsageFiles
 from support.real.processes import ServerPool
+from support.runner.dates import today
 
 SEATS = {"cad": 20, "mesh": 40, "sim": 6}
 FORMULA = '=HYPERLINK("x")<img src=x onerror="window.hit=1">'
 """The name of a user who was denied `cad` yesterday."""
 _BOUGHT_DAYS_AGO = 150
 """The number of days since `cad` grew from 15 seats to 20."""
-_STABLE_DATE_MARGIN = timedelta(minutes=10)
-"""How long the tests that share one server may need the date to stay the same."""
-
-
-def today() -> date:
-    """Return the current date in UTC."""
-    return datetime.now(UTC).date()
-
-
-def wait_if_near_midnight() -> None:
-    """Wait for the next day in UTC if "yesterday" could change while the tests run.
-
-    pytest-timeout's alarm is paused meanwhile, because the wait may exceed a test's timeout.
-    """
-    day = (datetime.now(UTC) + _STABLE_DATE_MARGIN).date()
-    left_s, _ = signal.setitimer(signal.ITIMER_REAL, 0)
-    try:
-        while today() < day:
-            sleep(1)
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, left_s)
 
 
 def year(days: int = 365) -> Iterator[bytes]:
@@ -130,10 +108,8 @@ def start_server_with_usage(
 ) -> ServerPool:
     """Start a one-server pool in UTC with the usage log `lines`. The caller must close the pool.
 
-    The pool has always had the seats `seats`. A caller that computes `lines` in advance must call
-    `wait_if_near_midnight` first.
+    The pool has always had the seats `seats`.
     """
-    wait_if_near_midnight()
     pool = ServerPool(directory, 1, ttl_s=120.0)
     pool.environ["TZ"] = "UTC"
     try:
