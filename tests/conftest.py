@@ -12,7 +12,7 @@ import pysyncobj.syncobj
 import pytest
 import uvloop
 from httpx._transports import default as httpx_transport
-from support.runner import dates, hangs, profiles, workers
+from support.runner import dates, hangs, known_failures, profiles, workers
 from support.runner.connection_files import make_config_directory
 from support.virtual.failover_helpers import heartbeats_not_forwarded
 
@@ -77,7 +77,8 @@ def pytest_addoption(parser):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
-    return fail_report_if_skipped((yield), item.config)
+    report = fail_report_if_skipped((yield), item.config)
+    return known_failures.excuse_property_test(report, item.config)
 
 
 @pytest.hookimpl(wrapper=True)

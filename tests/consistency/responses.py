@@ -18,6 +18,7 @@ TURNS_PER_NEED = 2
 OLD_CLIENT_TOLERANCE_HOURS = 24
 """For how long after its code's last day a client of 0.5.1 accepts an offline seat."""
 LICENSE_CAUSES = {"license", "named_users", "seats", "terms", "cap"}
+WAITING_FOR_NO_REASON = "left waiting for no reason"
 
 
 def require(condition, kind, detail=""):
@@ -126,7 +127,7 @@ def may_never_fit(state, request):
 def check_waiting(state, request):
     require(request.waits, "no response", request)
     has_reason = state.may_be_stalled(request) or find_excuses(state, request)
-    require(has_reason, "left waiting for no reason", request)
+    require(has_reason, WAITING_FOR_NO_REASON, request)
 
 
 # The queue (seats.rst).
@@ -206,7 +207,8 @@ def _list_overtaken(state, after, request, route, were_blocked):
     overtake = state.first_rule("overtake", claim)
     reservations = admission.list_reservations(state, claim.counted)
     if (
-        after.count_taken(claim.counted) <= state.count_taken(claim.counted)
+        state.allows_any_order
+        or after.count_taken(claim.counted) <= state.count_taken(claim.counted)
         or (overtake and claim.count <= overtake.seats)
         or any(rule.matches(claim.client) for rule, _ in reservations)
     ):

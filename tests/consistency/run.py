@@ -11,7 +11,7 @@ from consistency import counts, denials, views
 from consistency import vocabulary as v
 from consistency.driver import Driver, make_pool
 from consistency.model import Model
-from consistency.responses import keep_possible, require
+from consistency.responses import WAITING_FOR_NO_REASON, keep_possible, require
 from consistency.sold import charge
 from consistency.state import State
 from consistency.usage import UsageHistory
@@ -23,6 +23,8 @@ SETTLE_S = 1.5
 """Servers learn of each other's seats and queues "within about a second"."""
 PATIENCE_S = 4.0
 """How much longer the pool gets for something that the model expects it to do by itself."""
+LATE_S = 90.0
+"""A request that still waits for no reason after this time is not late, but denied."""
 MAX_STATES = 50
 """A run ends early if the pool has made so many unobservable choices."""
 
@@ -48,7 +50,9 @@ class Run(logging.Handler):
     def __init__(self, configuration, all_views=False):
         super().__init__(logging.ERROR)
         self.configuration = configuration
-        self.model = Model([State(has_one_server=configuration.servers == 1)])
+        is_lenient = configuration.is_lenient
+        state = State(has_one_server=configuration.servers == 1, allows_any_order=is_lenient)
+        self.model = Model([state])
         self.all_views, self.usage = all_views, UsageHistory()
         self.steps, self._exceptions, self._is_cleaning_up = [], [], False
         self.requests = self.open_requests = 0
@@ -153,6 +157,14 @@ class Run(logging.Handler):
         with suppress(Disagreement):
             return await self._compare(operation, result, is_complete=False)
         await self._settle(PATIENCE_S)
+        late_until_s = self.pool.now() + LATE_S
+        while self.configuration.is_lenient and self.pool.now() < late_until_s:
+            try:
+                return await self._compare(operation, result)
+            except Disagreement as failure:
+                if failure.kind != WAITING_FOR_NO_REASON:
+                    break
+            await self._settle(PATIENCE_S)
         if self._list_timers():  # One may fire between the readings of two views.
             with suppress(Disagreement):
                 return await self._compare(operation, result)
@@ -327,6 +339,13 @@ def find_failure(run):
     except Exception as error:  # noqa: BLE001 - any exception is a failure to report
         return Failure(run, error)
     return None
+
+
+def is_minor(failure):
+    """Return whether the whole run agrees with a model that allows lateness and any order."""
+    run = failure.run
+    lenient = type(run)(replace(run.configuration, is_lenient=True), run.all_views)
+    return find_failure(lenient) is None
 
 
 def shrink(failure):

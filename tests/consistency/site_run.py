@@ -39,7 +39,8 @@ class SiteRun(Run):
 
     def __init__(self, configuration, all_views=False):
         super().__init__(configuration, all_views)
-        self.model = Model([State(sites=tuple(map(Site, SITES)))])
+        state = State(sites=tuple(map(Site, SITES)), allows_any_order=configuration.is_lenient)
+        self.model = Model([state])
         self.islands = {}
 
     @property

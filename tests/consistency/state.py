@@ -167,6 +167,7 @@ class State:
     licensed_until: frozenset[tuple[str, bool, float]] = frozenset()
     """For the codes of replaced files: feature, whether it is a price, and its last day here."""
     has_one_server: bool = False
+    allows_any_order: bool = False
 
     def __repr__(self):
         users = [f"{each.user} of {each.feature}" for each in self.named_users]

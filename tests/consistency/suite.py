@@ -6,11 +6,13 @@ import sys
 import time
 import traceback
 from collections import Counter, defaultdict
-from itertools import combinations, takewhile
+from itertools import chain, combinations, takewhile
+
+from support.runner.known_failures import SeedFailure, find_known, judge
 
 from consistency.exercised import find_exercised
 from consistency.generator import TRAITS
-from consistency.run import Run, find_failure, shrink
+from consistency.run import Run, find_failure, is_minor, shrink
 from consistency.seeds import generate, generate_with_sites
 from consistency.site_run import SiteRun
 from consistency.vocabulary import Disagreement
@@ -32,6 +34,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m tests.consistency", description=__doc__)
     add = parser.add_argument
     add("--seeds", type=parse_seeds, required=True, help="7, or 7,9, or 0:500 (without 500)")
+    add("--soak", action="store_true", help="also replay the known failures, and fail only on news")
     add("--minutes", type=float, default=float("inf"), help="start no seed after this time")
     add("--examples", type=int, default=1, help="the failures to shrink and print for each kind")
     add("--sites", action="store_true", help="run a parent pool with two sites instead of one pool")
@@ -47,7 +50,10 @@ def main():
     gc.set_threshold(100_000)
     deadline_s = time.monotonic() + 60 * arguments.minutes
     failed_seeds, exercised, totals = defaultdict(list), {}, Counter()
-    for seed in takewhile(lambda _: time.monotonic() < deadline_s, arguments.seeds):
+    suite, results = "consistency" + " --sites" * arguments.sites, {}
+    known = find_known(suite) if arguments.soak else {}
+    new_seeds = (seed for seed in arguments.seeds if seed not in known)
+    for seed in chain(known, takewhile(lambda _: time.monotonic() < deadline_s, new_seeds)):
         if arguments.sites:
             run = SiteRun(generate_with_sites(seed))
         else:
@@ -55,7 +61,8 @@ def main():
         failure = find_failure(run)
         if arguments.trace:
             print(run.describe())
-        if failure:
+        results[seed] = failure and SeedFailure(failure.kind, arguments.soak and is_minor(failure))
+        if failure and not (seed in known and known[seed].error in failure.kind):
             failed_seeds[failure.kind].append(seed)
             if len(failed_seeds[failure.kind]) <= arguments.examples:
                 print_failure(shrink(failure))
@@ -70,6 +77,10 @@ def main():
         print(f"{len(seeds):5}  {kind}: --seeds {','.join(map(str, seeds[:12]))}")
     totals["cpu_s"] = round(time.process_time())
     print(SUMMARY.format_map(totals))
+    if arguments.soak:
+        verdict = judge(suite, results)
+        print(verdict.summary)
+        sys.exit(not verdict.passed)
     sys.exit(bool(failed_seeds))
 
 

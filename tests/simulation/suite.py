@@ -16,10 +16,12 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wai
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 import click
+from support.runner.known_failures import SeedFailure, find_known, judge
 
 from simulation.combinations import run as combinations
 from simulation.mutants import all_mutants
@@ -123,6 +125,7 @@ class Seeds(click.ParamType):
 @click.option("--trace", is_flag=True, help="Print the full trace of each seed.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Directory for traces of failures.")
 @click.option("--shrink", is_flag=True, help="Look for a smaller plan that fails as well.")
+@click.option("--soak", is_flag=True, help="Also replay the known failures, and fail only on news.")
 @click.option("--planted", "faults", is_flag=True, help="List the mutants and exit.")
 def main(
     seeds: range,
@@ -133,6 +136,7 @@ def main(
     trace: bool,
     keep: Path | None,
     shrink: bool,
+    soak: bool,
     faults: bool,
 ):
     """Simulate whole pools of license servers under faults, one for each seed."""
@@ -144,9 +148,12 @@ def main(
     begun_s = time.monotonic()
     until_s = begun_s + 60 * minutes if minutes is not None else float("inf")
     runs: list[Run] = []
+    suite = f"simulation --scenario {scenario}" if scenario else "simulation"
+    known = find_known(suite) if soak else {}
     # After Ctrl-C, still print the results so far.
     with suppress(KeyboardInterrupt):
-        for done in _all(seeds, scenario or "", jobs, trace, until_s):
+        replayed = (run(seed, scenario or "", trace) for seed in known)
+        for done in chain(replayed, _all(seeds, scenario or "", jobs, trace, until_s)):
             runs.append(done)
             if as_json:
                 click.echo(json.dumps(_line(done)))
@@ -165,6 +172,10 @@ def main(
         _, plan = chosen(failed[0].seed, scenario or "")
         small = shrink_plan(plan, tell=click.echo)
         click.echo(f"the smallest that fails: {small}")
+    if soak:
+        verdict = judge(suite, {r.seed: SeedFailure(r.fault) if r.fault else None for r in runs})
+        click.echo(verdict.summary, err=True)
+        sys.exit(0 if verdict.passed else 1)
     sys.exit(1 if failed else 0)
 
 

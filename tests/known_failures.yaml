@@ -1,0 +1,87 @@
+# The seeds that are known to fail, by suite. `make soak` replays those of `consistency` and
+# `simulation`, and fails if one passes, or fails without its `error`. tests/README.rst has the
+# rule for other seeds, and docs/start/known-faults.rst describes the faults for users.
+#
+# class:
+#   excess     more is granted than was sold
+#   lost_seat  a holder loses its seat
+#   denial     a request is denied, or waits indefinitely, although it could be served
+#   late       a request is served, or a seat is freed, late
+#   order      a request is served out of turn
+#   figure     a view shows a wrong number
+#   model      the manual does not cover the case, or the model is wrong
+
+consistency:
+  - seed: 20270431
+    class: excess
+    fault: A version is exceeded after the renewal of a shared seat's code.
+    error: granted despite terms
+  - seed: 20270773
+    class: excess
+    fault: A cap is exceeded after a booking is enlarged at another price.
+    error: granted despite cap
+  - seed: 500210
+    class: denial
+    fault: A job step whose booking has ended keeps waiting, although it could be served.
+    error: left waiting for no reason
+  - seed: 158940
+    class: denial
+    fault: A request that is not granted takes a named user's place.
+    error: wrong assigned in the API
+  - seed: 500165
+    class: order
+    fault: A later request is served first.
+    error: served out of turn
+  - seed: 20270226
+    class: figure
+    fault: The command `free` shows too few seats.
+    error: too few free in free
+  - seed: 501369
+    class: model
+    fault: The pool and the model apply a limit differently when a shared checkout is replaced.
+    error: granted despite limit
+
+consistency --sites:
+  - seed: 20270171
+    class: excess
+    fault: An edition is exceeded after a renewal changes other options.
+    error: granted despite terms
+  - seed: 20270284
+    class: excess
+    fault: A vendor key's units are exceeded after another key's code is added.
+    error: granted despite terms
+  - seed: 20270260
+    class: denial
+    fault: A job step waits after the license was reduced.
+    error: left waiting for no reason
+  - seed: 46497
+    class: denial
+    fault: A free seat is denied.
+    error: denied with no_seats for no reason
+  - seed: 20270147
+    class: denial
+    fault: A free seat is denied.
+    error: denied with no_seats for no reason
+  - seed: 20270119
+    class: order
+    fault: A later request is served first after a renewal.
+    error: served out of turn
+
+simulation --scenario combinations:
+  - seed: 20270306
+    class: excess
+    fault: An offline checkout that races with a new price pays the old one.
+    error: no price matches
+
+# For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
+tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
+  - seed: 20270101
+    class: late
+    fault: After six lost responses, a seat that nobody uses stays until it expires.
+
+tests/property/checkouts/test_queue_model.py::test_the_pool_serves_and_lists_its_queue_as_the_model_does:
+  - seed: 20270101
+    class: model
+    fault: Two seats linger for a user whose limit is lowered to one. The pool ends both and grants the
+      user's request, but the model lets it wait.
+    error: "860315116"
