@@ -77,6 +77,7 @@ def run_with_seats(
         _SupervisedCommand(command, before, pool_options.as_json) as job,
     ):
         seats.try_fast_checkout(wait)
+        seats.load_client()
         with _allow_exit_on_signals(before):
             seats.check_out(wait)
         if pool_options.as_json:

@@ -133,6 +133,12 @@ class ExecSeats:
             self._request = request
             self._reply = reply
 
+    def load_client(self) -> None:
+        """Import what `check_out` needs. A signal during an import would leave modules broken."""
+        if not self._granted:
+            for name in ("common.client_checkout", "common.terminal.errors", "exec.client_handoff"):
+                __import__(f"licraft.cli.{name}")
+
     def check_out(self, wait_s: float) -> None:
         """Check out the seats through `licraft.client`, unless `try_fast_checkout` got them."""
         if self._granted:

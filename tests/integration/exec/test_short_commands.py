@@ -2,6 +2,11 @@
 needed.
 """
 
+import os
+import signal
+import subprocess
+import sys
+
 import pytest
 from integration.helpers.client_fakes import Hang, Lose, Reply
 from integration.helpers.client_responses import BEAT, CHECKIN, GRANT, problem
@@ -99,3 +104,26 @@ def test_checkin_fails_over_to_the_next_server(pool):
     alpha.always[CHECKIN] = problem(503, "no_quorum")
     assert run(pool, "exec", "cad", "--", "true")[0] == 0
     assert beta.calls(CHECKIN)[0]["tokens"] == alpha.calls(CHECKIN)[0]["tokens"]
+
+
+CTRL_C_DURING_AN_IMPORT = """
+import os, signal, sys
+sys.addaudithook(
+    lambda event, what: (event, *what[:1]) == ("import", "click.types")
+    and os.kill(os.getpid(), signal.SIGINT)
+)
+from licraft.__main__ import main
+main()
+"""
+
+
+def test_ctrl_c_while_exec_loads_the_client_ends_it_cleanly(pool):
+    for server in pool.members:
+        server.always[GRANT] = problem(409, "no_seats")
+    command = [sys.executable, "-c", CTRL_C_DURING_AN_IMPORT, "exec", "cad", "--", "true"]
+    environ = {
+        "LICRAFT_SERVERS": ",".join(pool.urls),
+        "XDG_CONFIG_HOME": os.environ["XDG_CONFIG_HOME"],
+    }
+    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+    assert (done.returncode, "Traceback" in done.stderr) == (128 + signal.SIGINT, False)
