@@ -36,6 +36,6 @@ Other machines
     `ssh`, `scp`, and on the machines that they reach `systemctl` and `journalctl`, work for any
     name: see `hosts`.
 
-`page` reads a page, `reader` does what it says, `started` ends what it has started, `reference`
-compares the pages for look-up with what exists.
+`page` reads a page, `reader` does what it says, `started` ends what it has started, `fork_server`
+makes most commands start faster, and `reference` compares the pages for look-up with what exists.
 """

@@ -97,9 +97,12 @@ class _Typed:
 class Reader:
     """Follows one page in `folder`; as a context manager it ends all that it has started."""
 
-    def __init__(self, page: str, folder: Path, notes: Path) -> None:
-        """`notes` is a folder for what commands print, which the page does not see."""
-        self._page, self._notes = page, notes
+    def __init__(self, page: str, folder: Path, notes: Path, forking: Path | None = None) -> None:
+        """`notes` is a folder for what commands print, which the page does not see.
+
+        `forking` has the `licraft` of `fork_server`, for a page that reaches no other machines.
+        """
+        self._page, self._notes, self._forking = page, notes, forking
         self.mark = mark_of(notes)
         # Pages are followed in threads, while pytest sets and removes PYTEST_CURRENT_TEST.
         left_out = ("LICRAFT_", "PYTEST_CURRENT_TEST")
@@ -139,6 +142,8 @@ class Reader:
         texts = [step.text for step in steps if not isinstance(step, CtrlC)]
         if any(map(_SPEAKS.search, texts)) and (why := hosts.impossible()):
             pytest.skip(why)
+        if self._forking and not any(map(_SPEAKS.search, texts)):
+            self._environ["PATH"] = f"{self._forking}:{self._environ['PATH']}"
         if not self._network.begin:
             self._network = self._places.enter_context(network(texts))
         for step in steps:

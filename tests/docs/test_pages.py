@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from support.runner.dates import wait_if_near_midnight
 
+from docs.fork_server import forked_commands
 from docs.page import steps
 from docs.reader import Reader, Untrue
 from docs.started import end_marked, mark_of
@@ -51,15 +52,18 @@ def tried(
     asked = {item.name for item in request.session.items}
     pages = [page for page in PAGES if f"{PAGE_TEST.__name__}[{name_of(page)}]" in asked]
     pages.sort(key=lambda page: page.read_text("utf-8").count("   $ "), reverse=True)
-    with ThreadPoolExecutor(AT_ONCE) as at_once:
+    with (
+        forked_commands(tmp_path_factory.mktemp("forks")) as forking,
+        ThreadPoolExecutor(AT_ONCE) as at_once,
+    ):
         places = {page: tmp_path_factory.mktemp(page.stem) for page in pages}
-        yield {page: at_once.submit(follow, page, place) for page, place in places.items()}
+        yield {page: at_once.submit(follow, page, its, forking) for page, its in places.items()}
         at_once.shutdown(wait=False, cancel_futures=True)
         for place in places.values():
             end_marked(mark_of(place))
 
 
-def follow(page: Path, place: Path, *, installed: bool = True) -> None:
+def follow(page: Path, place: Path, forking: Path | None = None, *, installed: bool = True) -> None:
     """Do what a page says; raises Untrue, or pytest's own exception to skip it.
 
     The README's reader has a clone, in which licraft is `installed` already or not. A page's
@@ -75,7 +79,8 @@ def follow(page: Path, place: Path, *, installed: bool = True) -> None:
             (folder / ".venv/run.stamp").touch()  # Newer than setup.cfg: make has nothing to do.
     else:
         folder.mkdir()
-    with Reader(str(page.relative_to(ROOT)), folder, place) as reader:
+    forking = None if page == README else forking
+    with Reader(str(page.relative_to(ROOT)), folder, place, forking) as reader:
         try:
             reader.follow(list(steps(page.read_text(encoding="utf-8"))))
         except Untrue as fault:

@@ -20,8 +20,9 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import NoReturn
 
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
 _SYS_PIDFD_OPEN = 434  # conda-forge builds Python without `os.pidfd_open`.
@@ -213,6 +214,23 @@ def set_up_child(
         importlib.import_module(changed).install()
 
 
+def run_and_exit(main: Callable[[], object]) -> NoReturn:
+    """Exit as Python does, but without freeing the preloaded modules, which copies their memory."""
+    try:
+        main()
+        code = 0
+    except SystemExit as end:
+        if not isinstance(end.code, int | None):
+            raise
+        code = end.code or 0
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError):
+            stream.flush()
+    os._exit(code)
+
+
 if __name__ == "__main__":
     sys.path[0] = str(Path(__file__).parents[2])
     from licraft.cli.main import COMMANDS, main
@@ -221,4 +239,4 @@ if __name__ == "__main__":
         importlib.import_module(f"licraft.cli.{name.replace('-', '_')}")
     importlib.import_module("licraft.client")
     fork_commands(socket.socket(fileno=int(sys.argv[1])))
-    main()
+    run_and_exit(main)
