@@ -17,7 +17,7 @@ unexport ARGS
 MAKEOVERRIDES =
 # The tests start many processes, each of which would have to compile licraft.
 unexport PYTHONDONTWRITEBYTECODE
-# Three run tests that take real time, which leave the processor to the others: they compute.
+# Three workers take the tests that mostly wait in real time. The others keep the processors busy.
 WORKERS ?= -n 5
 
 .PHONY: demo test test-gate test-compiled soak coverage check collect docs constraints bench
@@ -29,12 +29,17 @@ demo: .venv/run.stamp
 # The tiers of tests; CONTRIBUTING.rst explains them. The hash seed fixes the order of sets.
 PYTEST = PYTHONHASHSEED=0 $(abspath $(BIN))/python -m pytest $(WORKERS)
 
-test: .venv/dev.stamp
-	@$(PYTEST) -m "not (gate or mutant or soak)" $(ARGS)
+# Every worker imports all that is collected, so paths select the tests. A path in ARGS replaces them.
+QUICK_TESTS = $(if $(findstring tests/,$(ARGS)),,$(shell grep ^tests/ tests/quick.txt))
+test: WORKERS = -n 3
+test: .venv/test.stamp
+	@$(PYTEST) -m "not (gate or mutant or soak)" $(QUICK_TESTS) $(ARGS)
+	@echo "These were the quick tests. .ci/run adds most scenario and process tests, the C client,"
+	@echo "the browser, the manual and upgrades. make soak adds new seeds, chaos runs and mutants."
 
 # What .ci/run adds to `make test` and `make test-compiled`. Property tests get more examples.
 test-gate: .venv/dev.stamp .venv/bin/uv
-	@HYPOTHESIS_PROFILE=ci $(PYTEST) -m "(gate or mutant or hypothesis) and not (compiled or soak)" $(ARGS)
+	@HYPOTHESIS_PROFILE=ci $(PYTEST) -m "(hypothesis or not quick) and not (compiled or mutant or soak)" $(ARGS)
 
 # The tests in virtual time, against the compiled modules of a wheel (see setup.py).
 # The directories only save collection time: the marker, set in tests/conftest.py, selects the tests.
@@ -194,10 +199,15 @@ clean:
 	@$(INSTALL) -e '.[docs]'
 	@touch $@
 
+.venv/test.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
+	@echo "installing licraft and its test tools into .venv" >&2
+	@$(INSTALL) -e '.[test]'
+	@touch $@ .venv/run.stamp
+
 .venv/dev.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
 	@echo "installing licraft and its development tools into .venv" >&2
 	@$(INSTALL) -e '.[dev]'
-	@touch $@ .venv/run.stamp
+	@touch $@ .venv/test.stamp .venv/run.stamp
 
 .venv/packages.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
 	@echo "installing licraft and Zig's compiler into .venv" >&2

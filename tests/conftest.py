@@ -12,8 +12,9 @@ import pysyncobj.syncobj
 import pytest
 import uvloop
 from httpx._transports import default as httpx_transport
-from support.runner import dates, hangs, known_failures, profiles, workers
+from support.runner import dates, hangs, known_failures, profiles, tiers, workers
 from support.runner.connection_files import make_config_directory
+from support.runner.cpu_times import CpuTimes
 from support.virtual.failover_helpers import heartbeats_not_forwarded
 
 from licraft.offline.connection_file import list_connection_files
@@ -56,15 +57,13 @@ gc.set_threshold(50_000)
 httpx_transport.create_ssl_context = functools.cache(httpx_transport.create_ssl_context)
 
 NICE = 10
-COMPILED_DIRECTORIES = tuple(
-    f"tests/{name}/" for name in ("scenario", "property", "unit/api", "unit/core", "unit/server")
-)
-"""The tests that run against the compiled modules. The Makefile lists the same directories."""
 
 
 def pytest_configure(config):
     config.pluginmanager.register(hangs)
     config.pluginmanager.register(dates)
+    if config.getoption("cpu_times"):
+        config.pluginmanager.register(CpuTimes())
 
 
 def pytest_addoption(parser):
@@ -72,6 +71,12 @@ def pytest_addoption(parser):
         "--fail-on-skip",
         action="store_true",
         help="report a skipped test as failed, so that a missing tool cannot give a green run",
+    )
+    parser.addoption("--cpu-times", action="store_true", help="print CPU seconds by directory")
+    parser.addoption(
+        "--production-tick",
+        action="store_true",
+        help="run all scenario tests with the timer period of real servers",
     )
 
 
@@ -97,13 +102,11 @@ def fail_report_if_skipped(report, config):
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    """Set time limits, and mark the tests of `make test-compiled` before `-m` selects them."""
+def pytest_collection_modifyitems(config, items):
+    """Set the markers of the tiers before `-m` selects by them, and set time limits."""
+    tiers.mark_tiers(items, config.rootpath)
     for item in items:
         hangs.limit_quick_test(item)
-        patches = item.get_closest_marker("plain") or item.get_closest_marker("mutant")
-        if item.nodeid.startswith(COMPILED_DIRECTORIES) and not patches:
-            item.add_marker(pytest.mark.compiled)
 
 
 @pytest.hookimpl(wrapper=True)

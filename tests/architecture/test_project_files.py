@@ -96,8 +96,8 @@ def test_the_arguments_of_make_test_are_not_those_of_what_it_runs(tmp_path):
     python.write_text("#!/bin/sh\necho 'all:; @echo \"<$(ARGS)>\"' | make -s -f - all\n")
     python.chmod(0o755)
     command = ["make", "-s", "-C", ROOT, "test", f"BIN={tmp_path}", "ARGS=-k x"]
-    command += ["--old-file=.venv/dev.stamp", "--no-print-directory"]
-    assert subprocess.check_output(command, text=True).splitlines()[-1] == "<>"
+    command += ["--old-file=.venv/test.stamp", "--no-print-directory"]
+    assert "<>" in subprocess.check_output(command, text=True).splitlines()
 
 
 def test_the_client_loads_nothing_of_the_server():

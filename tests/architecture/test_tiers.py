@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.runner.tiers import QUICK_LIST, read_quick_modules
 from support.runner.workers import units
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -29,7 +30,13 @@ def test_mutant(): pass
 @pytest.mark.gate
 @pytest.mark.soak
 def test_soak(): pass
+
+@pytest.mark.gate
+@pytest.mark.sweep
+@pytest.mark.parametrize("seed", range(9))
+def test_sweep(seed): pass
 """
+SWEPT = ("test_sweep[0]", "test_sweep[4]", "test_sweep[8]")
 
 
 @pytest.fixture
@@ -38,13 +45,15 @@ def make(tmp_path):
     (tmp_path / "tests").mkdir()
     for name in ("Makefile", "setup.cfg", "tests/conftest.py"):
         shutil.copy(ROOT / name, tmp_path / name)
+    (tmp_path / QUICK_LIST).write_text("# A comment.\ntests/test_sample.py\n")
     environ = {name: value for name, value in os.environ.items() if "PYTEST_" not in name}
     environ["PYTHONPATH"] = str(ROOT / "tests")
 
     def run(target, module, options=""):
         (tmp_path / "tests/test_sample.py").write_text(module)
         command = ["make", target, "--old-file=.venv/dev.stamp", "WORKERS=", f"ARGS=-rA {options}"]
-        command += ["--old-file=.venv/bin/uv", f"BIN={Path(sys.executable).parent}"]
+        command += ["--old-file=.venv/test.stamp", "--old-file=.venv/bin/uv"]
+        command += [f"BIN={Path(sys.executable).parent}"]
         return subprocess.run(command, cwd=tmp_path, env=environ, capture_output=True, text=True)
 
     return run
@@ -55,10 +64,11 @@ def make(tmp_path):
     ("target", "expected"),
     [
         ("test", {"test_quick", "test_property"}),
-        ("test-gate", {"test_gate", "test_mutant", "test_property"}),
+        ("test-gate", {"test_gate", "test_property", "test_new", *SWEPT}),
     ],
 )
-def test_markers_alone_select_a_tier(make, target, expected):
+def test_the_list_and_the_markers_select_a_tier(make, tmp_path, target, expected):
+    (tmp_path / "tests/test_unlisted.py").write_text("def test_new(): pass")
     lines = make(target, ONE_OF_EACH).stdout.splitlines()
     assert {line.split("::")[1] for line in lines if line.startswith("PASSED")} == expected
 
@@ -85,6 +95,12 @@ def test_a_skip_fails_the_gate(make, skipped):
 def test_a_skip_is_allowed_outside_the_gate_but_a_warning_is_not(make):
     module = "import pytest\ndef test_skip(): pytest.skip()\ndef test_leak(): open(__file__)\n"
     assert "1 failed, 1 skipped" in make("test", module).stdout
+
+
+def test_the_quick_list_names_each_module_once():
+    modules = read_quick_modules(ROOT)
+    assert [name for name in modules if not (ROOT / name).is_file()] == []
+    assert len(modules) == len(set(modules))
 
 
 def test_one_worker_runs_all_real_time_tests_of_a_file():

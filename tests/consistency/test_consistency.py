@@ -1,5 +1,6 @@
 """Pools of one and three servers agree with the reference model, in any combination of traits."""
 
+import asyncio
 import subprocess
 import sys
 from itertools import combinations
@@ -12,11 +13,14 @@ from consistency import vocabulary as v
 from consistency import wire
 from consistency.driver import Driver, make_pool
 from consistency.exercised import find_exercised
-from consistency.generator import TRAITS
-from consistency.run import Run
+from consistency.generator import TRAITS, Configuration
+from consistency.run import Run, find_failure, is_minor
 from consistency.seeds import generate
 from consistency.vocabulary import Code
+from licraft.core.seats.quota import QuotaState
 from licraft.errors import LicenseError
+from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.quota_waiters import QuotaWaiterRegistry
 
 PAIR_SEEDS = (
     *(2160, 2220, 2385, 2433, 2695, 2699, 200121, 200407, 200532, 200583),
@@ -30,8 +34,9 @@ PAIR_SEEDS = (
 @pytest.mark.parametrize(
     "seed",
     [
-        *range(400_000, 400_032),
-        *(pytest.param(seed, marks=pytest.mark.gate) for seed in range(400_032, 400_080)),
+        *range(400_000, 400_008),
+        *(pytest.param(seed, marks=pytest.mark.gate) for seed in range(400_008, 400_032)),
+        *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(400_032, 400_080)),
     ],
 )
 def test_the_pool_agrees_with_the_model(seed):
@@ -39,7 +44,7 @@ def test_the_pool_agrees_with_the_model(seed):
     Run(generate(seed), all_views=seed % 5 == 0).play()
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 def test_every_pair_of_traits_is_exercised():
     missing = set(combinations(sorted(TRAITS), 2))
     for seed in PAIR_SEEDS:
@@ -77,3 +82,57 @@ async def test_named_users_are_refused_beside_other_codes_of_their_feature(other
 def test_the_model_is_independent_of_the_product():
     script = "import sys, consistency.model; sys.exit('licraft' in sys.modules)"
     subprocess.run([sys.executable, "-c", script], cwd=Path(__file__).parents[1], check=True)
+
+
+# The soak tolerates a pool that is late or unfair, but not one that also does something worse.
+
+ANN = v.Client("ann", "ws1")
+
+
+def take(at, id, **more):
+    return v.Checkout(at, id, ANN, {"cad": 1}, **more)
+
+
+def fail(servers, *operations):
+    return find_failure(Run(Configuration(0, servers, operations, ends_empty=False)))
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize(("delay_s", "is_tolerated"), [(40, True), (inf, False)])
+def test_a_late_grant_is_minor_but_a_missing_one_is_not(monkeypatch, delay_s, is_tolerated):
+    check_in, serve_queue = GrantManager.checkin, GrantManager.serve_queue
+
+    def pause_the_queue(self, *arguments):
+        self.resumes_s = asyncio.get_running_loop().time() + delay_s
+        return check_in(self, *arguments)
+
+    def serve_unless_paused(self, queue):
+        if asyncio.get_running_loop().time() >= vars(self).get("resumes_s", 0):
+            serve_queue(self, queue)
+
+    monkeypatch.setattr(GrantManager, "checkin", pause_the_queue)
+    monkeypatch.setattr(GrantManager, "serve_queue", serve_unless_paused)
+    license = v.InstallLicense(0, (v.Code("a", "cad", 1),))
+    failure = fail(1, license, take(0, "r1"), take(0, "r2", waits=True), v.Checkin(0, "r1"))
+    assert failure.kind == "left waiting for no reason"
+    assert is_minor(failure) == is_tolerated
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("exceeds_later", [False, True])
+def test_a_wrong_order_is_minor_unless_it_hides_a_later_excess(monkeypatch, exceeds_later):
+    monkeypatch.setattr(QuotaWaiterRegistry, "seats_ahead", lambda *_, **__: 0)
+    if exceeds_later:
+        monkeypatch.setattr(QuotaState, "count_newer_version_seats", lambda *_: 0)
+    versions = v.Code("b", "sim", 3, version=1), v.Code("c", "sim", 1, version=2)
+    failure = fail(
+        3,
+        v.InstallLicense(0, (v.Code("a", "cad", 6), *versions)),
+        v.InstallPolicy(0, (v.Rule("limit", "cad", each=1),)),
+        take(0, "r1"),
+        *(take(at, id, waits=True) for at, id in ((2, "r2"), (1, "r3"), (0, "r4"))),
+        v.Checkin(0, "r1"),
+        *(v.Checkout(0, id, ANN, {"sim": 1}, version=2) for id in ("r5", "r6")),
+    )
+    assert failure.kind == "served out of turn"
+    assert is_minor(failure) != exceeds_later

@@ -18,16 +18,13 @@ def play(seed):
     SiteRun(generate_with_sites(seed)).play()
 
 
-GATE_SEEDS = (
-    *range(8, 14),
-    *range(400_002, 400_020),
-    *range(100_000, 100_008),
-)
+GATE_SEEDS = (*range(8), *range(400_002, 400_008), 100_000, 100_001)
+SOAK_SEEDS = (*range(8, 14), *range(400_008, 400_020), *range(100_002, 100_008))
 
 
 @pytest.mark.parametrize(
     "seed",
-    [*range(8), *(pytest.param(seed, marks=pytest.mark.gate) for seed in GATE_SEEDS)],
+    [*GATE_SEEDS, *(pytest.param(seed, marks=pytest.mark.soak) for seed in SOAK_SEEDS)],
 )
 def test_a_parent_and_its_sites_agree_with_the_model(seed):
     play(seed)

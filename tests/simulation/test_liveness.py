@@ -36,6 +36,7 @@ def test_a_missing_rule_costs_a_seat(fault):
     assert_killed_by_a_seed(BY_FAULT[fault], lambda seed: limp(seed, fault), range(1, 41))
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("fault", sorted(set(HALF_ALIVE)))
 def test_no_seat_is_lost_while_a_majority_is_healthy(fault):

@@ -62,7 +62,7 @@ def test_scenario_violates_no_invariant(scenario):
     assert outcome.tally["granted"]
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 def test_sweep_covers_every_situation_without_a_violation():
     """A simulation in which nothing happens would find nothing."""
     happened = Counter()
@@ -79,6 +79,7 @@ def test_sweep_covers_every_situation_without_a_violation():
     assert happened["judged to hold again"] > 2 * len(SWEEP)
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize(("seed", "scenario"), FOUND)
 def test_regression_seed_passes(seed, scenario):

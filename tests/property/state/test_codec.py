@@ -31,6 +31,7 @@ def test_every_command_has_a_strategy():
 
 @pytest.mark.gate
 @pytest.mark.parametrize("kind", RULES, ids=lambda kind: kind.__name__)
+@examples(0.25)
 @given(data=st.data())
 def test_every_command_round_trips(kind, data):
     entry = data.draw(entries_of(any_command[kind]))

@@ -134,6 +134,7 @@ async def test_borrowing_for_a_request_is_not_delayed_by_a_failed_borrow_for_hea
         assert pool.now() - begun_s < 0.2
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("seed", range(20))
 async def test_no_seat_stays_unused_while_a_request_waits_for_it(seed):
@@ -249,6 +250,18 @@ async def test_seats_set_aside_are_not_granted_while_their_release_is_under_way(
         assert (await expect_denial(pool, "alpha")).code == "no_seats"
         await asked
         await pool.until(lambda: allocated(pool) == {"beta": 3}, within_s=1.0)
+
+
+async def test_the_leader_passes_over_a_silent_lender_without_waiting_for_a_log_entry():
+    async with InProcessPool(4, threshold=1.0, lease_s=30.0, ttl_s=300.0) as pool:
+        await pool.install({"cad": 5}, distribution={"cad": "beta:3^gamma:2"})
+        await pool.advance(1.0)
+        pool.pause("beta")
+        started_s = pool.now()
+        await must_checkout(pool, "delta", 1)
+        assert pool.now() - started_s < 1.0
+        assert allocated(pool, "delta")["beta"] == 3
+        pool.resume("beta")
 
 
 async def test_a_free_seat_is_not_denied_because_its_server_is_slow():

@@ -212,6 +212,7 @@ async def test_seats_of_one_server_retire_and_the_others_go_on_granting():
         assert pool.server("alpha").admin.views.pool_status().trouble == []
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("fate", [late(4.0), LOST, UNHEARD, DROPPED, twice(0.5), twice(5.0)])
 @pytest.mark.parametrize("kind", [AddAllocations, Release, SetDistribution])

@@ -60,6 +60,7 @@ async def can_grant(pool: InProcessPool) -> bool:
     return status == 201
 
 
+@pytest.mark.sweep
 @both
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("days", [(30, 200, 400), (400, 30, 200), (30, -400, 30), (30, 30, 30)])
@@ -77,6 +78,7 @@ async def test_license_expires_despite_frequent_restarts(servers, killed, days):
         assert (await expect_denial(pool, pool.running[0])).code == "not_licensed"
 
 
+@pytest.mark.sweep(2)
 @both
 @pytest.mark.parametrize("wrong", [20_000, -20_000])
 async def test_license_expires_on_time_if_each_boot_starts_with_a_wrong_clock(servers, wrong):

@@ -2,9 +2,12 @@
 
 from statistics import median
 
+import pytest
+
 from licraft.testing import InProcessPool, run_virtual
 
 
+@pytest.mark.production_tick
 def test_all_servers_apply_a_change_long_before_the_next_heartbeat_of_their_leader():
     """Disk writes take 1 ms of virtual time. A server that waited for a timer would take 100 ms."""
     took_s = []

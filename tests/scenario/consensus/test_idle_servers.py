@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from support.virtual.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import CheckoutRequest
@@ -60,6 +61,7 @@ async def test_wait_at_an_idle_server_times_out_on_time():
         assert pool.now() - began_s < 0.45
 
 
+@pytest.mark.production_tick
 async def test_denial_at_an_idle_server_reaches_its_peers_promptly():
     async with InProcessPool(3) as pool:
         await pool.advance(SETTLE_S)
@@ -69,6 +71,7 @@ async def test_denial_at_an_idle_server_reaches_its_peers_promptly():
         assert pool.server("alpha").events.count == before + 1
 
 
+@pytest.mark.production_tick
 async def test_checkout_at_an_idle_server_emits_its_event_promptly():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
@@ -79,6 +82,7 @@ async def test_checkout_at_an_idle_server_emits_its_event_promptly():
         assert pool.server("beta").events.count == before + 1
 
 
+@pytest.mark.production_tick
 async def test_idle_pool_marks_a_silent_server_down_on_time():
     async with InProcessPool(3, lease_s=3.0) as pool:
         await pool.install({"cad": 30})
@@ -92,6 +96,7 @@ async def test_idle_pool_marks_a_silent_server_down_on_time():
             await pool.until(pool.serving)
 
 
+@pytest.mark.production_tick
 async def test_idle_server_is_drained_immediately():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})

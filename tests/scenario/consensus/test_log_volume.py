@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.log.commands import StartOfflineCheckout
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
@@ -19,6 +21,7 @@ async def request_seat(pool, id, wait=0.0):
     return await pool.checkout(pool.leader, request)
 
 
+@pytest.mark.production_tick
 async def test_requests_waiting_for_a_limit_produce_few_log_entries():
     async with InProcessPool() as pool:
         await pool.install({"cad": 90})

@@ -125,6 +125,7 @@ async def test_clients_and_seats_move_off_a_faulty_server_until_it_recovers(faul
         await pool.until(lambda: pool.serving() and pool.log.leader == "alpha", within_s=4 * TTL_S)
 
 
+@pytest.mark.production_tick
 @pytest.mark.gate
 async def test_a_follower_on_a_slow_link_stays_down_after_its_first_relapse():
     async with a_pool() as pool:
@@ -138,6 +139,7 @@ async def test_a_follower_on_a_slow_link_stays_down_after_its_first_relapse():
         await pool.until(pool.serving, within_s=5 * LEASE_S)
 
 
+@pytest.mark.production_tick
 @pytest.mark.gate
 @pytest.mark.parametrize("fault", [slow_disk, hanging_disk])
 async def test_every_server_reports_the_slow_disk_until_it_recovers(fault):

@@ -379,6 +379,7 @@ async def test_lingering_seat_that_was_reused_cannot_be_reacquired():
         assert [in_use(pool, name) for name in pool.names] == [0, 0, 1]
 
 
+@pytest.mark.production_tick
 @pytest.mark.parametrize("leaves", [0, 1])
 async def test_client_that_left_a_shared_seat_cannot_rejoin_with_its_old_token(leaves):
     async with make_failover_pool() as pool:

@@ -106,6 +106,7 @@ async def test_server_that_has_not_applied_a_move_grants_no_second_checkout():
         assert [in_use(pool, name) for name in pool.names] == [2, 0, 0]
 
 
+@pytest.mark.production_tick
 @pytest.mark.parametrize("rate", [1.0, 1.0 + DRIFT])
 @pytest.mark.usefixtures("handovers")
 async def test_move_is_forgotten_once_all_earlier_tokens_have_expired(rate):
@@ -125,6 +126,7 @@ async def test_move_is_forgotten_once_all_earlier_tokens_have_expired(rate):
             assert pool.now() <= valid_until_s + TTL_S * DRIFT + 0.5
 
 
+@pytest.mark.production_tick
 @pytest.mark.usefixtures("handovers")
 async def test_new_leader_restarts_the_timer_for_forgetting_moves():
     async with make_failover_pool() as pool:

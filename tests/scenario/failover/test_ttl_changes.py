@@ -34,6 +34,7 @@ async def next_grant_s(pool, at):
     raise AssertionError("the seat never came back")
 
 
+@pytest.mark.sweep(6)
 @pytest.mark.gate
 @pytest.mark.parametrize("ttls_s", [(12.0,), (100.0, 12.0), (30.0, 12.0), (12.0, 20.0)])
 @pytest.mark.parametrize("fate", ["runs", "is lost", "loses power", "is restarted", "new leader"])

@@ -149,6 +149,7 @@ async def run_history(seed: int):
             assert status == 201, "seats are left behind"
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("seed", range(5))
 async def test_random_bookings_keep_their_invariants_and_leak_no_seats(seed):

@@ -45,6 +45,7 @@ def lingering(office):
     return sorted(each.units for each in office.checkouts if each.id.startswith("lingering."))
 
 
+@pytest.mark.sweep(6)
 @any_kind
 @either_server
 @pytest.mark.parametrize("bound", ["seats", "limit"])
@@ -60,6 +61,7 @@ async def test_any_request_takes_over_lingering_seats(kind, at, bound, before, c
         assert not lingering(office)
 
 
+@pytest.mark.sweep(6)
 @any_kind
 @either_server
 @pytest.mark.parametrize("units", [2, 9])

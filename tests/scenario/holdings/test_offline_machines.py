@@ -4,6 +4,8 @@ it.
 
 import asyncio
 
+import pytest
+
 from licraft.core import state_version
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.checkouts import ClientInfo
@@ -68,6 +70,7 @@ async def test_successive_repairs_cannot_move_a_seat_to_another_machine(pool):
         assert ticket((await checkout_offline(pool, padded))[1]).machine == LAP7
 
 
+@pytest.mark.production_tick
 async def test_the_same_request_twice_at_once_gets_the_same_seat(pool):
     """The requests go to one server or to all servers, and compete for the last seat."""
     async with pool:

@@ -115,6 +115,7 @@ def run(seed: int):
     run_virtual(run_clients(seed))
 
 
+@pytest.mark.sweep(2)
 @pytest.mark.gate
 @pytest.mark.parametrize("seed", range(3))
 def test_no_more_machines_work_than_there_are_seats(seed):

@@ -205,6 +205,7 @@ async def test_a_booking_takes_a_place_and_serves_only_named_users(pool):
         assert isinstance(await ask(pool, "bob", booking="4711"), Problem)
 
 
+@pytest.mark.production_tick
 @pytest.mark.parametrize("part_bytes", [10**6, 1])
 async def test_a_restore_brings_back_the_list_and_its_removals(pool, part_bytes):
     async with pool:

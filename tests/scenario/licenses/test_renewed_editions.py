@@ -38,6 +38,7 @@ async def is_granted(site, user, options, feature="cad", count=1):
     return status == 201
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("seed", range(6))
 async def test_random_renewals_neither_add_nor_lose_a_seat_of_an_edition(seed):
     choose = random.Random(seed).choice

@@ -197,6 +197,7 @@ async def test_checkout_that_reuses_a_checked_in_id_is_counted(pool):
         assert isinstance(await request_seat(pool, pool.leader, "2026"), Problem)
 
 
+@pytest.mark.production_tick
 async def test_holders_keep_their_seats_when_a_code_for_their_version_expires(pool):
     async with InProcessPool(wall_believed_after_s=0) as pool:
         soon = make_code(

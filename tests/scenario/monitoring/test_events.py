@@ -124,6 +124,7 @@ async def test_anonymous_requests_are_counted_separately(known):
         assert [event.reason for event in denials] == [reason, reason]
 
 
+@pytest.mark.production_tick
 async def test_burst_of_checkouts_is_reported_in_order(monkeypatch):
     monkeypatch.setattr("licraft.server.events.stream._MAX_CHUNK_SIZE", 30)
     async with InProcessPool(3) as pool:

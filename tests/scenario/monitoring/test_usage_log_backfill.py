@@ -26,6 +26,7 @@ async def use(pool, at, times):
     await pool.advance(10.0)
 
 
+@pytest.mark.production_tick
 @pytest.mark.gate
 async def test_each_grant_is_logged_once_after_every_server_has_been_replaced():
     async with InProcessPool(3, raft=True, ttl_s=12.0) as pool:

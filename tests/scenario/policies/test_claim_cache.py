@@ -111,6 +111,7 @@ async def test_limit_holds_for_concurrent_requests_at_servers_with_idle_cached_c
         assert counters(pool) == {"cad/each ann": 4}
 
 
+@pytest.mark.production_tick
 @pytest.mark.parametrize("count", [1, 3])
 async def test_idle_cached_claim_does_not_deny_a_user_who_changes_server(pool, count):
     async with pool:
@@ -186,6 +187,7 @@ async def test_stopped_server_returns_its_cached_claims(pool):
         assert await take_all(pool, second) == 2
 
 
+@pytest.mark.production_tick
 async def test_longer_checkout_gets_a_claim_of_its_own(pool):
     async with pool:
         first, _ = await install(pool, EACH.format(2))
@@ -326,6 +328,7 @@ async def test_checkin_through_another_server_frees_the_cached_claim_at_once(poo
         assert count_committed(pool, ClaimQuota, before) == 0
 
 
+@pytest.mark.production_tick
 async def test_checkout_that_a_cached_claim_covers_can_be_replaced_by_a_larger_one(pool):
     async with pool:
         first, _ = await install(pool, EACH.format(3))

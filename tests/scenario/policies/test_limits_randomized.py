@@ -59,6 +59,7 @@ class Users:
         assert sum(held.values()) - min(2, held.get("ann", 0)) <= SEATS - 2, held
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("seed", range(8))
 async def test_limits_hold_and_no_quota_leaks(seed):

@@ -299,6 +299,7 @@ async def test_a_dry_run_agrees_with_the_checkout_that_follows():
         assert outcomes == {"", "no_seats", "cap", "not_licensed", "limit_reached"}
 
 
+@pytest.mark.production_tick
 async def test_a_dry_run_quotes_each_alternative():
     async with InProcessPool(3) as pool:
         prices = [VIEW, PriceCode("mesh", "pro", 1), PriceCode("mesh", "units", 21, None, "user")]

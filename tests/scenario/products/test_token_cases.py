@@ -113,6 +113,7 @@ def test_a_case_passes_with_requests_spread_over_the_servers(case):
         run_virtual(play(case, first_server))
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("shift", [0, pytest.param(1, marks=soak), pytest.param(2, marks=soak)])
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_a_case_passes_with_a_server_killed_between_any_two_steps(case, shift):

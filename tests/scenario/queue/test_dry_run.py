@@ -225,6 +225,7 @@ async def test_dry_run_is_rejected_by_a_server_that_cannot_grant():
         assert await assert_dry_run_matches(pool, "beta") == "no_quorum"
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("seed", range(12))
 async def test_dry_run_matches_a_checkout_in_random_states(seed):

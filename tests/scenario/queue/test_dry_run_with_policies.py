@@ -45,6 +45,7 @@ async def install(pool: InProcessPool, chance: random.Random):
     await pool.advance(2.0)
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("seed", range(12))
 async def test_dry_run_matches_a_checkout_under_random_policies(seed):

@@ -88,6 +88,7 @@ async def play(seed, servers):
     return history
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.gate) for n in range(4, 24))]
 )

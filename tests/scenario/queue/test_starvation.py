@@ -382,6 +382,7 @@ async def test_a_user_at_the_limit_keeps_nothing_for_further_requests():
 # -- slow commits ---------------------------------------------------------------------------------
 
 
+@pytest.mark.production_tick
 @pytest.mark.parametrize("commit_s", [0.01, 0.1, 0.2, 0.3, 0.45])
 async def test_a_request_for_a_proof_keeps_its_turn_however_long_commits_take(commit_s):
     async with open_pool() as users:

@@ -109,6 +109,7 @@ async def test_a_site_at_its_cap_exchanges_seats_for_all_waiting_requests_at_onc
         )
 
 
+@pytest.mark.sweep(6)
 @pytest.mark.parametrize("floor", [0, 2, 6])
 @pytest.mark.parametrize(("servers", "cap", "count"), [(1, 6, 1), (3, 6, 1), (1, 6, 2), (1, 20, 5)])
 @pytest.mark.parametrize("is_contested", [False, True])

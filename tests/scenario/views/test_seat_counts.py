@@ -209,6 +209,7 @@ def test_a_heading_names_what_its_rows_count(in_units, headings):
     assert found == headings.split()
 
 
+@pytest.mark.production_tick
 async def test_a_borrowing_limit_is_named_only_if_it_keeps_seats_away():
     async with InProcessPool(2) as pool:
         await pool.install({"cad": 4})

@@ -33,6 +33,7 @@ def test_raft_safety_holds_and_the_pool_recovers(servers, seed):
     run_plan(plan(seed, servers, membership="all" if seed % 2 else "none"))
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("servers", [3, 5])
 def test_sweep_covers_every_fault_without_a_violation(servers):
     """A simulation in which nothing happens would find nothing."""

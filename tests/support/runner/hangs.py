@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 QUICK_TIMEOUT_S = 120
-"""The limit for the tests of `make test`. All others have the `timeout` in setup.cfg."""
+"""The limit for tests without a tier marker. All others have the `timeout` in setup.cfg."""
 _SLOW_MARKERS = ("gate", "mutant", "soak", "timeout")
 _REPEAT_S = 5.0
 
