@@ -279,10 +279,12 @@ async def test_a_free_seat_is_not_denied_because_its_server_is_slow():
 async def test_lost_solicit_command_is_retried(fate):
     async with InProcessPool(3, threshold=1.0) as pool:
         await pool.install({"cad": 3}, distribution={"cad": "gamma:3"})
-        pool.log.fate = fate_of(RequestLoan, fate)
+        choose, requests = fate_of(RequestLoan, fate), []
+        pool.log.fate = lambda *entry: requests.append(choose(*entry)) or requests[-1]
         taking = asyncio.ensure_future(must_checkout(pool, "beta", 3, wait=20.0))
         await pool.advance(3.0)
         assert not taking.done()
+        assert fate is DROPPED or 2 <= requests.count(fate) <= 4, "it is repeated once a second"
         pool.log.fate = fate_of(RequestLoan, late(0.0))
         await pool.until(taking.done, within_s=5.0)
         assert allocated(pool, "beta") == {"beta": 3}

@@ -86,6 +86,21 @@ async def test_server_paused_until_it_was_reclaimed_resumes_with_an_empty_ledger
         assert (lost.status, lost.code) == ("lost", "no_seats")
 
 
+async def test_reclaimed_server_starts_a_new_ledger_file_that_survives_a_crash():
+    async with a_pool() as pool:
+        await pool.install({"cad": 6})
+        await must_checkout(pool, "gamma", 2)
+        pool.pause("gamma")
+        await pool.until(lambda: reclaimed(pool, "gamma"))
+        pool.resume("gamma")
+        await pool.until(pool.serving)
+        token = await must_checkout(pool, "gamma", 1)
+        pool.crash("gamma")
+        pool.start("gamma")
+        await pool.until(pool.serving, within_s=3.0)
+        assert [each.token for each in pool.server("gamma").grants.ledger] == [token]
+
+
 async def test_server_that_crashed_and_was_reclaimed_serves_at_once_with_an_empty_ledger():
     async with a_pool() as pool:
         await pool.install({"cad": 6})

@@ -21,6 +21,7 @@ from licraft.core.log.commands import (
 )
 from licraft.core.log.events import AllocationsChanged, BorrowEnded
 from licraft.core.seat_distribution import parse_distribution
+from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, LendLevel
 from licraft.core.state_version import LATEST_STATE_VERSION
 
@@ -436,3 +437,9 @@ def test_limits_and_targets_of_a_server_are_removed_with_it():
     pool.now(PromoteServer(GAMMA))
     assert pool.feature().limits == {}
     assert pool.feature().target == {BETA: 10}
+
+
+def test_free_seats_make_room_for_those_that_are_withheld_after_a_restore():
+    seats = FeatureSeats(CAD, entitled=10, deployed=10, free=4, allocations={ALPHA: 6}, withheld=3)
+    assert seats.retire_excess_seats([]) == 3
+    assert (seats.deployed, seats.free, seats.allocations) == (7, 1, {ALPHA: 6})

@@ -342,6 +342,19 @@ def test_a_slow_response_is_still_awaited_after_a_retried_server_refuses():
     play(course)
 
 
+@pytest.mark.parametrize("is_listed", [True, False], ids=["a server", "a load balancer"])
+def test_only_a_possible_load_balancer_is_asked_again_at_once(is_listed):
+    async def course(world: World):
+        world.client(world.alpha, pool=None if is_listed else [world.beta, world.gamma])
+        world.alpha.says = Problem(503, "no_quorum", "")
+        world.beta.state = world.gamma.state = "refuses"
+        await next_heartbeat(world, world.alpha)
+        await asyncio.sleep(0.05)
+        assert (len(world.alpha.asked_s) == 1) == is_listed
+
+    play(course)
+
+
 @pytest.mark.gate
 def test_server_that_dropped_a_request_is_retried_in_time():
     """No server answers the first requests; then all work again."""
