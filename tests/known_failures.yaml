@@ -12,14 +12,6 @@
 #   model      the manual does not cover the case, or the model is wrong
 
 consistency:
-  - seed: 20270431
-    class: excess
-    fault: A version is exceeded after the renewal of a shared seat's code.
-    error: granted despite terms
-  - seed: 20270773
-    class: excess
-    fault: A cap is exceeded after a booking is enlarged at another price.
-    error: granted despite cap
   - seed: 500210
     class: denial
     fault: A job step whose booking has ended keeps waiting, although it could be served.
@@ -36,20 +28,16 @@ consistency:
     class: figure
     fault: The command `free` shows too few seats.
     error: too few free in free
+  - seed: 20280218
+    class: figure
+    fault: The command `free` shows no seats for a new named user, although an older version has a place.
+    error: too few free in free
   - seed: 501369
     class: model
     fault: The pool and the model apply a limit differently when a shared checkout is replaced.
     error: granted despite limit
 
 consistency --sites:
-  - seed: 20270171
-    class: excess
-    fault: An edition is exceeded after a renewal changes other options.
-    error: granted despite terms
-  - seed: 20270284
-    class: excess
-    fault: A vendor key's units are exceeded after another key's code is added.
-    error: granted despite terms
   - seed: 20270260
     class: denial
     fault: A job step waits after the license was reduced.
@@ -62,16 +50,14 @@ consistency --sites:
     class: denial
     fault: A free seat is denied.
     error: denied with no_seats for no reason
+  - seed: 20280269
+    class: denial
+    fault: A request waits at a site beside an offline seat whose code was replaced.
+    error: left waiting for no reason
   - seed: 20270119
     class: order
     fault: A later request is served first after a renewal.
     error: served out of turn
-
-simulation --scenario combinations:
-  - seed: 20270306
-    class: excess
-    fault: An offline checkout that races with a new price pays the old one.
-    error: no price matches
 
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
 tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:

@@ -677,6 +677,7 @@ def _parse_and_verify(code: str, keys: tuple[VendorPublicKey, ...]) -> tuple[Lic
         pool_key=payload.pool_key,
         options=tuple(sorted(payload.options.items())),
         trusted=bool(signer),
+        signer=signer,
         max_ttl=payload.max_ttl,
         no_write_off=payload.no_write_off,
         grace_days=payload.grace_days,

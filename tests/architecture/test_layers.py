@@ -48,7 +48,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "reports": (
         "core.licenses.license",
         "core.licenses.named_users",
-        "core.rules.pool_held_seats",
+        "core.seats.pool_held_seats",
         "schema",
         "util",
     ),

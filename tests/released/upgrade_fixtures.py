@@ -32,7 +32,7 @@ RELEASES = {
 2594e621 is not listed, because it has the same source as 243a8e92.
 """
 
-SOAK_ONLY = ("de368df9", "243a8e92")
+SOAK_ONLY = ("de368df9",)
 """The releases that have the same formats as a later release, or as today's code."""
 
 DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*", "sniffio==1.3.*"))

@@ -78,6 +78,20 @@ class Editions:
         closest = [each for each, count in shared.items() if count == most]
         return closest if len(closest) < len(shared) else []
 
+    def list_heirs(self, feature: str, old: str, sold: Iterable[str]) -> list[str]:
+        """Like `list_closest`, but prefer the renewal of `old` if its edition is gone.
+
+        That is a code which says so, or else one whose edition was not on offer beside `old`.
+        """
+        sold = list(sold)
+        closest = self.list_closest(old, sold)
+        if any(self.are_same(old, each) for each in closest):
+            return closest
+        if named := self.history.list_named_renewals(feature, old, sold):
+            return named
+        beside = {self.of(each) for each in self.history.list_offered_beside(feature, old)}
+        return [each for each in closest or sold if self.of(each) not in beside] or closest
+
     def with_current(self, current: Mapping[str, Edition], offers: Mapping[str, Offer]) -> Editions:
         """Return a copy that also has the editions and valid offers of the installed license."""
         past = [each for each in self.known.items() if each[0] not in current]

@@ -101,6 +101,8 @@ class LicenseCode:
     """The ID of the only machine on which a node-locked code works."""
     trial_days: int | None = field(default=None, metadata=added_in_version(4))
     """For how many days a trial code works on a machine, from its first use there."""
+    signer: str = field(default="", repr=False, compare=False, metadata=added_in_version(7))
+    """The fingerprint of the trusted key that signed the code, or "" if that is not known."""
 
     @property
     def is_local(self) -> bool:

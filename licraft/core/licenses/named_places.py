@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Container, Iterable
 from dataclasses import replace
+from functools import partial
 
 from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import LicenseCode
@@ -67,7 +68,9 @@ def list_held_classes(names: NamedUserList, user: str) -> tuple[int, ...]:
 
 
 def is_outdated(names: NamedUserList, request: PlaceRequest) -> bool:
-    """Return whether a concurrent request has taken a place that might serve this one too."""
+    """Return whether the classes have changed, or another request has taken a place that may do."""
+    if request.chosen_from not in ((), names.classes):
+        return True
     held = list_held_classes(names, request.user)
     if not held or request.planned_classes in (None, held):
         return False
@@ -104,15 +107,49 @@ def take_places(names: NamedUserList, request: PlaceRequest) -> None:
     names.users[request.user] = replace(user, used=used, classes=after)
 
 
-def set_classes(names: NamedUserList, classes: tuple[PlaceClass, ...], editions: Editions) -> None:
-    """Give a list the classes of a license. Users keep their editions as far as it allows."""
+def set_classes(
+    names: NamedUserList, classes: tuple[PlaceClass, ...], editions: Editions, feature: str = ""
+) -> None:
+    """Give a list the classes of a license. Users keep their editions as far as it allows.
+
+    With a `feature`, the history of its codes tells which class has renewed one that is gone.
+    """
     sold = dict.fromkeys(each.options for each in classes)
     _remember_moves(names, sold, editions)
     used = {place.options for user in names.users.values() for place in user.used}
-    closest = {old: editions.list_closest(old, sold) for old in sorted(used.difference(sold))}
+    find_heirs = partial(editions.list_heirs, feature) if feature else editions.list_closest
+    closest = {old: find_heirs(old, sold) for old in sorted(used.difference(sold))}
+    before = {(each.options, each.version) for each in names.classes}
     names.classes = classes
     names.successors = {old: tuple(new) for old, new in closest.items() if new}
+    if feature:
+        added = [each.options for each in classes if (each.options, each.version) not in before]
+        places = dict.fromkeys(p.unproved for user in names.users.values() for p in user.used)
+        heirs = ((place, _find_version_heir(names, place, added, editions)) for place in places)
+        names.version_heirs = {place.key: new for place, new in heirs if new != place.options}
     redistribute_places(names)
+
+
+def _find_version_heir(
+    names: NamedUserList, place: Place, added: list[str], editions: Editions
+) -> str:
+    """Return the options under which a place keeps its version: its own, or an `added` class's.
+
+    A place never gives up an edition that is still sold.
+    """
+
+    def has_version(options: str) -> bool:
+        return _find_class(names.classes, Place(options, place.version)) is not None
+
+    current = names.list_current_options(place.options)
+    sold = [options for options in current if _list_versions(names.classes, options)]
+    if sold and has_version(sold[0]):
+        return place.options
+    own = set(editions.of(place.options))
+    is_gone = not any(editions.are_same(place.options, options) for options in sold)
+    others = (names.version_heirs.get(place.key, place.options), *added)
+    fitting = (each for each in others if is_gone or own.issubset(editions.of(each)))
+    return next(filter(has_version, (*sold, *fitting)), place.options)
 
 
 def _remember_moves(names: NamedUserList, sold: Container[str], editions: Editions) -> None:
@@ -167,7 +204,9 @@ def redistribute_places(names: NamedUserList) -> None:
 
 def _list_used(names: NamedUserList, user: NamedUser) -> list[Place]:
     """Put the places whose codes are gone last, because one of the others may stand in for them."""
-    return sorted(user.used, key=lambda place: place.options in names.successors)
+    used = sorted(user.used, key=lambda place: place.options in names.successors)
+    heirs = names.version_heirs
+    return [replace(each, options=heirs[each.key]) if each.key in heirs else each for each in used]
 
 
 def _reenter(
@@ -211,18 +250,17 @@ def _can_enter(names: NamedUserList, wanted: int, held: tuple[int, ...]) -> bool
 def _has_proved_room(names: NamedUserList, request: PlaceRequest, place: Place) -> bool:
     """Return whether the trusted signer's own codes have room beside the others with a proof."""
     own = NamedUserList(classes=request.provable, successors=names.successors)
+    sold = {each.options for each in request.provable}
     for name, user in names.users.items():
         if name == request.user:
             if any(old.covers(place) for old in user.used):
                 break  # If the codes have shrunk, only those earlier on the list come first.
         elif not user.is_suspended:
-            rivals = [
-                old.unproved
-                for old in user.used
-                if old.is_proved
-                and old.shares_signer_with(place)
-                and place.options in names.list_current_options(old.options)
-            ]
+            proved = [old for old in user.used if old.is_proved and old.shares_signer_with(place)]
+            current = [(old, names.list_current_options(old.options)) for old in proved]
+            rivals = [old.unproved for old, options in current if place.options in options]
+            if names.keeps_proofs and all(sold.isdisjoint(options) for _, options in current):
+                rivals = [Place(place.options, old.version) for old in proved]
             if rivals:
                 _reenter(own, (), max(rivals, key=lambda old: reach(old.version)), must_fit=True)
     wanted = _find_class(own.classes, place.unproved)

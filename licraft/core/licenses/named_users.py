@@ -45,6 +45,11 @@ class Place:
     """For a proof: the fingerprints of the codes' signers, if they are known."""
 
     @property
+    def key(self) -> str:
+        """The options and the version as one string."""
+        return f"{self.options} {self.version}"
+
+    @property
     def unproved(self) -> Place:
         """The same place without a proof."""
         return Place(self.options, self.version)
@@ -76,6 +81,8 @@ class PlaceRequest:
     """For a proof: the classes of the codes that the client trusts."""
     planned_classes: tuple[int, ...] | None = None
     """The user's `classes` when the seats were chosen, if the choice can still be made again."""
+    chosen_from: tuple[PlaceClass, ...] = field(default=(), metadata=added_in_version(7))
+    """The list's `classes` when the `places` were chosen."""
 
     @property
     def is_proved(self) -> bool:
@@ -140,6 +147,10 @@ class NamedUserList:
         default_factory=dict, metadata=added_in_version(6)
     )
     """For options that users have used and no class has: the options that stand in for them."""
+    version_heirs: dict[str, str] = field(default_factory=dict, metadata=added_in_version(7))
+    """By `Place.key`: the other options under which a used place keeps its version."""
+    keeps_proofs: bool = field(default=False, metadata=added_in_version(7))
+    """Whether a proved place counts against its signer even if only others sell its options."""
 
     def list_current_options(self, options: str) -> tuple[str, ...]:
         """Return the options of the classes in which a place with `options` may be counted."""

@@ -40,12 +40,12 @@ from licraft.core.licenses.license import (
 )
 from licraft.core.licenses.license_terms import terms_of_code
 from licraft.core.licenses.licensed_prices import merge_price_codes
-from licraft.core.licenses.offer_history import Offer, offer_key
+from licraft.core.licenses.offer_history import REPLACES_SINCE, Offer, offer_key
 from licraft.core.log.commands import InstallLicense, ReportLicenseConflict
 from licraft.core.log.events import AllocationsChanged, Event, LicenseChanged
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import SeatsByVersion
-from licraft.core.rules import named_users, seat_borrowing
+from licraft.core.rules import holder_claims, named_users, seat_borrowing
 from licraft.core.rules.quota import begin_quota_recount
 from licraft.core.rules.registry import rule_for
 from licraft.core.seats.allocation_table import AllocationTable, FeatureSeats
@@ -126,6 +126,7 @@ def sync_seats_with_license(
     """
     if state.version >= editions.SINCE and resized is None:
         _record_editions(state)
+        holder_claims.follow_license(state)
     part = state if resized is None else _select_features(state, resized)
     granted = compute_entitlements(
         part.license,
@@ -177,7 +178,7 @@ def _list_offers(state: PoolState) -> dict[str, Offer]:
     statuses = license_code_statuses(
         state.license, state.pool, state.pool_day, state.pool_key, state.version
     )
-    seats = Counter[str]()
+    seats: dict[str, list[LicenseCode]] = {}
     prices: dict[str, list[LicenseCode]] = {}
     for code, status in zip(state.license.codes, statuses, strict=True):
         if status is not CodeStatus.VALID:
@@ -185,12 +186,22 @@ def _list_offers(state: PoolState) -> dict[str, Offer]:
         if code.price is not None:
             prices.setdefault(code.feature, []).append(code)
         elif editions.edition_of(code.program_options):
-            seats[offer_key(code.feature, terms_of_code(code).options)] += code.count
-    offers = {key: Offer(count) for key, count in seats.items()}
+            seats.setdefault(offer_key(code.feature, terms_of_code(code).options), []).append(code)
+
+    def name_codes(offer: Offer, codes: list[LicenseCode]) -> Offer:
+        if state.version < REPLACES_SINCE:
+            return offer
+        replaced = tuple(id for code in codes for id in code.replaces or ())
+        return replace(offer, ids=tuple(code.id for code in codes), replaces=replaced)
+
+    offers = {key: name_codes(Offer(sum(c.count for c in own)), own) for key, own in seats.items()}
     for product, codes in prices.items():
+        by_price: dict[str, list[LicenseCode]] = {}
+        for code in codes:
+            by_price.setdefault(merge_price_codes([code])[0].key, []).append(code)
         for each in merge_price_codes(codes):
-            version = each.code.version or ""
-            offers[offer_key(product, each.key)] = Offer(each.price.cap, version, each.price.order)
+            offer = Offer(each.price.cap, each.code.version or "", each.price.order)
+            offers[offer_key(product, each.key)] = name_codes(offer, by_price.get(each.key, []))
     return offers
 
 

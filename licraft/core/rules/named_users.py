@@ -25,10 +25,12 @@ from licraft.core.licenses.named_users import (
     upgrade_keys,
     user_key,
 )
+from licraft.core.licenses.offer_history import REPLACES_SINCE
 from licraft.core.log.commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
 from licraft.core.log.events import Event
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.registry import rule_for
+from licraft.core.seats.quota import COVERS_HOLDERS_SINCE
 
 
 @rule_for(AssignUser)
@@ -175,7 +177,9 @@ def sync_lists_with_license(state: PoolState) -> None:
             _extend_waiting_times(names, reassign_s)
         names.reassign_s = reassign_s
         has_classes = state.version >= TakePlaces.SINCE
-        named_places.set_classes(names, classes if has_classes else (), state.editions)
+        names.keeps_proofs = state.version >= COVERS_HOLDERS_SINCE
+        history = feature if state.version >= REPLACES_SINCE else ""
+        named_places.set_classes(names, classes if has_classes else (), state.editions, history)
         if not (names.limit or names.users):
             del lists[feature]
 

@@ -24,7 +24,7 @@ from licraft.core.log.commands import (
 )
 from licraft.core.log.events import Event, SiteChanged
 from licraft.core.pool.state import PoolState
-from licraft.core.rules import licenses
+from licraft.core.rules import holder_claims, licenses
 from licraft.core.rules.registry import rule_for
 from licraft.core.rules.site_identity import record_gap, record_lost_pool
 from licraft.core.rules.sites import replace_leases, stop_withholding
@@ -168,6 +168,7 @@ def remove_site(state: PoolState, command: RemoveSite, events: list[Event]) -> C
     if site.leases or site.restored_limits is not None:
         return refused_outcome(DenialCode.INVALID_REQUEST)
     record_lost_pool(state, site, "site_removed")
+    holder_claims.forget_site_holders(state, command.site)
     del state.sites[command.site]
     events.append(SiteChanged(command.site))
     return DONE

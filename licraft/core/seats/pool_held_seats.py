@@ -27,6 +27,9 @@ ACTIVITY_SINCE = 5
 """The state version from which a booking records when it was last used or confirmed."""
 REASON_SINCE = 6
 """The state version from which offline seats record why their period was shortened."""
+CLOCK_MARGIN_S = 900
+"""How far small corrections may have moved the pool clock ahead of true time."""
+WRITE_OFF_TIME_SINCE = 7
 MAX_POOL_HELD = 100_000
 
 CheckoutsToBook = tuple[tuple[str, str, int], ...]
@@ -125,6 +128,8 @@ class PoolHeldSeats:
     origin: ClientOrigin | None = field(default=None, metadata=added_in_version(5))
     shortened: str = field(default="", metadata=added_in_version(REASON_SINCE))
     """Why offline seats end earlier than their holder last requested, if they do."""
+    written_off_at_s: int = field(default=0, metadata=added_in_version(WRITE_OFF_TIME_SINCE))
+    """The wall-clock time of the write-off, from which a lost usage event is made again."""
 
     @property
     def requested_feature(self) -> str:

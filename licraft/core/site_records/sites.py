@@ -142,6 +142,20 @@ class SiteLease:
     """Identifies the license and the days for which the `promised` seats have been judged."""
 
 
+@dataclass(frozen=True, slots=True)
+class WithdrawnSeats:
+    """Seats that a site held when their class was withdrawn. Their holders may still be running.
+
+    By its last report, at most `needed` holders run a term that the site has not leased. That
+    applies for as long as `SoldTerms.digest` equals `reported_for`.
+    """
+
+    seat_class: SeatClass
+    count: int
+    needed: int = 0
+    reported_for: str = ""
+
+
 @dataclass(slots=True)
 class Site:
     """One site. Times named `_at_s` come from wall clocks, and are only for display."""
@@ -185,7 +199,9 @@ class Site:
     has_left: bool = field(default=False, metadata=added_in_version(5))
     """Whether its pool has returned all seats after `licraft site leave`, and will not renew."""
     products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(6))
-    """What it last reported that its units are spent on. Only for display."""
+    """What it last reported that its units are spent on."""
+    withdrawn: dict[str, WithdrawnSeats] = field(default_factory=dict, metadata=added_in_version(7))
+    """By class ID, the most recently withdrawn last."""
 
     @property
     def longest_restored_lease_s(self) -> int:

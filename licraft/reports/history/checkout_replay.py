@@ -17,7 +17,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import chain
 from operator import attrgetter
 
-from licraft.core.rules.pool_held_seats import CLOCK_MARGIN_S
+from licraft.core.seats.pool_held_seats import CLOCK_MARGIN_S
 from licraft.reports.history.license_history import LicenseChangeLog
 from licraft.reports.history.repricing import RepricingLog
 from licraft.reports.log.log_events import (

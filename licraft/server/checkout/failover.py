@@ -350,8 +350,8 @@ class FailoverHandler:
                 version=product.version,
             )
             client_request.nonce = nonce or None  # A proof needs the vendor's price, cap and group.
-            paid = self._admission.pricing.find_request(
-                client_request, fields.feature, product.terms, may_level=True
+            paid = self._admission.pricing.find_request_to_continue(
+                client_request, fields.feature, product.terms
             )
             if paid is None:
                 return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)

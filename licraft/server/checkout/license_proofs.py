@@ -33,7 +33,7 @@ from licraft.core.log.commands import ClaimQuota
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
-from licraft.core.seats.quota import QuotaClaim
+from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaClaim
 from licraft.schema.checkouts import (
     Authorization,
     CheckoutRequest,
@@ -608,6 +608,9 @@ class ProofIssuer:
         new = ProposedClaim(feature, count, id, policy=state.quotas.policy, proofs=provable.seats)
         if seats is None or selection.provable is None or selection.demand is None:
             is_needed = provable.needs_counting and not claim.proved
+            has_one_key = code_filter.vendors and len(provable.signers) == 1
+            if has_one_key and state.version >= COVERS_HOLDERS_SINCE:
+                new = replace(new, signer=provable.signers[0])  # A site must keep that key's seat.
             return new.to_command(self._server) if is_needed else None
         if is_counted_under(claim, provable, code_filter):
             return None

@@ -309,9 +309,9 @@ class OfflineCheckoutHandler:
         if outcome.code == DenialCode.NOT_LICENSED:
             return 403, build_no_place_denial(new)
         if holding is None:
-            problem = self._responses.failover_error(
-                DenialCode.OVERLOADED, "too many seats are offline"
-            )
+            is_outdated = outcome.code == DenialCode.STALE_SEQUENCE
+            detail = "the license has just changed" if is_outdated else "too many seats are offline"
+            problem = self._responses.failover_error(DenialCode.OVERLOADED, detail)
             return problem.status, problem
         # The same request was committed first by another server.
         if outcome.effect is not CommandEffect.DONE:

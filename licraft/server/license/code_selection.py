@@ -99,9 +99,12 @@ class CodeSelection:
     best_key: str = field(init=False)
     """The key of the first of `groups`, or "" if there is none."""
     by_key: dict[str, CodeGroup] = field(init=False)
+    signer: str = field(init=False)
+    """The fingerprint of the key whose codes give the proof, or "" if there may be several."""
 
     def __post_init__(self) -> None:
         """Index the groups, which every checkout and heartbeat with a proof looks up."""
+        self.signer = self.demand.signer if self.demand else ""
         self.by_key = {group.key: group for group in self.groups}
         self.best_key = next(iter(self.by_key), "")
 
@@ -162,7 +165,7 @@ class CodeSelector:
         if code_filter.vendors is not None:
             provable = self._proof_signer.provable_seats(feature, code_filter.vendors)
         offered = licensed if provable is None else provable.groups
-        groups = self._keep_fitting_groups(list(offered.values()), code_filter)
+        groups = self._keep_fitting_groups(feature, list(offered.values()), code_filter)
         if not groups and provable is not None:
             return self.select(feature, structs.replace(code_filter, vendors=None))
         needs_claim = feature in terms.different_options
@@ -206,7 +209,8 @@ class CodeSelector:
         # A client that names no key may be shown the codes of another one by the next server.
         signers = provable.signers if provable and is_current and code_filter.vendors else ()
         signer = signers[0] if len(signers) == 1 else ""
-        return replace(demand, name=name + signer if demand.foreign else name, signer=signer)
+        name += signer if demand.foreign else ""
+        return replace(demand, name=name, signer=signer, succeeds=code_filter.succeeds)
 
     def _list_foreign_seats(self, feature: str, provable: ProvableSeats) -> SeatsByTerms:
         """Return the bound seats of other keys, unless they have replaced any provable ones."""
@@ -222,7 +226,7 @@ class CodeSelector:
         return tuple(foreign.items()) if own == provable.seats else ()
 
     def _keep_fitting_groups(
-        self, groups: list[CodeGroup], code_filter: CodeFilter
+        self, feature: str, groups: list[CodeGroup], code_filter: CodeFilter
     ) -> tuple[CodeGroup, ...]:
         fitting = tuple(
             group
@@ -246,8 +250,8 @@ class CodeSelector:
         is_expired = old.expires < self._replicated.state.pool_day.isoformat()
         if code_filter.vendors is not None and not is_expired:
             return ()  # The client could keep its old code while counted under another.
-        closest = editions.list_closest(old.options, (group.terms.options for group in fitting))
-        return tuple(group for group in fitting if group.terms.options in closest) or fitting
+        heirs = editions.list_heirs(feature, old.options, (each.terms.options for each in fitting))
+        return tuple(group for group in fitting if group.terms.options in heirs) or fitting
 
     # -- existing checkouts -------------------------------------------------------------------
 

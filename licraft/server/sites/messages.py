@@ -120,7 +120,8 @@ class FeatureReport(Struct, omit_defaults=True):
 
     A contested feature has a `queue` instead of `first`. No holder needs the terms of the `spare`
     seats, so the parent takes those back first. The seats that `trades` request are also in `more`
-    or `queue`.
+    or `queue`. At most `uncovered` seats are in use for an edition, a version or a proof that is
+    sold, but not among the leased ones.
     """
 
     holds: _SeatsByClass = {}
@@ -134,6 +135,7 @@ class FeatureReport(Struct, omit_defaults=True):
     queue: Annotated[list[QueuedRequest], Meta(max_length=MAX_QUEUED)] = []
     spare: _SeatsByClass = {}
     trades: Annotated[list[Trade], Meta(max_length=MAX_WISHES)] = []
+    uncovered: _Seats = 0
 
     def count_seats_during_trades(self, cap: int) -> int:
         """Return the most seats that the parent may keep, though it offers no more than `cap`."""
@@ -141,7 +143,7 @@ class FeatureReport(Struct, omit_defaults=True):
 
 
 class ProductReport(Struct, array_like=True):
-    """A `ProductUse` at a site. It is only for display, so no value may fail a renewal."""
+    """A `ProductUse` at a site. No value may fail a renewal."""
 
     feature: str
     product: str

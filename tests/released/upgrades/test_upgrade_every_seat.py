@@ -134,8 +134,10 @@ def check_pro_is_sold_out(*pools):
         assert wait_for(decide, PATIENCE_S, "a decision") == 409
 
 
-@pytest.mark.parametrize("python", ["aa71ad0c"], indirect=True)
-def test_seats_of_0_5_survive_the_upgrade_and_count_after_a_renewal(pool, site):
+@pytest.mark.parametrize(
+    ("python", "version"), [("aa71ad0c", 5), ("243a8e92", 6)], indirect=["python"]
+)
+def test_seats_survive_the_upgrade_and_count_after_a_renewal(pool, site, version):
     pool.wait_ready()
     site.wait_ready()
     held = holdings.Holdings(pool)
@@ -161,7 +163,7 @@ def test_seats_of_0_5_survive_the_upgrade_and_count_after_a_renewal(pool, site):
 
     before = list_both()
     for each, name in ((pool, "gamma"), (site, "alpha"), (pool, "beta"), (pool, "alpha")):
-        assert state_version(each) == 5
+        assert state_version(each) == version
         each.stop(name)
         if name == "beta":  # Its seats fail over to an upgraded server. The others' stay.
             renew_all(pool, "gamma", held.seats)

@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from licraft.core.rules.pool_held_seats import CLOCK_MARGIN_S
+from licraft.core.seats.pool_held_seats import CLOCK_MARGIN_S
 from licraft.core.site_records.sites import EffectiveLimits, resolve_limits
 from licraft.core.site_records.timeouts import SPARE_FOR_S
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo

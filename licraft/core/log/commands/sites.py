@@ -123,6 +123,11 @@ class RenewSite(Command):
     checks: tuple[LeaseCheck, ...] = field(default=(), metadata=added_in_version(5))
     is_closed: bool = field(default=False, metadata=added_in_version(5))
     products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(6))
+    uncovered: dict[str, int] = field(default_factory=dict, metadata=added_in_version(7))
+    """By feature: the seats in use that need a term of the license file `sequence` which the site
+    has not leased.
+    """
+    sequence: int = field(default=0, metadata=added_in_version(7))
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,6 +41,7 @@ from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import (
     CodeFilter,
     CodeRequest,
+    CodeSelection,
     CodeSelector,
     filter_for_request,
 )
@@ -450,14 +451,19 @@ class AdmissionController:
         wants_proof = (
             bool(request.nonce) if code_filter is None else code_filter.vendors is not None
         )
-        key = ""
+        key = signer = ""
         is_proved = False
         if (lost := options.lost) is not None:
-            key = self.code_selector.terms_of(claim_id, lost)
+            # The program still runs what it started with, even if its new seats have other terms.
+            key = lost.license_terms or self.code_selector.terms_of(claim_id)
             is_proved = lost.is_proved
+            signer = lost.signer
         elif wants_proof or feature in self._license_manager.terms.modes:
             # Options that all codes have today may later be those of only some codes.
-            key, is_proved = self._select_terms(request, code_filter, claim_id)
+            selection = self._select_codes(request, code_filter)
+            key = (claim_id and self.code_selector.terms_of(claim_id)) or selection.best_key
+            is_proved = selection.provable is not None
+            signer = selection.signer
         seats = self._replicated.state.table.features[feature]
         mark = None
         if self._seat_modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
@@ -479,22 +485,15 @@ class AdmissionController:
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
         address = self._policy_evaluator.address_for_token(lost)
         return TokenDetails(
-            project, display, needs, checkout_term, key, is_proved, product, mark, address
+            project, display, needs, checkout_term, key, is_proved, product, mark, address, signer
         )
 
-    def _select_terms(
-        self, request: SeatRequest, code_filter: CodeFilter | None, claim_id: str
-    ) -> tuple[str, bool]:
-        """Return the key of a new checkout's license terms, and whether it gets a proof."""
-        selection = (
-            self.code_selector.select_for_request(
-                request if request.product else request.client_request
-            )
-            if code_filter is None
-            else self.code_selector.select(request.feature, code_filter)
+    def _select_codes(self, request: SeatRequest, code_filter: CodeFilter | None) -> CodeSelection:
+        if code_filter is not None:
+            return self.code_selector.select(request.feature, code_filter)
+        return self.code_selector.select_for_request(
+            request if request.product else request.client_request
         )
-        key = (claim_id and self.code_selector.terms_of(claim_id)) or selection.best_key
-        return key, selection.provable is not None
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""

@@ -58,7 +58,7 @@ def find_place(
     keys = keys or _list_usable_terms(state, feature, user, selection)[:1]
     request = _build_request(feature, user, selection, keys)
     if keys and named_places.has_room(names, request):
-        return request
+        return replace(request, chosen_from=names.classes)
     code = selection.groups[0].code
     needs = [f"version {code.version}"] if code.version else []
     needs += [f"{name}={text}" for name, text in code.program_options.items()]

@@ -357,6 +357,19 @@ class Pricing:
         price = next((each for each in alike if each.key == key), alike[0] if alike else None)
         return None if price is None else self._build_request(client_request, price, may_level)
 
+    def find_request_to_continue(
+        self, client_request: CheckoutRequest, feature: str, key: str
+    ) -> SeatRequest | None:
+        """Return a request that keeps a running program in the edition of its price `key`."""
+        prices = self._select_prices(client_request)[0]
+        keys = [each.key for each in prices if each.price.paid_with == feature]
+        editions = self._state.editions
+        if key not in keys and key in editions.known:
+            if not (heirs := editions.list_heirs(client_request.feature, key, keys)):
+                return None
+            key = heirs[0]
+        return self.find_request(client_request, feature, key, may_level=True)
+
     def with_group_cost(
         self, request: SeatRequest, old_id: str, earlier_claims: Sequence[ProductClaim]
     ) -> SeatRequest:

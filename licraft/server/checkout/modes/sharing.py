@@ -235,14 +235,16 @@ class SharedSeatManager:
         listed = decode_trusted_token(seat.token)
         key = self._code_selector.terms_of(seat.id, listed)
         is_proved = listed.is_proved
+        signer = listed.signer
         if group := self._code_selector.find_proving_group(
             seat.id, seat.feature, join.code_filter, listed
         ):
             key = group.key
             is_proved = True
+            signer = self._code_selector.select(seat.feature, join.code_filter).signer
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
         details = TokenDetails(
-            *join.details, join.term, key, is_proved, sharer=mark, address=join.address
+            *join.details, join.term, key, is_proved, None, mark, join.address, signer
         )
         roster = self.sharers[seat.id]
         token = self.rosters.issue_token(seat, join.client, details)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from licraft.core.log.commands import EndSiteLease, FreeNewSiteSeats
-from licraft.core.rules.pool_held_seats import CLOCK_MARGIN_S
+from licraft.core.seats.pool_held_seats import CLOCK_MARGIN_S
 from licraft.core.site_records import timeouts
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext

@@ -75,6 +75,8 @@ def plan_offer(
     if len(classes) > 1 and not Counter(report.holds) <= there:
         holds |= there  # Only its next report tells which of the new classes its holders need.
     keeps = _reclassify(report.keeps, offered_classes, there, may_exceed=False) & holds
+    if len(classes) > 1 and not report.keeps.keys() <= classes.keys():
+        keeps = holds  # The site chose its seats before they moved, and will choose again.
     kept_before = Counter(
         {id: count for id, count in (keeps & there).items() if id in offered_classes}
     )

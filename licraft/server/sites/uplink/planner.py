@@ -7,7 +7,9 @@ from collections import Counter
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
+from licraft.core.counting.lease_admission import awaits_license_recount
 from licraft.core.pool.state import PoolState
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.site_records.sites import MAX_LEASE_S, EffectiveLimits, SeatDemand
 from licraft.core.site_records.uplink import FeatureLease
@@ -163,7 +165,14 @@ class LeasePlanner:
         class_mix = ClassMix(self._context.state, seats, feature, lease.seats)
         holds = count_held_seats(class_mix, lease.kept)
         left_s = self._count_seconds_left(seats.feature, promised_s)
-        return FeatureReport(holds, dict(+Counter(lease.seats)), left_s=left_s)
+        uncovered = 0
+        if awaits_license_recount(seats):
+            uncovered = sum(holds.values())
+        elif class_mix.is_mixed:
+            uncovered = class_mix.count_missing_seats(Counter(holds) & Counter(lease.kept))
+            uncovered += class_mix.count_proofs_of_any_key()
+        keeps = dict(+Counter(lease.seats))
+        return FeatureReport(holds, keeps, left_s=left_s, uncovered=min(uncovered, MAX_SEATS))
 
     def _count_seconds_left(self, feature: str, promised_s: int) -> int:
         """Return for how long the site may go on using a feature's seats without an answer."""
