@@ -627,7 +627,8 @@ CODES: dict[str, AlertType] = {
         "warning",
         description="The license codes of one feature are signed with different vendor keys. An "
         "application that checks its vendor's key gets only the seats that this key "
-        "signed.",
+        "signed, but any other can take the seats of all keys. If two vendors use the same "
+        "name, ask one of them for another, or use a separate pool.",
     ),
     "seats_over": AlertType(
         "seats",

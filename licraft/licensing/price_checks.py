@@ -29,6 +29,8 @@ PriceCheck = Callable[[LicenseFile, str, date, str | None], Iterable[str]]
 
 _MAX_SPELLING_HINTS = 10
 
+COLLISION_REMEDY = "Ask one of them for a feature name with its own prefix, or use a separate pool"
+
 
 def find_price_faults(
     license: LicenseFile, pool: str, today: date, pool_key: str | None
@@ -59,8 +61,7 @@ def explain_vendor_collision(one: LicenseCode, other: LicenseCode) -> str:
         return ""
     return (
         f". Two vendors use the name {other.feature}: {one.id} is from the vendor key "
-        f"{one.vendor}, and {other.id} from {other.vendor}. Ask one of them for a feature name "
-        "with its own prefix, or use a separate pool"
+        f"{one.vendor}, and {other.id} from {other.vendor}. {COLLISION_REMEDY}"
     )
 
 

@@ -61,9 +61,8 @@ def unverifiable_seat_alerts(proof_signer: ProofSigner) -> Iterator[Concern]:
     That fails for seats whose license code is not bound to this pool's key or was signed with
     another vendor key, so such an application can use only some of the feature's seats.
     """
-    for feature, seats, unbound in proof_signer.partly_provable_features():
-        bound = sum(seats.values())
-        if unbound and bound < UNCOUNTED_SEATS:
+    for feature, bound, unbound in proof_signer.partly_provable_features():
+        if bound < UNCOUNTED_SEATS:
             text = (
                 f"{feature}: only {bound} {'seat is' if bound == 1 else 'seats are'} bound to "
                 "this pool's key, and applications that verify the vendor key cannot use the "
@@ -73,16 +72,8 @@ def unverifiable_seat_alerts(proof_signer: ProofSigner) -> Iterator[Concern]:
             yield make_alert(
                 "seats_unbound", text, feature, bound=bound, codes=format_truncated_list(unbound)
             )
-        if len(seats) > 1:
-            keys = ", ".join(
-                f"{'uncounted' if count >= UNCOUNTED_SEATS else count} by {key or 'another'}"
-                for key, count in seats.items()
-            )
-            text = (
-                f"{feature}: licensed by several vendor keys ({keys}); an application that "
-                "verifies the vendor key can use only the seats licensed by its own key"
-            )
-            yield make_alert("several_vendor_keys", text, feature, keys=keys)
+    for shared in proof_signer.shared_names():
+        yield make_alert("several_vendor_keys", shared.describe(), shared.feature, keys=shared.keys)
 
 
 def excess_seat_alerts(

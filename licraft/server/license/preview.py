@@ -50,6 +50,7 @@ from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.license.expiry import GraceEnds
 from licraft.server.license.merge import count_seats_by_options
 from licraft.server.license.narrower_terms import describe_narrower_terms
+from licraft.server.license.shared_names import find_shared_names
 from licraft.util.plurals import format_count
 
 _MAX_LISTED = 20
@@ -127,6 +128,9 @@ def preview_license_change(
     lines += islice(_warn_about_other_pools(state, new, known), _MAX_LISTED)
     lines += islice(lint_pool_license_codes(mine, today, known), _MAX_LISTED)
     lines += islice(_describe_differing_options(state, new), _MAX_LISTED)
+    shared = set(find_shared_names(state, state.license, keys))
+    added = (each for each in find_shared_names(state, new, keys) if each not in shared)
+    lines += (each.describe() for each in islice(added, _MAX_LISTED))
     warned = set(find_price_warnings(state.license, pool, today, key))
     warnings = find_price_warnings(new, pool, today, key)
     lines += islice((line for line in warnings if line not in warned), _MAX_LISTED)

@@ -32,6 +32,7 @@ from licraft.schema.license_proofs import (
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.license.renewals import RenewalFinder
+from licraft.server.license.shared_names import find_shared_names
 from licraft.server.license.terms import COUNTING_MIN_VERSION, CodeGroup, group_codes
 from licraft.util.memoization import memoize_by
 
@@ -62,15 +63,13 @@ class ProvableSeats:
 
 
 class PartlyProvableFeature(NamedTuple):
-    """A feature whose seats were not all licensed to this pool by a single vendor key.
+    """A feature of which only `bound` seats can get a license proof.
 
-    A client that requires proof of its vendor's license can use only some of the seats. `seats`
-    maps each vendor key's fingerprint to the number of seats that it licensed. `unbound` lists the
-    ids of the license codes that are not bound to any pool's key.
+    `unbound` lists the ids of the license codes that are not bound to any pool's key.
     """
 
     feature: str
-    seats: dict[str, int]
+    bound: int
     unbound: list[str]
 
 
@@ -101,6 +100,10 @@ class ProofSigner:
         )
         self.partly_provable_features = memoize_by(
             self._find_partly_provable_features, key=self._cache_dependencies
+        )
+        self.shared_names = memoize_by(
+            lambda: list(find_shared_names(context.state, context.state.license, vendor_keys())),
+            key=self._cache_dependencies,
         )
 
     def sign_proof(self, nonce: str, seats: Sequence[ProvedSeats]) -> Proof:
@@ -206,31 +209,24 @@ class ProofSigner:
             if code.price and code.pool_key == state.pool_key
         }
         found = (
-            self._split_by_vendor_key(name, codes, pays_for_bound=name in needed)
+            self._split_by_binding(name, codes, pays_for_bound=name in needed)
             for name, codes in by_feature.items()
         )
         return [each for each in found if each is not None]
 
-    def _split_by_vendor_key(
+    def _split_by_binding(
         self, feature: str, codes: list[LicenseCode], *, pays_for_bound: bool
     ) -> PartlyProvableFeature | None:
-        """Return how many of the feature's seats each vendor key has licensed to this pool.
+        """Return how many of a feature's seats are bound to this pool, unless all of them are.
 
-        Return None in the usual case: one key signed all the license codes, and all of them are
-        bound to a pool key. A feature without any bound seats is reported only if it
-        `pays_for_bound` price codes, whose applications expect a proof.
+        A feature without any bound seats is reported only if it `pays_for_bound` price codes, whose
+        applications expect a proof.
         """
         own = self._context.state.pool_key
-        keys = self._vendor_keys()
-        bound = [code for code in codes if code.pool_key == own and code.price is None]
-        if (bound and len(codes) == 1) or not (bound or pays_for_bound):
-            return None
-        seats: dict[str, int] = {}
-        for code in bound:
-            signer = vendor_of(code, keys)
-            seats[signer] = seats.get(signer, 0) + code.count
+        bound = [code.count for code in codes if code.pool_key == own and code.price is None]
         unbound = [code.id for code in codes if code.pool_key != own]
-        return PartlyProvableFeature(feature, seats, unbound) if unbound or len(seats) > 1 else None
+        is_partial = unbound and (bound or pays_for_bound)
+        return PartlyProvableFeature(feature, sum(bound), unbound) if is_partial else None
 
     def _compute_provable_seats(self, feature: str, vendors: tuple[str, ...]) -> ProvableSeats:
         """Count the seats in the license codes that were signed by the keys in `vendors`."""

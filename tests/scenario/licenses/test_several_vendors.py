@@ -4,6 +4,7 @@ codes.
 
 from datetime import date, timedelta
 
+import pytest
 import yaml
 
 from licraft.licensing.codes import make_code
@@ -235,3 +236,33 @@ async def test_the_codes_of_a_vendor_who_is_not_needed_any_more_can_be_removed()
         # The remaining vendor continues its own sequence numbers.
         await must_install(pool, file(pool, 2, {"cad": 7}, pool.key))
         assert seats(pool) == {"cad": 7}
+
+
+@pytest.mark.parametrize(
+    ("terms", "is_shared"),
+    [
+        ({}, True),
+        ({"version": "2"}, True),  # It would replace the first vendor's code.
+        ({"starts": TODAY + timedelta(days=30)}, True),
+        ({"replaces": ["first"]}, False),  # The same vendor has a new key.
+        ({"feature": "cam"}, False),
+    ],
+    ids=str,
+)
+async def test_a_feature_name_of_two_vendors_is_reported_before_and_after(terms, is_shared):
+    async with InProcessPool(1) as pool:
+        trust_both(pool)
+        first = make_code(pool.key, id="first", feature="cad", count=5, version="1", vendor="Acme")
+        await must_install(pool, f"sequence: 1\ncodes:\n- code: {first}\n", "alpha")
+        second = make_code(OTHER, **{"feature": "cad", "count": 3, "vendor": "Zenit"} | terms)
+        text = f"sequence: 1\ncodes:\n- code: {second}\n"
+        preview = await pool.server("alpha").admin.change_handlers.preview_license(text)
+        await must_install(pool, text, "alpha")
+        await pool.advance(2)
+        vendors = (
+            f"cad: licensed by several vendor keys (5 by {pool.key.public.fingerprint} (Acme), "
+            f"3 by {OTHER.public.fingerprint} (Zenit))"
+        )
+        for part in (vendors, "a feature name with its own prefix, or use a separate pool"):
+            assert any(part in line for line in preview.lines) == is_shared
+            assert servers_alerting(pool, part) == ["alpha"] * is_shared
