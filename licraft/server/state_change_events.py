@@ -40,6 +40,7 @@ from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, product_view
 from licraft.server.events.transfers import describe_transfer
+from licraft.server.usage.write_off_events import WriteOffRecovery
 from licraft.util.plurals import format_count
 
 _MAX_FEATURES_NAMED = 5
@@ -63,6 +64,7 @@ class ChangeEventEmitter:
         self._context = context
         self._lease = lease
         self._events = events
+        self._write_offs = WriteOffRecovery(context, events, self._emit_offline_event)
         self._leads = False
         self._audited = 0
         self._sequence = 0
@@ -77,6 +79,7 @@ class ChangeEventEmitter:
             text = f"{self._context.name} leads the pool"
             self._events.emit(EventKind.LEADER, text)
         self._leads = status.leads
+        self._write_offs.tick(status)
 
     def emit_server_up(self) -> None:
         """Emit an event saying that this server has come up."""
@@ -89,6 +92,7 @@ class ChangeEventEmitter:
         self._detect_place_changes()
         self._detect_price_changes()
         self._audited = self._context.state.audit.count
+        self._write_offs.on_snapshot_restored()
 
     def on_entry_applied(self, applied: AppliedEntry) -> None:
         """Emit events for the changes made by a committed log entry."""
@@ -97,6 +101,7 @@ class ChangeEventEmitter:
             and applied.server == self._context.name
             and applied.incarnation == self._lease.incarnation
         )
+        self._write_offs.on_entry_applied(applied)
         # A new license has its own event, which stands for the seats that it distributes.
         is_new_license = any(isinstance(event, LicenseChanged) for event in applied.events)
         for event in applied.events:
@@ -189,7 +194,8 @@ class ChangeEventEmitter:
                 age_s = self._context.proposer.applied_age_s
                 self._events.emit(EventKind.RECLAIMED, text, other=server, age_s=age_s)
             case PoolHeldChanged(purpose=HoldPurpose.OFFLINE):
-                self._emit_offline_event(event)
+                age_s = self._context.proposer.applied_age_s if event.end else 0.0
+                self._emit_offline_event(event, age_s)
             case MembersChanged(server=server, state=state):
                 text = f"{server} is {state or 'no longer in the pool'}"
                 self._events.emit(EventKind.SERVER, text, other=server)
@@ -209,7 +215,7 @@ class ChangeEventEmitter:
             transfer=transfer,
         )
 
-    def _emit_offline_event(self, event: PoolHeldChanged) -> None:
+    def _emit_offline_event(self, event: PoolHeldChanged, age_s: float) -> None:
         """Emit an event for the start or end of an offline checkout."""
         client = public_client_info(event.client)
         paid_for = f" for {event.product.feature}" if event.product else ""
@@ -223,7 +229,7 @@ class ChangeEventEmitter:
             checkout=event.id,
             client=client,
             reason=event.end,
-            age_s=self._context.proposer.applied_age_s if event.end else 0.0,
+            age_s=age_s,
             product=product_view(event.product),
         )
 
