@@ -288,6 +288,8 @@ async def test_lost_solicit_command_is_retried(fate):
         pool.log.fate = fate_of(RequestLoan, late(0.0))
         await pool.until(taking.done, within_s=5.0)
         assert allocated(pool, "beta") == {"beta": 3}
+        await pool.advance(2.0)
+        assert not pool.server(pool.leader).leader._solicited_at, "an ended borrow is forgotten"
 
 
 async def test_a_new_leader_continues_a_borrow():

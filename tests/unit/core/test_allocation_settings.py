@@ -443,3 +443,10 @@ def test_free_seats_make_room_for_those_that_are_withheld_after_a_restore():
     seats = FeatureSeats(CAD, entitled=10, deployed=10, free=4, allocations={ALPHA: 6}, withheld=3)
     assert seats.retire_excess_seats([]) == 3
     assert (seats.deployed, seats.free, seats.allocations) == (7, 1, {ALPHA: 6})
+
+
+def test_only_the_targets_and_limits_of_the_given_servers_are_kept():
+    limits = dict.fromkeys(("", ALPHA, BETA), BorrowingLimits())
+    seats = FeatureSeats(CAD, target={ALPHA: 1, BETA: 2}, limits=limits)
+    seats.keep_settings_of([ALPHA])
+    assert (seats.target, list(seats.limits)) == ({ALPHA: 1}, ["", ALPHA])

@@ -490,3 +490,17 @@ def test_failed_loss_callback_costs_no_other_seat():
     with pytest.raises(RuntimeError, match="thread"):
         play(course, ttl_s=TTL_S)
     assert states == [SeatState.HELD, SeatState.LOST]
+
+
+def test_a_server_that_a_heartbeat_response_lists_is_used_for_failover():
+    async def course(world: World):
+        world.servers, everyone = [world.alpha], world.servers
+        (hold,) = world.client(world.alpha)
+        renewed = HeartbeatResult(hold.id, "renewed", TTL_S)
+        world.alpha.says = HeartbeatAnswer([renewed], listed(2, *everyone))
+        await next_heartbeat(world, world.alpha)
+        await asyncio.sleep(1.0)
+        world.alpha.state = "refuses"
+        await until(world, lambda: world.beta.asked_s or world.gamma.asked_s, TTL_S / 2)
+
+    play(course)
