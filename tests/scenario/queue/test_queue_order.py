@@ -163,3 +163,22 @@ async def test_multi_feature_request_keeps_its_position_between_polls(pool):
         both = CheckoutsRequest({"cad": 1, "sim": 1}, wait=40.0, id="both", waited=40.5)
         assert (await pool.checkout_all("alpha", both))[0] == 201
         assert not crowd.served
+
+
+async def test_a_waiting_request_that_may_overtake_gets_the_seat_that_a_larger_one_cannot_use():
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        await pool.install({"cad": 2})
+        policy = PolicyRequest("number: 1\nrules:\n- overtake: cad\n  for: everyone\n  seats: 1\n")
+        installed = await pool.server("alpha").admin.change_handlers.install_policy(policy)
+        assert isinstance(installed, PolicyInstalled)
+        await pool.advance(1.0)
+        first, _ = [await must_checkout(pool, "alpha") for _ in range(2)]
+        large = asyncio.ensure_future(must_checkout(pool, "alpha", 2, wait=20.0))
+        await pool.advance(1.0)
+        small = asyncio.ensure_future(must_checkout(pool, "alpha", 1, wait=20.0))
+        await pool.advance(1.0)
+        await pool.checkin("alpha", first)
+        await pool.until(small.done, within_s=1.0)
+        assert small.result()
+        assert not large.done()
+        large.cancel()
