@@ -865,7 +865,7 @@ def _extract_comparable_terms(code: LicenseCode) -> LicenseCode:
 
     The text cannot be compared, because other signers may encode the same fields differently.
     """
-    return replace(code, code="", distribution=None, threshold=None)
+    return replace(code, code="", signer="", distribution=None, threshold=None)
 
 
 def _likeness(sale: Sale) -> tuple[object, ...]:

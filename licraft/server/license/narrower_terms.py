@@ -33,7 +33,7 @@ _COMPARED_ELSEWHERE = {
     *("code", "id", "feature"),  # These only identify a code.
     *("starts", "expires", "pool", "trusted"),  # These determine the valid codes of each day.
     *("count", "is_uncounted", "named_users", "price", "distribution", "threshold"),  # `preview`
-    *("options", "vendor"),  # Each option is a term, and so is each signer.
+    *("options", "vendor", "signer"),  # Each option is a term, and so is each signer.
 }
 _FIELDS = [each.name for each in fields(LicenseCode) if each.name not in _COMPARED_ELSEWHERE]
 _MAX_VALUES = 16

@@ -1,5 +1,6 @@
 """A wrong license file is previewed truthfully, ends no job, and can be rolled back."""
 
+from dataclasses import replace
 from datetime import date, timedelta
 
 import pytest
@@ -61,6 +62,15 @@ async def test_a_narrower_term_is_reported_and_a_wider_one_is_not(wide, narrow, 
         assert text in found.lines[0]
         await install(pool, bound | narrow)
         assert not (await preview(pool, bound | wide)).fewer
+
+
+async def test_a_code_that_0_6_stored_without_its_signer_has_the_same_terms():
+    async with a_pool() as pool:
+        await install(pool, CAD)
+        state = pool.server("alpha").state
+        codes = tuple(replace(code, signer="") for code in state.license.codes)
+        state.license = replace(state.license, codes=codes)
+        assert not (await preview(pool, CAD)).fewer
 
 
 @pytest.mark.parametrize(
