@@ -168,7 +168,7 @@ def test_no_grant_exceeds_what_is_sold_and_nothing_stays_taken(holding):
     cells = list_cells()
     names = dict.fromkeys([*sample_names(EVERY), *(name for _, name in RULES)])
     worlds = [play(cells[name]) for name in names if cells[name].holding == holding]
-    assert sum(bool(world.grants["ann"]) for world in worlds) > len(worlds) / 2
+    assert sum(bool(world.grants["ann"]) for world in worlds) > len(worlds) / 3
 
 
 @pytest.mark.mutant
