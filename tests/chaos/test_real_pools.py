@@ -21,7 +21,7 @@ SCENARIOS += ("slow-disk/follower/full", "sluggish-disk/leader/full")
 @pytest.mark.parametrize(
     "what",
     [
-        ["--minutes", "1.5", "--proxy", "nginx"],
+        pytest.param(["--minutes", "1.5", "--proxy", "nginx"], marks=pytest.mark.soak),
         ["--untimed", *(f"--scenario={s}" for s in SCENARIOS)],
     ],
 )

@@ -53,6 +53,7 @@ HAPPENS = (
 """The coverage counters for the situations that the protocol's rules address."""
 
 
+@pytest.mark.sweep(8)
 @pytest.mark.gate
 @pytest.mark.parametrize("scenario", sorted(SCENARIOS))
 def test_scenario_violates_no_invariant(scenario):
