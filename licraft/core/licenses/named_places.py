@@ -112,7 +112,7 @@ def set_classes(
 ) -> None:
     """Give a list the classes of a license. Users keep their editions as far as it allows.
 
-    With a `feature`, the history of its codes tells which class has renewed one that is gone.
+    With a `feature`, the history of its codes identifies the renewal of a class that is gone.
     """
     sold = dict.fromkeys(each.options for each in classes)
     _remember_moves(names, sold, editions)

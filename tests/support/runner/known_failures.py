@@ -78,6 +78,7 @@ def excuse_property_test(report, config):
     if report.failed and report.when == "call" and seed and seed.isdigit():
         known = find_known(report.nodeid).get(int(seed))
         if known and known.error in report.longreprtext:
+            # The fault is in the list, so the soak reports it without hiding new failures.
             report.outcome = "skipped"
             report.wasxfail = known.description
     return report
