@@ -167,8 +167,10 @@ RULES = [
 def test_no_grant_exceeds_what_is_sold_and_nothing_stays_taken(holding):
     cells = list_cells()
     names = dict.fromkeys([*sample_names(EVERY), *(name for _, name in RULES)])
-    worlds = [play(cells[name]) for name in names if cells[name].holding == holding]
-    assert sum(bool(world.grants["ann"]) for world in worlds) > len(worlds) / 3
+    worlds = {name: play(cells[name]) for name in names if cells[name].holding == holding}
+    # Two seats cannot be held under a license for one.
+    possible = [w for name, w in worlds.items() if "one plain seat | two shared" not in name]
+    assert sum(bool(world.grants["ann"]) for world in possible) > len(possible) / 2
 
 
 @pytest.mark.mutant
