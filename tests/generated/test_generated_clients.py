@@ -155,6 +155,7 @@ def run(commands: str, folder: Path, environ: dict[str, str]) -> subprocess.Comp
     return subprocess.run(shell, cwd=folder, env=environ, capture_output=True, text=True)
 
 
+@pytest.mark.sweep(1)
 @pytest.mark.parametrize(
     "language",
     [
@@ -173,6 +174,7 @@ def test_a_program_holds_a_seat(make_pool, language, tmp_path):
     assert pool.feature("alpha")["in_use"] == 0
 
 
+@pytest.mark.soak
 def test_a_program_keeps_its_seat_when_its_server_is_killed(make_pool, tmp_path):
     skip_unless_available("Java")
     pool = make_pool({"cad": 1}, lease_s=SHORT_LEASE_S)

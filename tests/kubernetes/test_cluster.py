@@ -30,6 +30,7 @@ def admin(control_plane, tmp_path):
         yield admin
 
 
+@pytest.mark.soak
 def test_pool_survives_its_documented_lifecycle_without_losing_a_seat(admin):
     node = admin.node
     admin.follow("licraft status")

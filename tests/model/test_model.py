@@ -34,6 +34,7 @@ def test_with_all_rules_no_seat_is_relied_on_twice(part):
     assert verdict.states > 10_000
 
 
+@pytest.mark.sweep(1)
 @pytest.mark.gate
 @spins
 @pytest.mark.parametrize("rule", QUICK, ids=lambda rule: rule.name)

@@ -141,6 +141,7 @@ def port():
     thread.join(timeout=20)
 
 
+@pytest.mark.soak
 def test_schemathesis_finds_no_contract_violation(port, tmp_path):
     tool = shutil.which("schemathesis", path=str(Path(sys.executable).parent))
     if tool is None:

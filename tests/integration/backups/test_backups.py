@@ -216,6 +216,7 @@ def test_open_checkouts_keep_their_duration_and_an_interrupted_restore_resumes(p
     assert "already has a license" in run(pool, "pool", "restore", file, status=2).stderr
 
 
+@pytest.mark.soak
 @pytest.mark.gate
 def test_a_state_larger_than_any_other_request_or_response_is_saved_and_restored(make_pool, file):
     pool = make_pool(servers=1, lease_s=5.0, ttl_s=20.0)

@@ -203,6 +203,7 @@ def test_returning_follower_does_not_unseat_the_leader(calm_pool, how):
     pool.wait_alike()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("down_s", [0.2, 0.8])
 def test_links_that_flap_do_not_raise_the_term(calm_pool, down_s):
     pool = calm_pool

@@ -134,6 +134,7 @@ def restart(pool: ServerPool, name: str):
     pool.wait_ready(name)
 
 
+@pytest.mark.soak
 def test_idle_and_slow_connections_use_bounded_resources(calm):
     pool = calm
     leader, (_, last) = pool.leader(), pool.followers()
@@ -157,6 +158,7 @@ def test_idle_and_slow_connections_use_bounded_resources(calm):
     wait_for(lambda: pool.ready(last), 20, f"{last} is ready")
 
 
+@pytest.mark.soak
 def test_failing_handshakes_do_not_stall_a_server(calm, tmp_path):
     pool = calm
     leader, (_, last) = pool.leader(), pool.followers()
@@ -255,6 +257,7 @@ FLOODS = {
 }
 
 
+@pytest.mark.sweep(1)
 @pytest.mark.parametrize("what", list(FLOODS))
 def test_flood_from_a_member_uses_bounded_memory(robbed, what):
     pool, thief, hello, tls = robbed

@@ -227,6 +227,7 @@ def large_license(pool: ServerPool, codes: int, features: int) -> str:
     return write_license_file(POOL, 2, read)
 
 
+@pytest.mark.soak
 @pytest.mark.gate
 def test_a_license_of_5000_codes_and_1000_features_is_installed_and_stays_readable(make_pool):
     pool = make_pool(SEATS, lease_s=3.0, ttl_s=20.0)

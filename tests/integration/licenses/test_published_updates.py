@@ -138,6 +138,7 @@ def acme_fixture(tmp_path):
         yield Customer(stack, tmp_path)
 
 
+@pytest.mark.soak
 def test_a_pool_receives_what_two_vendors_sell_and_nobody_loses_a_seat(acme):
     pool, site, (cadco, simco) = acme.pool, acme.site, acme.vendors
     last_day = datetime.now(UTC).date() + timedelta(1)

@@ -143,6 +143,7 @@ def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
         assert program.communicate(timeout=30)[0].strip() == "True"
 
 
+@pytest.mark.soak
 def test_full_package_takes_precedence_and_either_package_can_be_removed(wheels, tmp_path):
     client, whole = wheels
     where = "import licraft.client, pathlib; print(pathlib.Path(licraft.__file__).parts[-3])"

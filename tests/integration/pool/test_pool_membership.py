@@ -169,6 +169,7 @@ def test_server_that_missed_membership_changes_rejoins(make_pool):
     assert_seats_balance(pool)
 
 
+@pytest.mark.soak
 @pytest.mark.gate
 def test_servers_join_and_leave_under_load(make_pool):
     pool = make_pool({"cad": SEATS}, servers=4, lease_s=SHORT_LEASE_S)

@@ -171,6 +171,7 @@ def test_killed_server_is_restarted_and_its_clients_keep_their_seats(machines):
     wait_for(lambda: not pool.holders("alpha"), 20, "all seats are given back")
 
 
+@pytest.mark.soak
 def test_running_pool_gains_servers_per_machine_and_survives_a_machine_failure(machines):
     pool = machines({"alpha": 1, "beta": 1, "gamma": 1})
     wait_until_up(pool, 3)
@@ -280,6 +281,7 @@ def test_systemd_is_notified_when_all_servers_are_ready(machines, tmp_path, monk
         assert systemd.recv(4096) == b"STOPPING=1"
 
 
+@pytest.mark.soak
 def test_pool_rejects_a_tenth_server(machines):
     pool = machines({"alpha": 9, "beta": 1})
     wait_until_up(pool, 9)

@@ -58,6 +58,7 @@ async def connect(port, trust):
     return writer
 
 
+@pytest.mark.sweep(1)
 @pytest.mark.parametrize("https", [False, True], ids=["http", "https"])
 async def test_memory_stays_within_the_charts_request_and_holders_keep_their_seats(
     make_pool, https

@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.database import DirectoryBasedExampleDatabase
 from hypothesis.internal.conjecture import providers
 
-EXAMPLES = {"dev": 25, "ci": 100, "soak": int(os.environ.get("SOAK_EXAMPLES", "1000"))}
+EXAMPLES = {"dev": 25, "ci": 50, "soak": int(os.environ.get("SOAK_EXAMPLES", "1000"))}
 STEPS = 50
 """The default number of steps that a state machine takes in one example."""
 

@@ -73,6 +73,7 @@ def test_a_bad_file_is_refused_with_its_line_and_its_cause(case):
     check(case, str(caught.value))
 
 
+@pytest.mark.soak
 def test_the_worst_files_are_refused_in_little_memory(tmp_path):
     large = [case for case in FILES if len(case.data) > 500_000]
     assert len(large) > 20

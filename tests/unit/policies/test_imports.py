@@ -147,6 +147,7 @@ class Play:
         await self.pool.advance(1.0)
 
 
+@pytest.mark.sweep(20)
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["id"])
 async def test_the_same_people_get_seats(case):
     found = read(case["options"], case["product"], case.get("packages"))

@@ -101,6 +101,7 @@ def test_pool_is_not_overloaded_after_an_outage():
     assert play(course, ttl_s=TTL_S, lease_s=LEASE_S).held == clients
 
 
+@pytest.mark.sweep(1)
 @pytest.mark.parametrize(("ttl_s", "lease_s"), [(12.0, 1.5), (60.0, 3.0)])
 def test_pool_is_not_overloaded_after_a_stall(ttl_s, lease_s):
     """Two thirds of the capacity are in use, and the pool stands still for a quarter of ttl."""
