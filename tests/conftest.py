@@ -17,6 +17,7 @@ from support.runner.connection_files import make_config_directory
 from support.runner.cpu_times import CpuTimes
 from support.virtual.failover_helpers import heartbeats_not_forwarded
 
+from licraft.cli.common.connection.connection_settings import DEPLOYED_CONFIG
 from licraft.offline.connection_file import list_connection_files
 from licraft.offline.license_files import license_directories
 from licraft.testing import run_virtual
@@ -160,6 +161,8 @@ def private_config_directory(tmp_path_factory):
     user, machine = license_directories()
     if installed := list_connection_files(machine):
         pytest.exit(f"tests would use {installed[0]}: move it to {user}, which they do not read")
+    if os.access(DEPLOYED_CONFIG, os.R_OK):
+        pytest.exit(f"tests would use {DEPLOYED_CONFIG}: run them as a user who cannot read it")
     private = make_config_directory(tmp_path_factory.mktemp("config"))
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(private))

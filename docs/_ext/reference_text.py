@@ -77,7 +77,9 @@ def describe_alerts() -> Iterator[str]:
         if alert.admin_only:
             notes.append("Only administrators can see it.")
         quotes = ", ".join(f"`{message}`" for message in alert.messages)
-        fix = alert.fix.replace("{about}", "NAME").format(path="FILE", group="GROUP")
+        fix = alert.fix.replace("{about}", "NAME").format(
+            path="FILE", group="GROUP", directory="DIRECTORY"
+        )
         paragraphs = [quotes and f"Message: {quotes}", alert.description, fix and f"Fix: `{fix}`"]
         body = "\n\n    ".join(filter(None, [*paragraphs, " ".join(notes)]))
         entry = f".. _alert-{code}:\n\n`{code}` ({alert.severity})\n    {body}"

@@ -426,6 +426,16 @@ CODES: dict[str, AlertType] = {
         description="The audit log has a corrupt line. Verify the file to find the affected "
         "records, and compare it with another server's audit log.",
     ),
+    "disk_full": AlertType(
+        "files",
+        "critical",
+        "df -h {directory}",
+        local=True,
+        messages=("is almost full",),
+        description="Less than 128 MB are free for the data directory. The server keeps running "
+        "until it has used up the space that it has reserved (see :ref:`full-disk`). Free some "
+        "space, and do not restart the server before that.",
+    ),
     "usage_log_unwritable": AlertType(
         "files",
         "warning",
@@ -815,6 +825,15 @@ CODES: dict[str, AlertType] = {
         description="A quorum is more than half of the servers, so a pool of two stops when "
         "either fails. Add a third server or a :ref:`witness <witness>`. Commands such as "
         "`licraft status` show this advice; the pool sends no notification for it.",
+    ),
+    "seats_on_one_server": AlertType(
+        "seats",
+        "info",
+        advice=True,
+        messages=("would block most unused seats for one ttl",),
+        description="A distribution or a borrowing limit keeps more than half of a "
+        "feature's unused seats on one server (see :ref:`idle-seats`). Commands such as `licraft "
+        "status` show this advice; the pool sends no notification for it.",
     ),
     "often_full": AlertType(
         "full",

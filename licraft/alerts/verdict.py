@@ -31,6 +31,7 @@ SUMMARIES = {
     "server_refused": "{names} {are} rejected by the other servers",
     "server_not_started": "{names} {are} not started yet",
     "server_unhealthy": "{names} {are} not healthy",
+    "disk_full": "The disk of {names} is almost full",
     "ca_expiry": "The pool's CA certificate has expired",
     "certificate_expiry": "A certificate of {names} has expired",
     "client_ca_expiry": "The clients' old CA certificate has expired",

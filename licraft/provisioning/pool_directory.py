@@ -21,6 +21,8 @@ INSTALL_DIR = Path("/etc/licraft")
 """The directory where a server's files are installed on its own machine."""
 SSH_LOGIN_FILE = "ssh.txt"
 """The file in the pool directory that stores the SSH login for the servers' machines."""
+SETUP_RECORD_FILE = "setup.json"
+"""The file that marks a pool directory as created by `licraft setup`."""
 REMOVED_DIR = "removed"
 ROLES = ("client", "admin")
 

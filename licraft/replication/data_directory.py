@@ -10,13 +10,14 @@ import contextlib
 import errno
 import logging
 import os
+import shutil
 import sys
 from pathlib import Path
 from typing import Protocol
 
 from licraft.errors import DataError, DiskError
 from licraft.replication.network_filesystem import is_being_written, network_filesystem_type
-from licraft.util.portable.durability import sync_file, sync_file_data
+from licraft.util.portable.durability import preallocate, sync_file, sync_file_data
 
 log = logging.getLogger(__name__)
 
@@ -72,6 +73,14 @@ class Disk(Protocol):
         """Make a directory's entries durable."""
         ...
 
+    def preallocate(self, file: int, offset: int, size: int) -> None:
+        """Try to set space aside for appending `size` bytes to a file that ends at `offset`."""
+        ...
+
+    def count_free_bytes(self, directory: Path) -> int:
+        """Return the space that is available to this process."""
+        ...
+
 
 class SystemDisk:
     """The `Disk` implementation that makes real system calls."""
@@ -111,6 +120,12 @@ class SystemDisk:
             sync_file(descriptor)
         finally:
             os.close(descriptor)
+
+    def preallocate(self, file: int, offset: int, size: int) -> None:
+        preallocate(file, offset, size)
+
+    def count_free_bytes(self, directory: Path) -> int:
+        return shutil.disk_usage(directory).free
 
 
 SYSTEM_DISK = SystemDisk()

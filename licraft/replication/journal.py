@@ -19,6 +19,9 @@ The file is never overwritten in place. Compaction writes a new file, syncs and 
 syncs the directory. Every startup does the same with the log that it has read, because an earlier
 process may have exited before its sync and left data only in the page cache.
 
+Space for further frames is preallocated, so that the server keeps running for a while on a full
+disk. Space that a deleted file frees would not do: root can fill a disk beyond what others may use.
+
 For background, see PySyncObj defects S9 and S3 in `docs/internals/engine.rst`.
 """
 
@@ -28,6 +31,7 @@ import logging
 import os
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import overload
@@ -51,6 +55,9 @@ from licraft.replication.peer_messages import RaftEntry
 log = logging.getLogger(__name__)
 
 FORMAT_VERSION = 1
+RESERVED_BYTES = 16 * 1024 * 1024
+"""The space that is preallocated, but no more than a sixteenth of what is free."""
+_RESERVE_AGAIN_BYTES = 256 * 1024
 
 _MAGIC = b"\xa5LJ1"
 _FRAME = struct.Struct(">4sIII")
@@ -96,7 +103,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         self._syncing_end: int | None = None
         self._write_error: DataError | None = None
         self._file = -1
-        self._size = 0
+        self._size = self._reserved_at = 0
         self.is_closed_cleanly = False
         try:
             content = read_file_or_none(disk, self.path)
@@ -308,6 +315,14 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         write_all(self._disk, self._file, frame)
         self._disk.sync_data(self._file)
         self._size += len(frame)
+        if self._size > self._reserved_at + _RESERVE_AGAIN_BYTES:
+            self._reserve_space()
+
+    def _reserve_space(self) -> None:
+        self._reserved_at = self._size
+        with suppress(OSError):
+            size = min(RESERVED_BYTES, self._disk.count_free_bytes(self.path.parent) // 16)
+            self._disk.preallocate(self._file, self._size, size)
 
     def _rewrite_log(self, around: tuple[bytes, bytes], entries: list[RaftEntry]) -> None:
         """Replace the file with one that contains the whole log."""
@@ -319,6 +334,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         self._close_file()
         self._file = self._disk.append_to(self.path)
         self._size = len(content)
+        self._reserve_space()
 
     def _close_file(self) -> None:
         """Close the file, if it is open."""

@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 import logging
 import struct
+import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -47,6 +48,9 @@ MAX_SNAPSHOT_BYTES = 1024 * 1024 * 1024
 _MAGIC = b"LICRSNAP"
 _HEAD = struct.Struct(">8sIIQ")
 _DIGEST_BYTES = 32
+_SPARE_BYTES = 256 * 1024
+_POSTPONE_S = 30.0
+"""How long compaction waits if the disk has no room for a snapshot."""
 
 
 class SnapshotError(Exception):
@@ -135,6 +139,7 @@ class SnapshotStore:
         self._content = b""
         self.current: Snapshot | None = None
         self._stored: int | None = None
+        self._postponed_until_s = 0.0
         self._pending_write: tuple[Future[bytes], Snapshot, int] | None = None
         self.background: BackgroundWriter | None = None
         self._sending: dict[RaftNode, int] = {}
@@ -163,6 +168,9 @@ class SnapshotStore:
             return
         collected, last, previous, _ = data
         state: bytes = collected[1]
+        if not self._has_room_for(state):
+            self._postponed_until_s = time.monotonic() + _POSTPONE_S
+            return
         snapshot = Snapshot(self._pool, self.members, last, previous, state)
         write = partial(self._encode_and_write, snapshot)
         if self.background is not None:
@@ -170,6 +178,13 @@ class SnapshotStore:
             return
         self._set_current_snapshot(write(), snapshot)
         self._stored = entry_index
+
+    def _has_room_for(self, state: bytes) -> bool:
+        """Return False if the disk is so full that only the journal's reserve can be written."""
+        try:
+            return self._disk.count_free_bytes(self.path.parent) > 2 * len(state) + _SPARE_BYTES
+        except OSError:
+            return True  # The write will report the cause.
 
     def checkSerializing(self) -> tuple[int, int | None]:
         """Tell PySyncObj whether a snapshot is being written or has just been written.
@@ -180,6 +195,8 @@ class SnapshotStore:
             if not self._pending_write[0].done():
                 return SERIALIZER_STATE.SERIALIZING, None
             self.wait_for_write()
+        if time.monotonic() < self._postponed_until_s:
+            return SERIALIZER_STATE.SERIALIZING, None
         if self._stored is None:
             return SERIALIZER_STATE.NOT_SERIALIZING, None
         stored = self._stored

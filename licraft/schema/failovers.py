@@ -80,7 +80,7 @@ class TransferView(Struct, frozen=True):
     target: str
     """The server that got the seats; empty for the free pool."""
     reason: str
-    """One of request, threshold, failover, adoption, handover, distribution, excess or
+    """One of request, threshold, failover, adoption, handover, distribution, idle, excess or
     out_of_service; later releases may add reasons.
     """
     why: str

@@ -225,6 +225,8 @@ class PoolView(Struct):
     """The latest check of each vendor that has been asked for updates; omitted if there is none,
     and for guests.
     """
+    is_ttl_set: bool | UnsetType = UNSET  # omitted by earlier releases
+    """Whether an administrator has set `ttl` since the pool was created."""
 
 
 class ConnectionFile(Struct):

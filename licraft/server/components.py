@@ -87,6 +87,7 @@ from licraft.server.license.updates import LicenseUpdater
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.idle_seats import IdleSeatReturner
 from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.lender import Lender
@@ -157,6 +158,7 @@ class SeatComponents:
         # Seats that are checked in may be owed to another server.
         grants.release_owed_seats = self.lender.release_owed_seats
         self.borrower = Borrower(context, grants)
+        self.idle_seats = IdleSeatReturner(context, grants, self.lender)
         self.ledger_sync = LedgerSync(context, grants)
         self.peer_checkouts = PeerCheckouts(context, events, self.ledger_sync)
         self.rosters = SharerRosters(grants, self.ledger_file, clock)

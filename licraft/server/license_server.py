@@ -358,6 +358,7 @@ class LicenseServer:
         self.clients.former_holders.tick()
         self.clients.acquirer.tick()
         self.seats.borrower.tick()
+        self.seats.idle_seats.tick()
         if has_lease:
             self.clients.quota_claimer.tick()
         if has_lease and not self.grants.is_recovering:

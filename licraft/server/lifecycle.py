@@ -44,6 +44,7 @@ from licraft.server.admin.process.log_buffer_and_signals import LogBufferAndSign
 from licraft.server.config import ServerConfig
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.health.channels import build_usable_channels
+from licraft.server.health.disk_space import DiskSpaceMonitor
 from licraft.server.ldap_settings import build_usable_directory
 from licraft.server.license_server import LicenseServer
 from licraft.system.daemon_thread import run_in_daemon_thread
@@ -74,6 +75,9 @@ class RunningServer:
         self._ticking = loop.create_task(server.run())
         self._ticking.add_done_callback(_exit_if_tick_failed)
         self._collecting = log_task_failure(loop.create_task(run_garbage_collection_loop()))
+        disk = DiskSpaceMonitor(server.name, server.config.data_dir)
+        server.admin.health_checks.add_alert_source(disk.current_alerts)
+        self._monitoring = log_task_failure(loop.create_task(disk.run()))
         self._record_ca_expiry()
 
     def use_peer_certificates(self, loaded: LoadedPeerCredentials) -> None:
@@ -110,6 +114,7 @@ class RunningServer:
     async def stop(self) -> None:
         """Shut down gracefully: let clients move away, flush the ledger, and disconnect."""
         self._collecting.cancel()
+        self._monitoring.cancel()
         self._ticking.cancel()
         await self.server.stop()
         await self._engine.close()

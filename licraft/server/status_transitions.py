@@ -82,6 +82,8 @@ class StatusTransitionHandler:
         self._mover.start_incarnation(event.adopted, recalled=saved is not None)
         if is_ledger_lost:
             self._start_recovery(renewed_s, self._ceilings.load(event.previous))
+        elif saved is not None and saved.lost_renewed_s is not None:
+            self._start_recovery(min(saved.lost_renewed_s, renewed_s), saved.unconfirmed)
         self._ceilings.start_incarnation(event.incarnation)
         self._grants.maintain_ledger_file()
         log.info(
@@ -147,7 +149,7 @@ class StatusTransitionHandler:
 
     def _start_recovery(self, renewed_s: float, ceilings: dict[str, int] | None) -> None:
         self._lease.start_recovery(renewed_s, has_ceilings=ceilings is not None)
-        self._grants.start_recovery(ceilings)
+        self._grants.start_recovery(renewed_s, ceilings)
         log.warning(
             "%s has no complete ledger of its checkouts: it keeps %s for %.0f s",
             self._context.name,

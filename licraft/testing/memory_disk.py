@@ -200,6 +200,13 @@ class MemoryDisk:
         if path in self._names:
             self._set_directory_entry(path, None)
 
+    def preallocate(self, file: int, offset: int, size: int) -> None:
+        """Do nothing, like a file system that cannot preallocate."""
+
+    def count_free_bytes(self, directory: Path) -> int:
+        """Report plenty of space, so that an injected fault always comes as a surprise."""
+        return 2**40
+
     def sync_directory(self, directory: Path) -> None:
         """Make a directory's entries durable."""
         if self._begin_operation("sync_directory", directory) is DiskFault.LIE:

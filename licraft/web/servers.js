@@ -1,7 +1,7 @@
 // The Servers view: the pool's servers, their allocations, and recent transfers and failovers.
 
 import { AllocationTable } from "./allocation-table.js";
-import { DemoControls } from "./demo-controls.js";
+import { DemoControls, RushNote } from "./demo-controls.js";
 import { FailoverNote, FailoverRecords, recentFailover, useFailovers } from "./failover-records.js";
 import { canSeeLastBackup, LastBackup } from "./last-backup.js";
 import { LeaderPriority } from "./leader-priority.js";
@@ -11,7 +11,7 @@ import { view, viewUrl } from "./router.js";
 import { ServerDetails } from "./server-details.js";
 import { describeSeatReturn, isFailed, RoleBadge, roleOf } from "./server-state.js";
 import { pool } from "./state.js";
-import { Transfers } from "./transfers.js";
+import { Transfers, useTransfers } from "./transfers.js";
 
 export function ServersView() {
   // A link to a log that is searched or sorted may name no server. It then means the connected one.
@@ -23,12 +23,14 @@ export function ServersView() {
 function AllServers() {
   const failovers = useFailovers();
   const recent = recentFailover(failovers);
+  const transfers = useTransfers();
   return html`<div class="heading pool-heading">
       <h1>Servers</h1>
       ${canSeeLastBackup() && html`<p class="soft"><${LastBackup} /></p>`}
       <${LeaderPriority} />
     </div>
     <${DemoControls} />
+    <${RushNote} transfers=${transfers.result?.transfers ?? []} />
     ${recent && html`<${FailoverNote} record=${recent} brief />`}
     <ul class="server-cards" aria-label="Servers">
       ${pool.value.servers.map((server) => html`<${ServerCard} key=${server.name} server=${server} />`)}
@@ -36,7 +38,7 @@ function AllServers() {
     <${AllocationTable} />
     <div class="history">
       <${FailoverRecords} resource=${failovers} />
-      <${Transfers} />
+      <${Transfers} resource=${transfers} />
     </div>`;
 }
 

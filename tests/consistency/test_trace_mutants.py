@@ -59,8 +59,8 @@ def skip_recount(self, versions):
     self.versions = versions
 
 
-def recover_without_claims(self, ceilings):
-    _start_recovery(self, ceilings)
+def recover_without_claims(self, renewed_s, ceilings):
+    _start_recovery(self, renewed_s, ceilings)
     self.unconfirmed_claims.clear()
 
 

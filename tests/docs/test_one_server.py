@@ -183,19 +183,24 @@ def test_a_users_server_becomes_a_service_and_grows_to_three(unpacked, machines,
         for machine in others:
             machine.power_on()
         assert "restarted" in follow(office, "Upgrade")
-        office.run(f"sudo {unpacked.name}/bin/licraft setup --ttl 3m")
+        office.run(f"sudo {unpacked.name}/bin/licraft setup")
         assert NEW_VERSION in office.run("licraft --version")
         for machine in machines.values():
             machine.wait_for_boot()
             machine.connect_to_other_guests()
-        follow(office, "Grow to three servers")
-        wait_for(lambda: "3 of 3 servers" in office.run("sudo licraft status || :"), TIMEOUT_S)
-        with run_application(desktop, vendor, office.enter):
-            office.run("sudo licraft setup")
+        printed = follow(office, "Grow to three servers")
+        assert SECTIONS["Grow to three servers"][-1].text in printed  # As a next step.
+        assert "shortened the ttl from 10m to 1m" in printed
+        for machine in machines.values():
+            assert "3 of 3 servers" in machine.run("sudo licraft status")
+        new_desktop = connect_desktop(office, tmp_path / "new desktop")
+        assert "10.0.0.13" in (new_desktop / "office.licraft").read_text()
         application.wait_for_renewal()
-        office.run("sudo systemctl stop licraft")
-        with run_application(desktop, vendor, office.enter):
+        # The other machines' network runs through this one, so it cannot lose its power.
+        office.run("sudo sh -c 'systemctl kill -s KILL licraft; systemctl stop licraft'")
+        with run_application(new_desktop, vendor, office.enter):
             application.wait_for_renewal()
+            assert "alpha is down" in others[0].run("sudo licraft status")
 
 
 @pytest.mark.soak

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, chdir, contextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import TypeVar
@@ -122,7 +122,9 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         ):  # Clients may start before a server has the policy.
             servers = [pool.server(name) for name in pool.running]
             await pool.until(lambda: all(s.state.policy.number for s in servers), "a policy")
-        liveness = Liveness(pool, network, tallies) if chosen.raft and chosen.programs else None
+        liveness = None
+        if chosen.raft and chosen.programs:
+            liveness = Liveness(pool, network, tallies, TODAY if chosen.expires else date.max)
         clients = [
             _client_class(chosen, n)(
                 f"c{n}",

@@ -25,6 +25,7 @@ from support.runner.known_failures import SeedFailure, find_known, judge
 
 from simulation.combinations import run as combinations
 from simulation.mutants import all_mutants
+from simulation.outages import newcomers
 from simulation.outages import plan as outages
 from simulation.outages.run import run_plan as run_outage_plan
 from simulation.run import Outcome, try_plan, try_run
@@ -61,6 +62,9 @@ def run(seed: int, scenario: str, whole: bool = False, **changes: object) -> Run
     elif scenario == outages.SCENARIO:
         plan = outages.make_plan(seed, **changes)
         name, attempt = scenario, partial(try_run, partial(run_outage_plan, plan))
+    elif scenario == newcomers.SCENARIO:
+        plan = newcomers.make_plan(seed, **changes)
+        name, attempt = scenario, partial(try_run, partial(newcomers.run_plan, plan))
     else:
         name, plan = chosen(seed, scenario, **changes)
         attempt = partial(try_plan, plan)
@@ -116,7 +120,9 @@ class Seeds(click.ParamType):
 @click.option(
     "--scenario",
     type=click.Choice(
-        sorted([*SCENARIOS, *SITE_SCENARIOS, combinations.SCENARIO, outages.SCENARIO])
+        sorted(
+            [*SCENARIOS, *SITE_SCENARIOS, *(m.SCENARIO for m in (combinations, outages, newcomers))]
+        )
     ),
     help="For all seeds.",
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import click
@@ -11,7 +12,7 @@ from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.cli.deploy.release import unpack_archive
 from licraft.cli.deploy.targets import DeployError
-from licraft.provisioning.pool_directory import SSH_LOGIN_FILE
+from licraft.provisioning.pool_directory import SETUP_RECORD_FILE, SSH_LOGIN_FILE
 from licraft.provisioning.pool_files import replace_file
 from licraft.util.portable.shells import quote_argument
 
@@ -77,6 +78,9 @@ def deploy(
     If this command runs from the licraft archive, it installs that in /opt/licraft on each machine
     that has no licraft. A server on this machine needs no ssh.
 
+    In a pool from `licraft setup`, a change of servers also rewrites the desktops' connection file.
+    From three servers on, the ttl goes back to the default of 1m, unless someone has set it.
+
     If a machine is unreachable, the others are still reloaded, but they are restarted only if you
     named them. The exit status is 3 if a machine is unreachable, a server does not come back, or a
     step of a reload fails.
@@ -103,3 +107,7 @@ def deploy(
         raise DeployError(
             f"{servers} only partly reloaded: fix the files listed above and deploy again"
         )
+    if sys.platform == "linux" and not dry_run and (directory / SETUP_RECORD_FILE).exists():
+        from licraft.cli.setup.growth import finish_growth
+
+        finish_growth(directory)

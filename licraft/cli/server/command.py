@@ -471,10 +471,15 @@ def _steps_after_add(
     from licraft.cli.common.terminal.next_steps import (
         licraft_shell_command,
         quote_path,
+        steps_to_grow_pool,
         steps_to_start_servers,
     )
     from licraft.config.addresses import is_loopback
+    from licraft.provisioning.pool_directory import SETUP_RECORD_FILE
 
+    if (directory / SETUP_RECORD_FILE).exists() and not is_loopback(planned.host):
+        yield from steps_to_grow_pool(directory, planned, len(other_servers) + 1)
+        return
     yield from steps_to_start_servers(directory, [planned], named=True)
     yield (
         f"Wait until {planned.name} has caught up with the pool's log. Until then its state is "

@@ -23,9 +23,10 @@ from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.root_shell import DeployError
 from licraft.cli.init import LAST_PORT
 from licraft.cli.pool.settings import set_pool
-from licraft.cli.setup import daily, handover, network, pool_contents, recovery
+from licraft.cli.setup import daily, growth, handover, network, pool_contents, recovery
 from licraft.cli.setup.layout import (
     DEFAULT_KEEP_DAYS,
+    SINGLE_SERVER_TTL_S,
     SYSTEM_LAYOUT,
     Layout,
     SetupRecord,
@@ -51,7 +52,6 @@ from licraft.provisioning.pool_files import DEFAULT_API_PORT, PEER_PORT_OFFSET, 
 from licraft.schema.pool import MAX_TTL_S
 from licraft.util.value_parsing import NAME_PATTERN, format_duration
 
-_DEFAULT_TTL_S = 600.0
 _FIRST_UNPRIVILEGED_PORT = 1024
 
 
@@ -108,7 +108,8 @@ class _Options:
     metavar="TIME",
     type=DurationParam(0.2, MAX_TTL_S),
     help="How long a seat stays valid without a heartbeat. Applications outlast an outage of up to "
-    f"{handover.SAFE_PART_OF_TTL:.0%} of this time; default: {format_duration(_DEFAULT_TTL_S)}.",
+    f"{handover.SAFE_PART_OF_TTL:.0%} of this time; default: "
+    f"{format_duration(SINGLE_SERVER_TTL_S)}, or 1m once the pool has three servers.",
 )
 @click.option(
     "--backup-dir",
@@ -240,6 +241,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
     recovery.restore_state(layout, options.ttl_s, now=options.now)
     if options.ttl_s:
         capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
+    growth.shorten_default_ttl(layout.pool)
     if service.has_timer:
         daily.expect_daily_backups(layout.pool, even_if_turned_off=True)
     remaining += _open_firewall(layout)
@@ -322,7 +324,7 @@ def _create_pool(layout: Layout, options: _Options) -> None:
     host = options.address or _choose_address()
     server = PlannedServer(SetupRecord().server, host, port, port + PEER_PORT_OFFSET, https=True)
     with layout.stage_pool() as staged:
-        pool_contents.create_pool(staged, name, server, options.ttl_s or _DEFAULT_TTL_S)
+        pool_contents.create_pool(staged, name, server, options.ttl_s or SINGLE_SERVER_TTL_S)
     click.echo(f"created the pool `{name}` in {layout.pool}")
 
 

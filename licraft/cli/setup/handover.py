@@ -59,6 +59,9 @@ def write_handover_files(layout: Layout, output: Path | None) -> Path:
             other = read_connection(str(path))
             if path != installed and (other.token, other.ca) == (connection.token, connection.ca):
                 path.unlink()  # It has the server's previous address.
+    record = read_record(layout.pool)
+    record.connection_servers = list(connection.servers)
+    record.save(layout.pool)
     files = {connection.pool + SUFFIX: format_connection(connection)}
     with suppress(CommandError):  # A site requests no license.
         files[connection.pool + _REQUEST_SUFFIX] = capture_command(request, "--dir", layout.pool)

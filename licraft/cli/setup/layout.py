@@ -14,13 +14,14 @@ import msgspec
 
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message
-from licraft.provisioning.pool_directory import ConfiguredServer, read_servers
+from licraft.provisioning.pool_directory import SETUP_RECORD_FILE, ConfiguredServer, read_servers
 from licraft.provisioning.pool_files import DEFAULT_SERVER_NAMES
 from licraft.util.atomic_files import fsync_directory, write_atomically
 from licraft.util.portable.durability import sync_file
 
 DEFAULT_KEEP_DAYS = 30
-_RECORD_NAME = "setup.json"
+SINGLE_SERVER_TTL_S = 600.0
+"""Long enough for applications to keep their seats while their only server reboots."""
 
 
 class SetupRecord(msgspec.Struct):
@@ -41,15 +42,17 @@ class SetupRecord(msgspec.Struct):
     """The backup whose state has yet to be restored."""
     renewing: bool = False
     """Whether some server may not have its renewed certificates yet."""
+    connection_servers: list[str] = []
+    """The servers in the last connection file that was written for the desktops."""
 
     def save(self, directory: Path) -> None:
         """Write the record into a pool directory."""
-        write_atomically(directory / _RECORD_NAME, msgspec.json.encode(self) + b"\n")
+        write_atomically(directory / SETUP_RECORD_FILE, msgspec.json.encode(self) + b"\n")
 
 
 def read_record(directory: Path) -> SetupRecord:
     """Read the record in a pool directory, or return the defaults if it has none."""
-    path = directory / _RECORD_NAME
+    path = directory / SETUP_RECORD_FILE
     try:
         return msgspec.json.decode(path.read_bytes(), type=SetupRecord)
     except FileNotFoundError:
@@ -119,6 +122,12 @@ class Layout:
 
 
 SYSTEM_LAYOUT = Layout(Path("/var/lib/licraft-pool"), Path("/var/backups/licraft"))
+
+
+def find_layout(directory: Path) -> Layout | None:
+    """Return the layout in which setup has created this pool directory, if it has."""
+    layouts = SYSTEM_LAYOUT, Layout.in_home(Path.home())
+    return next((each for each in layouts if each.pool.resolve() == directory.resolve()), None)
 
 
 def sync_tree(directory: Path) -> None:

@@ -17,6 +17,7 @@ from licraft.core.command_outcomes import (
     DenialCode,
     refused_outcome,
 )
+from licraft.core.counting import idle_seats
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.log.commands import Borrow, EndBorrow, Release, RequestLoan
 from licraft.core.log.events import (
@@ -30,7 +31,7 @@ from licraft.core.log.events import (
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import server_absence
 from licraft.core.rules.registry import rule_for
-from licraft.core.seat_distribution import MAX_SEATS
+from licraft.core.seat_distribution import MAX_SEATS, split_seats_evenly
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import BorrowReason, BorrowSource, LendLevel
 
@@ -92,6 +93,9 @@ def release_seats(state: PoolState, command: Release, events: list[Event]) -> Co
         count = min(count, seats.max_seats_to_release(command.server))
         is_excess = seats.excess_seats or seats.retiring.get(command.server)
         reason = "excess" if is_excess else "distribution"
+    elif command.idle and state.version >= idle_seats.SINCE:
+        count = min(count, idle_seats.count_returnable_seats(seats, command.server))
+        reason = "idle"
     else:  # The server is stopping, draining or leaving.
         reason = "out_of_service"
         server_absence.begin_absence(state, seats)
@@ -205,6 +209,28 @@ def follow_server_absences(state: PoolState, events: list[Event]) -> None:
             and not server_absence.awaits_replacement(state, seats)
         ):
             server_absence.end_absence(state, seats)
+            rebalance_after_change(state, seats, events)
+
+
+def share_seats_with_new_server(state: PoolState, server: str, events: list[Event]) -> None:
+    """Split the unused seats evenly again, because a server has come up for the first time.
+
+    A feature with a distribution or borrowing limits is left as its administrator set it.
+    """
+    if state.version < idle_seats.SINCE or not server_absence.are_all_in_service(state):
+        return
+    for seats in state.table.features.values():
+        is_managed = seats.target is not None or seats.limits or seats.has_unlimited_seats
+        if is_managed or seats.allocations.get(server) or seats.pending or seats.excess_seats:
+            continue
+        unused = idle_seats.list_unused_seats(state, seats)
+        shares = split_seats_evenly(sum(unused.values()), [name for name in unused if name])
+        if shares.get(server):
+            seats.shares = {
+                name: seats.allocations.get(name, 0) - unused[name] + share
+                for name, share in shares.items()
+            }
+            seats.start_rebalancing()
             rebalance_after_change(state, seats, events)
 
 

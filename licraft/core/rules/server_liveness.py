@@ -78,6 +78,8 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     if state.version >= flap_damping.SINCE:
         server.penalty = flap_damping.penalty_after_start(server.penalty)
     seat_borrowing.follow_server_absences(state, events)
+    if server.starts == 1:
+        seat_borrowing.share_seats_with_new_server(state, server.name, events)
     return DONE
 
 

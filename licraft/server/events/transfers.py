@@ -27,6 +27,7 @@ _REASONS = {
     "handover": "clients switched from {source} to {target}",
     "distribution": "to follow the distribution of seats",
     "excess": "they were being retired, or were no longer licensed or leased",
+    "idle": "{source} had more than half of the unused seats",
     "out_of_service": "{source} was stopping, draining or leaving the pool",
 }
 _UNNAMED_LENDERS: dict[str, str] = {

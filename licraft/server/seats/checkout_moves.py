@@ -23,8 +23,8 @@ from licraft.server.consensus.proposer import Proposer
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.ledger_file import SavedLedger
 from licraft.server.seats.peer_checkouts import PeerCheckouts
+from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.token_fields import NOBODY, TokenDetails, TokenFields
 from licraft.server.seats.tombstones import EndState

@@ -9,6 +9,7 @@ order, so a large request is not starved by later, smaller ones.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
+from operator import attrgetter
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.leases import checkout_expiry_time
@@ -29,10 +30,11 @@ from licraft.server.seats.checkout_ownership import (
     is_same_request,
 )
 from licraft.server.seats.feature_queue import FeatureQueue
-from licraft.server.seats.ledger_entries import StoredCheckout
-from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
+from licraft.server.seats.ledger_entries import TIMES_SINCE, StoredCheckout
+from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.queue_order import TOP_PRIORITY, split_queue_key
+from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.token_fields import TokenDetails
 from licraft.server.seats.tokens import TokenIssuer
 from licraft.server.seats.tombstones import Tombstones
@@ -325,6 +327,8 @@ class GrantManager:
             unused = self.grantable_seats_at(queue, first.order)
             if not unused or not self.may_grant() or self._clock.now() < queue.paused_until_s:
                 return
+            if self.wait_queue.must_pace(queue):
+                return
             if not all(map(self.wait_queue.reevaluate, _list_waiting_ways(first))):
                 continue
             chosen = self._find_way_to_serve(queue)
@@ -439,7 +443,9 @@ class GrantManager:
 
     def renew(self, checkout: LedgerCheckout) -> None:
         """Restart a checkout's TTL after a heartbeat from its holder."""
-        self.ledger.renew(checkout, self._clock.now())
+        now = self._clock.now()
+        self.ledger.renew(checkout, now)
+        self._ledger_file.append_renewal(checkout.id, now)
 
     # -- ending checkouts ---------------------------------------------------------------------
 
@@ -685,14 +691,15 @@ class GrantManager:
     ) -> None:
         """Begin a new period of service (incarnation) with the checkouts in `saved_ledger`.
 
-        They count as renewed at `renewed_s`, by default now. The ledger file for this period is
-        started later by `maintain_ledger_file`.
+        Unless the file has earlier times, they count as renewed at `renewed_s`, by default now. The
+        ledger file for this period is started later by `maintain_ledger_file`.
         """
         if not self.incarnation:
             self._loaded_s = self._clock.now()
             unseen = saved_ledger is None and self._loaded_ledger.moved_index < moved_index
+            is_partial = unseen or self._loaded_ledger.lost_renewed_s is not None
             self.tombstones.start_incarnation(
-                incarnation, has_full_ledger=self._is_loaded_ledger_complete and not unseen
+                incarnation, has_full_ledger=self._is_loaded_ledger_complete and not is_partial
             )
         for checkout in self._loaded_ledger.checkouts if saved_ledger is None else ():
             self.tombstones.mark_lost(checkout.id)
@@ -703,15 +710,30 @@ class GrantManager:
         self.moved_index = moved_index
         self._ledger_file.prepare_for_incarnation(loaded=saved_ledger is not None)
         self._log_retry_timer.due_s = float("-inf")
-        heard_s = self._clock.now() if renewed_s is None else renewed_s
-        for checkout in saved_ledger.checkouts if saved_ledger is not None else ():
-            self.ledger.grant(checkout, heard_s)
+        if saved_ledger is not None:
+            self._restore(saved_ledger, self._clock.now() if renewed_s is None else renewed_s)
         for feature, count in list(self.unconfirmed.items()):  # Peers may have adopted some.
             self._set_unconfirmed(feature, min(count, self.allocation(feature)))
 
-    def start_recovery(self, ceilings: Mapping[str, int] | None) -> None:
-        """Keep what the checkouts in a lost ledger may hold: by default, all seats."""
+    def _restore(self, saved: SavedLedger, latest_s: float) -> None:
+        if not saved.has_renewals:
+            for checkout in saved.checkouts:
+                self.ledger.grant(checkout, latest_s)
+            return
+        for checkout in sorted(
+            saved.checkouts, key=attrgetter("heard_s")
+        ):  # As the ledger expects.
+            heard_s = min(checkout.heard_s, latest_s)
+            self.ledger.grant(checkout, heard_s)
+            checkout.heard_s = heard_s  # It must not be rounded down a second time.
+
+    def start_recovery(self, renewed_s: float, ceilings: Mapping[str, int] | None) -> None:
+        """Keep what the checkouts in a lost ledger may hold: by default, all seats.
+
+        None of those checkouts was renewed after `renewed_s`.
+        """
         self.is_recovering = True
+        self._ledger_file.set_recovery(renewed_s)
         self._confirmed.clear()
         claims = self.state.quotas.claims
         self.unconfirmed_claims = {
@@ -722,7 +744,7 @@ class GrantManager:
         for feature in self.state.table.features:
             count = self.allocation(feature) - self.ledger.in_use.get(feature, 0)
             self._set_unconfirmed(
-                feature, count if ceilings is None else min(count, ceilings[feature])
+                feature, count if ceilings is None else min(count, ceilings.get(feature, 0))
             )
 
     def confirm_lost_checkout(self, feature: str, id: str, count: int) -> bool:
@@ -745,6 +767,7 @@ class GrantManager:
     def end_recovery(self) -> None:
         """Free what no client has confirmed. Every checkout in the lost ledger must have ended."""
         self.is_recovering = False
+        self._ledger_file.set_recovery(None)
         self._confirmed.clear()
         self.unconfirmed_claims.clear()
         for feature in list(self.unconfirmed):
@@ -755,6 +778,7 @@ class GrantManager:
             self.unconfirmed[feature] = count
         else:
             self.unconfirmed.pop(feature, None)
+        self._ledger_file.set_unconfirmed(feature, max(0, count))
         self.queue(feature).cached_at_index = -1
 
     def drop_all_checkouts(self) -> None:
@@ -773,10 +797,11 @@ class GrantManager:
     def maintain_ledger_file(self) -> None:
         """Create the ledger file if there is none, and compact it if most lines are obsolete.
 
-        A server that is recovering has no file. It would be missing the lost checkouts, yet would
-        be trusted after the next restart.
+        In a pool with earlier releases, a server that is recovering has no file. They would trust
+        it after the next restart, although it is missing the lost checkouts.
         """
-        if self.is_recovering:
+        has_times = self.state.version >= TIMES_SINCE
+        if self.is_recovering and not has_times:
             return
         now = self._clock.now()
         is_retry_due = not self._ledger_file.is_active and self._log_retry_timer.start_if_due(now)
@@ -786,6 +811,8 @@ class GrantManager:
             )
         else:
             self._ledger_file.continue_rewrite()
+        if has_times:
+            self._ledger_file.start_logging_renewals(now)
 
 
 def _list_waiting_ways(waiter: Waiter) -> list[Waiter]:

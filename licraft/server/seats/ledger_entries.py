@@ -83,6 +83,31 @@ class RosterEntry(msgspec.Struct, tag="r", array_like=True, gc=False):
     is_complete: bool
 
 
+class RenewalEntry(msgspec.Struct, tag="h", array_like=True, gc=False):
+    """A ledger file line with checkouts that were renewed, and the monotonic time of that.
+
+    `ids` is None for all checkouts so far. From such a line on, the file has every renewal.
+    """
+
+    heard_s: float
+    ids: list[str] | None
+
+
+class RecoveryEntry(msgspec.Struct, tag="u", array_like=True, gc=False):
+    """A ledger file line about the checkouts of a lost ledger, which the file does not have.
+
+    None of them was renewed after `renewed_s`, which is None once they have all expired.
+    `unconfirmed` has the seats that they may hold, for the features in which that has changed.
+    """
+
+    renewed_s: float | None
+    unconfirmed: dict[str, int]
+
+
+TIMES_SINCE = 7
+"""The state version from which those two lines are written. Earlier releases cannot read them."""
+
+
 class MovedIndexEntry(msgspec.Struct, tag="m", array_like=True, gc=False):
     """A ledger file line that holds a Raft log index.
 
@@ -108,5 +133,12 @@ CLEAN_SHUTDOWN_LINE = b'{"type":"orderly"}\n'
 encode_lines = msgspec.json.Encoder().encode_lines
 decode_header = msgspec.json.Decoder(LedgerHeader).decode
 decode_lines = msgspec.json.Decoder(
-    StoredCheckout | LegacyGrantEntry | EndEntry | RosterEntry | MovedIndexEntry | IncarnationEntry
+    StoredCheckout
+    | LegacyGrantEntry
+    | EndEntry
+    | RosterEntry
+    | RenewalEntry
+    | RecoveryEntry
+    | MovedIndexEntry
+    | IncarnationEntry
 ).decode_lines

@@ -3,7 +3,8 @@
 Changes are buffered, and `LedgerFile.flush` writes them in a batch before the corresponding
 responses are sent. Writes are not fsynced, so the file survives a killed process but not a power
 loss. It therefore records the kernel's boot id and the server's incarnation, from which
-`SavedLedger.is_trustworthy` decides whether it is complete.
+`SavedLedger.is_trustworthy` decides whether it is complete. Within one boot, the times of renewals
+and of a recovery are valid too, so that a restart extends no deadline.
 
 When most lines are obsolete, the file is compacted incrementally. Each call to
 `LedgerFile.continue_rewrite` copies some checkouts to a new file, and changes go to both files
@@ -15,7 +16,6 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from threading import Thread
 
@@ -25,16 +25,21 @@ from licraft.core.seats.ledger import LedgerCheckout
 from licraft.errors import DataError
 from licraft.server.seats.ledger_entries import (
     CLEAN_SHUTDOWN_LINE,
-    EndEntry,
     IncarnationEntry,
     LedgerHeader,
-    LegacyGrantEntry,
-    MovedIndexEntry,
+    RecoveryEntry,
+    RenewalEntry,
     RosterEntry,
-    StoredCheckout,
     decode_header,
     decode_lines,
     encode_lines,
+)
+from licraft.server.seats.saved_ledger import (
+    RENEWALS_PER_LINE,
+    LedgerReplay,
+    SavedLedger,
+    SavedRoster,
+    apply_roster_change,
 )
 from licraft.server.usage.log_files import split_into_whole_line_chunks
 from licraft.util.atomic_files import fsync_directory
@@ -46,36 +51,6 @@ _SLACK_LINES = 20_000
 _REWRITE_BATCH_SIZE = 1_000
 _BLOCKING_RENAME_MAX_LINES = 10_000
 _BLOCK_BYTES = 1024 * 1024
-
-
-@dataclass(frozen=True, slots=True)
-class SavedLedger:
-    """A server's checkout ledger as loaded from disk.
-
-    It reflects every move of a checkout between servers up to the Raft log index `moved_index`.
-    """
-
-    incarnation: int
-    boot: str
-    clean_shutdown: bool
-    checkouts: tuple[LedgerCheckout, ...]
-    moved_index: int = 0
-
-    def is_trustworthy(self, last_incarnation: int, boot: str) -> bool:
-        """Return whether this saved ledger is certain to be complete.
-
-        It must have every checkout from the server's last period of service.
-        """
-        same_boot = bool(boot) and self.boot == boot
-        return self.incarnation == last_incarnation and (self.clean_shutdown or same_boot)
-
-
-class SavedRoster:
-    """The tokens of a shared checkout's clients, as the ledger file has them."""
-
-    def __init__(self) -> None:
-        self.tokens: dict[str, None] = {}
-        self.is_complete = False
 
 
 class LedgerFile:
@@ -96,24 +71,24 @@ class LedgerFile:
         self._rewrite_lines = 0
         self._unwritten: list[object] = []
         self._fatal_error: DataError | None = None
+        self._has_loaded_renewals = self._logs_renewals = False
+        self._renewed_s = 0.0
+        self._renewed_ids: list[str] = []
+        self._recovery = RecoveryEntry(None, {})
+        self._unwritten_recovery: dict[str, int] | None = None
 
     def load(self) -> SavedLedger | None:
         """Load the ledger saved by an earlier process, or return None if missing or corrupt.
 
         Raise `DataError` if the file cannot be read.
         """
-        live: dict[str, LedgerCheckout] = {}
-        features: dict[str, str] = {}
         orderly = False
         try:
             with self._path.open("rb") as file:
                 first = file.readline()
-                header = decode_header(first)
+                replay = LedgerReplay(decode_header(first), self.rosters)
                 if not first.endswith(b"\n"):
                     return None
-                incarnation = header.incarnation
-                boot = header.boot
-                moved_index = header.moved_index
                 self._loaded_bytes = len(first)
                 # An unterminated last line is a torn write, so its response was never sent.
                 for block in split_into_whole_line_chunks(
@@ -123,27 +98,7 @@ class LedgerFile:
                     lines = block.removesuffix(CLEAN_SHUTDOWN_LINE)
                     self._loaded_bytes += len(lines)
                     for line in decode_lines(lines):
-                        self._lines += 1
-                        match line:
-                            case StoredCheckout():
-                                line.feature = features.setdefault(line.feature, line.feature)
-                                live[line.id] = line
-                            case EndEntry():
-                                live.pop(line.id, None)
-                                self.rosters.pop(line.id, None)
-                            case RosterEntry():
-                                self._apply_roster_change(line)
-                            case LegacyGrantEntry() as g:
-                                feature = features.setdefault(g.feature, g.feature)
-                                live[g.id] = StoredCheckout(
-                                    g.id, feature, g.count, g.token, g.granted_at_s
-                                )
-                            case MovedIndexEntry():
-                                moved_index = line.index
-                            case IncarnationEntry():
-                                incarnation = line.incarnation
-                                boot = line.boot
-                                moved_index = line.moved_index
+                        replay.apply(line)
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -156,7 +111,10 @@ class LedgerFile:
                 error,
             )
             return None
-        return SavedLedger(incarnation, boot, orderly, tuple(live.values()), moved_index)
+        saved = replay.finish(self.boot, clean_shutdown=orderly)
+        self._lines = replay.lines
+        self._has_loaded_renewals = saved.has_renewals
+        return saved
 
     def prepare_for_incarnation(self, *, loaded: bool) -> None:
         """Prepare to log checkout changes when this server begins a new period of service.
@@ -167,6 +125,7 @@ class LedgerFile:
         """
         self._has_incarnation_marker = False
         if loaded:
+            self._logs_renewals = self._has_loaded_renewals
             try:
                 self._files = [os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)]
                 os.ftruncate(self._files[0], self._loaded_bytes)
@@ -197,13 +156,21 @@ class LedgerFile:
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND | os.O_CLOEXEC
             copy = os.open(self._rewrite_path, flags, 0o600)
             self._files.append(copy)
-            _write_all(copy, encode_lines([LedgerHeader(incarnation, self.boot, moved_index)]))
+            _write_all(copy, encode_lines(self._list_first_lines(incarnation, moved_index)))
         except OSError as error:
             self._discard_after_error(error)
             return
         self._uncopied = iter(live)
         self._rewrite_lines = 1
         self.continue_rewrite()
+
+    def _list_first_lines(self, incarnation: int, moved_index: int) -> list[object]:
+        lines: list[object] = [LedgerHeader(incarnation, self.boot, moved_index)]
+        if self._logs_renewals:
+            lines.append(RenewalEntry(0.0, None))
+        if self._recovery.renewed_s is not None:
+            lines.append(self._recovery)
+        return lines
 
     def continue_rewrite(self) -> None:
         """Copy a batch of checkouts to the new file, and rename it into place after the last."""
@@ -270,18 +237,39 @@ class LedgerFile:
         if self._files:
             self._unwritten.append(checkout)
 
+    def start_logging_renewals(self, now_s: float) -> None:
+        """Log every renewal from now on. The checkouts in the file count as renewed now."""
+        if self.is_active and not self._logs_renewals:
+            self._logs_renewals = True
+            self._unwritten.append(RenewalEntry(now_s, None))
+            self.flush()
+
+    def append_renewal(self, id: str, now_s: float) -> None:
+        """Buffer the renewal of a checkout. Call `flush` before sending its response."""
+        if self._logs_renewals and self._files:
+            self._renewed_ids.append(id)
+            self._renewed_s = now_s
+
+    def set_recovery(self, renewed_s: float | None) -> None:
+        """Record when the checkouts of a lost ledger were last renewed, or that none is left."""
+        if renewed_s != self._recovery.renewed_s:
+            self._recovery.renewed_s = renewed_s
+            if self._files and self._unwritten_recovery is None:
+                self._unwritten_recovery = {}
+
+    def set_unconfirmed(self, feature: str, count: int) -> None:
+        """Record how many seats of a feature the checkouts of a lost ledger may still hold."""
+        self._recovery.unconfirmed[feature] = count
+        if self._files:
+            if self._unwritten_recovery is None:
+                self._unwritten_recovery = {}
+            self._unwritten_recovery[feature] = count
+
     def append_roster_change(self, change: RosterEntry) -> None:
         """Buffer a line saying that clients have joined or left a shared checkout."""
-        self._apply_roster_change(change)
+        apply_roster_change(self.rosters, change)
         if self._files:
             self._unwritten.append(change)
-
-    def _apply_roster_change(self, change: RosterEntry) -> None:
-        saved = self.rosters.setdefault(change.id, SavedRoster())
-        saved.is_complete = change.is_complete
-        saved.tokens.update(dict.fromkeys(change.joined))
-        for token in change.left:
-            saved.tokens.pop(token, None)
 
     # The next two buffer plain (tag, field) tuples, which is faster than creating structs.
 
@@ -308,10 +296,19 @@ class LedgerFile:
         if self._fatal_error is not None:
             raise self._fatal_error
         lines = self._unwritten
+        size = len(lines)
+        # In this order, a write that is cut short keeps seats for longer and never frees any.
+        if self._renewed_ids:
+            size += 1 + len(self._renewed_ids) // RENEWALS_PER_LINE
+            lines.insert(0, ("h", self._renewed_s, self._renewed_ids))
+            self._renewed_ids = []
+        if self._unwritten_recovery is not None:
+            lines.append(RecoveryEntry(self._recovery.renewed_s, self._unwritten_recovery))
+            self._unwritten_recovery = None
         if not lines or not self._files:
             return
-        self._lines += len(lines)
-        self._rewrite_lines += len(lines)
+        self._lines += size
+        self._rewrite_lines += size
         self._unwritten = []
         data = encode_lines(lines)
         try:
@@ -366,7 +363,8 @@ class LedgerFile:
             self._rename_thread.join()
             self._rename_thread = self._rename_error = None
         self._unwritten = []
-        self._uncopied = None
+        self._renewed_ids = []
+        self._uncopied = self._unwritten_recovery = None
         files = self._files
         self._files = []
         for file in files:

@@ -18,6 +18,7 @@ from licraft.core.seats.borrowing import spare_seats
 from licraft.server.context import ServerContext
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.queue_order import FORMER_HOLDER_KEY
 from licraft.server.seats.transfer import propose_seat_transfer
 from licraft.server.seats.waiters import QueueOrder
 
@@ -56,9 +57,10 @@ class Lender:
             )
 
     def is_undecided(self, seats: FeatureSeats, borrow: PendingBorrow) -> bool:
-        """Return whether a borrower needs seats that are kept until a search here has ended."""
+        """Return whether a borrower needs seats that local requests are about to take or leave."""
         queue = self._grants.queue(seats.feature)
-        is_kept = queue.is_undecided_for(self._order_of(borrow))
+        is_paced = self._grants.wait_queue.is_paced(queue)
+        is_kept = is_paced or queue.is_undecided_for(self._order_of(borrow))
         return is_kept and borrow.need > self._seats_available_for(queue, seats, borrow)
 
     def _order_of(self, borrow: PendingBorrow) -> QueueOrder:
@@ -126,6 +128,10 @@ class Lender:
                 queue, self._grants.unused_seats(queue), "", "", LendLevel.OFFERED
             )
 
+    def return_idle_seats(self, queue: FeatureQueue, count: int) -> None:
+        """Release `count` unused seats to the free pool, where no failure can block them."""
+        self._propose_release(queue, count, "", "", LendLevel.OFFERED, idle=True)
+
     def _can_lend_to(self, borrow: PendingBorrow) -> bool:
         """Return whether this server may lend seats and is connected to the borrower."""
         return self._grants.may_grant() and borrow.server in self._context.raft_status().connected
@@ -143,6 +149,8 @@ class Lender:
         if borrow.server == self._context.name or not goes_first or not self._can_lend_to(borrow):
             return 0
         unused = self._grants.grantable_seats_at(queue, self._order_of(borrow))
+        if borrow.since == own[0] == FORMER_HOLDER_KEY and queue.ready[0].count <= unused:
+            return 0  # Former holders have no order, so all servers can serve theirs in parallel.
         lendable = seats.count_lendable_to(borrow, self._context.name) - queue.set_aside
         return max(0, min(unused, lendable, seats.count_room_for(borrow)))
 
@@ -164,6 +172,7 @@ class Lender:
         *,
         leader: bool = False,
         due: bool = False,
+        idle: bool = False,
     ) -> asyncio.Future[CommandOutcome]:
         """Stop granting some seats, and propose moving them to the server `destination`.
 
@@ -181,6 +190,7 @@ class Lender:
             due,
             self._grants.seat_shortfall(queue),
             queue.first_queue_key,
+            idle,
         )
         grants = self._grants
         incarnation = self._grants.incarnation

@@ -33,6 +33,9 @@ def make_queue_key(priority: int, index: int) -> int:
     return (priority - DEFAULT_PRIORITY) * _INDEX_RANGE + index
 
 
+FORMER_HOLDER_KEY = make_queue_key(TOP_PRIORITY, 0)
+
+
 def split_queue_key(queue_key: int) -> tuple[int, int]:
     """Split a waiting request's sort key into its priority and its arrival log index."""
     priority, index = divmod(queue_key, _INDEX_RANGE)

@@ -121,14 +121,20 @@ class SharerRosters:
 
     # -- rosters ------------------------------------------------------------------------------
 
-    def open(self, id: str, tokens: Iterable[str], *, is_complete: bool) -> Roster:
-        """Start or extend the roster of a checkout with the clients that hold `tokens`."""
+    def open(
+        self, id: str, tokens: Iterable[str], *, is_complete: bool, renews: bool = True
+    ) -> Roster:
+        """Start or extend the roster of a checkout with the clients that hold `tokens`.
+
+        Without `renews`, the checkout keeps its deadline.
+        """
         roster = self.by_id.setdefault(id, Roster(id))
         if not is_complete:
             roster.is_complete = False
             self._complete_at_s.pop(id, None)
             self._complete_at_s[id] = self._clock.now() + self.timeout_s
-        self._record_change(roster, tuple(self._enter(roster, token).token for token in tokens))
+        entered = [self._enter(roster, token, renews=renews) for token in tokens]
+        self._record_change(roster, tuple(sharer.token for sharer in entered))
         return roster
 
     def restore_saved(self) -> None:
@@ -139,7 +145,7 @@ class SharerRosters:
             if self._grants.ledger.get(id) is None:
                 del self._file.rosters[id]  # The saved ledger was not used.
             else:
-                self.open(id, list(saved.tokens), is_complete=saved.is_complete)
+                self.open(id, list(saved.tokens), is_complete=saved.is_complete, renews=False)
 
     def list_for_handover(self, id: str) -> tuple[str, ...]:
         """Return the tokens of all clients of a checkout, or () if they cannot be handed over."""
@@ -236,14 +242,17 @@ class SharerRosters:
         sharer.keys = keys
         self._record_change(roster, (sharer.token,))
 
-    def _enter(self, roster: Roster, token: str) -> Sharer:
+    def _enter(self, roster: Roster, token: str, *, renews: bool = True) -> Sharer:
         fields = decode_trusted_token(token)
         mark = mark_of(fields)
         sharer = roster.sharers.setdefault(mark.id, Sharer(roster.id, token, fields, mark, 0.0))
         self.by_token[sharer.token] = sharer
         if mark.request:
             self.by_request[sharer.request_key] = sharer
-        self.renew(sharer)
+        if renews:
+            self.renew(sharer)
+        else:
+            sharer.heard_s = self._clock.now()
         return sharer
 
     def renew(self, sharer: Sharer) -> LedgerCheckout | None:

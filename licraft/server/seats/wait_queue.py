@@ -29,7 +29,12 @@ from licraft.schema.queue import NON_COMPETING_REASONS
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.seats.checkout_ownership import may_resume_queue_position
 from licraft.server.seats.feature_queue import SEARCH_TIMEOUT_S, FeatureQueue
-from licraft.server.seats.queue_order import TOP_PRIORITY, LogIndexTimeline, make_queue_key
+from licraft.server.seats.queue_order import (
+    FORMER_HOLDER_KEY,
+    TOP_PRIORITY,
+    LogIndexTimeline,
+    make_queue_key,
+)
 from licraft.server.seats.quota_waiters import (
     LIMIT_SEPARATOR,
     LOCAL_PREFIX,
@@ -64,6 +69,8 @@ _LIMITS_SWEPT_PER_TICK = 20
 """The number of limits that one tick re-evaluates to catch rare changes, such as the end of a
 booking.
 """
+_GRANTS_PER_ITERATION = 32
+"""How many requests of a long queue are served in one iteration of the event loop."""
 _PAUSE_COMMITS = 4
 """A claim's release, a borrow, the request to lend and the transfer take one commit each."""
 _MIN_PAUSE_S = 0.5
@@ -110,6 +117,8 @@ class WaitQueue:
         self._evaluated_index = -1
         self._kept: dict[Waiter, list[Waiter]] = {}
         """The placeholders for `WaitCondition.kept`, by the way that they belong to."""
+        self._grants_this_iteration = 0
+        self._paced: dict[str, FeatureQueue] = {}
         self.commit_time_s: Callable[[], float] = lambda: 0.0
         """A hook that returns how long this server's commits have recently taken."""
 
@@ -181,7 +190,7 @@ class WaitQueue:
         """Return the request's pool-wide sort key, given its priority under the policy."""
         if waiter.entry.former_checkout is not None:
             # With one key for all, seats move between servers in bulk, and not a few at a time.
-            return make_queue_key(TOP_PRIORITY, 0), waiter.began_s, waiter.entry.serial
+            return FORMER_HOLDER_KEY, waiter.began_s, waiter.entry.serial
         first = self._replicated.state.waiting.first
         is_first = bool(first) and waiter.entry.since <= max(
             first.get(n, -1) for n in waiter.entry.ids_for_move_to_front
@@ -399,6 +408,32 @@ class WaitQueue:
             queue.paused_until_s = now + pause_s
         return now < queue.paused_until_s
 
+    def must_pace(self, queue: FeatureQueue) -> bool:
+        """Count a grant, and return whether it must wait for the event loop's next iteration.
+
+        A server that granted thousands of seats in one go would miss its lease renewal.
+        """
+        if len(queue.ready) <= _GRANTS_PER_ITERATION:
+            return False
+        if not self._grants_this_iteration:
+            asyncio.get_running_loop().call_soon(self._serve_paced_queues)
+        self._grants_this_iteration += 1
+        if self._grants_this_iteration <= _GRANTS_PER_ITERATION:
+            return False
+        self._paced[queue.feature] = queue
+        return True
+
+    def is_paced(self, queue: FeatureQueue) -> bool:
+        """Return whether the queue has requests that are about to get unused seats."""
+        return queue.feature in self._paced
+
+    def _serve_paced_queues(self) -> None:
+        queues = self._paced
+        self._paced = {}
+        self._grants_this_iteration = 0
+        for queue in queues.values():
+            self._serve(queue)
+
     def is_behind_proof_waiter(self, waiter: Waiter) -> bool:
         """Return whether the seats that have just become free may be an earlier request's.
 
@@ -439,6 +474,8 @@ class WaitQueue:
         now = self._clock.now()
         for waiter, until_s in list(queue.searches.items()):
             is_open = queue.is_seeking_for(waiter) or queue.is_undecided_for(waiter.order)
+            # Between two long polls, a request cannot take the seats that were found for it.
+            is_open = is_open or self._held_positions.get(_held_key(waiter)) is waiter
             if now >= until_s or not is_open:
                 self._release_kept_seats(queue, waiter)
                 self._release_kept_quotas(waiter)

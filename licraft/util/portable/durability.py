@@ -1,12 +1,14 @@
-"""Flushing of files to permanent storage, so that they survive a power failure."""
+"""Flushing of files to permanent storage, and reserving of disk space for them."""
 
 from __future__ import annotations
 
 import errno
 import os
 import sys
+from contextlib import suppress
 
 _NOT_SUPPORTED = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
+_FALLOC_FL_KEEP_SIZE = 1
 
 
 def sync_file(descriptor: int) -> None:
@@ -21,6 +23,22 @@ def sync_file_data(descriptor: int) -> None:
         os.fdatasync(descriptor)
     else:
         sync_file(descriptor)
+
+
+def preallocate(descriptor: int, offset: int, size: int) -> None:
+    """Try to allocate disk blocks for a range of a file, without changing the file's size.
+
+    Only Linux does so (fallocate(2)), and not on every file system. A failure is ignored.
+    """
+    if sys.platform != "linux":
+        return
+    with suppress(ImportError):  # Python can be built without ctypes.
+        import ctypes
+
+        libc = ctypes.CDLL(None)
+        # musl has only `fallocate`, whose offsets always have 64 bits.
+        fallocate = getattr(libc, "fallocate64", None) or libc.fallocate
+        fallocate(descriptor, _FALLOC_FL_KEEP_SIZE, ctypes.c_int64(offset), ctypes.c_int64(size))
 
 
 def _flush_drive_cache(descriptor: int) -> bool:

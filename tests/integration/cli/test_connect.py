@@ -5,10 +5,13 @@ import os
 import shutil
 
 import pytest
+from click.testing import CliRunner
 from msgspec import structs
 from support.network.loopback import free_ports
 from support.real.processes import ServerPool, forker
 
+from licraft.cli.common.connection import connection_settings
+from licraft.cli.main import cli
 from licraft.offline.connection_file import format_connection, parse_connection
 from licraft.provisioning.directory_connection import read_directory_connection
 
@@ -71,6 +74,13 @@ def test_commands_use_the_pool_that_has_the_feature(run, pools, tmp_path, licens
     assert "several pools" in run("status", status=2)
     assert "several pools" in run("free", "cad", status=2, LICRAFT_TOKEN="of-some-pool")
     assert "sim" in run("features", LICRAFT_TOKEN=pools["sim"].client)
+
+
+def test_without_any_connection_a_command_uses_the_deployed_server(pools, monkeypatch):
+    monkeypatch.setattr(
+        connection_settings, "DEPLOYED_CONFIG", str(pools["sim"].directory / "alpha.yaml")
+    )
+    assert CliRunner().invoke(cli, ["free", "sim"]).stdout == "3\n"
 
 
 def test_a_token_goes_only_to_the_servers_in_its_file(run, pools, licenses):

@@ -16,6 +16,7 @@ from support.real.desktop import Vendor, environment_with_home, run_application
 from licraft.cli.setup.layout import Layout
 from licraft.cli.setup.services import stop_local_server
 from licraft.daemon.child_processes import build_run_command
+from licraft.offline.connection_file import read_connection
 from licraft.provisioning.external_certificates import read_certificates
 from licraft.provisioning.pool_files import PEER_PORT_OFFSET, write_https_certificate
 
@@ -141,7 +142,8 @@ def test_the_pool_grows_to_three_without_a_change_on_the_desktop(office, vendor,
             stack.callback(stack.enter_context(subprocess.Popen(command, env=office.environ)).kill)
         wait_for(lambda: office.run("server", "list").count(" up ") == 3, 120, poll_s=2)
         with run_application(tmp_path, vendor):
-            office.setup()
+            assert "shortened the ttl from 10m to 1m" in office.setup()
+        assert len(read_connection(str(office.home / "office.licraft")).servers) == 3
         stop_local_server(office.layout.pool)
         with run_application(tmp_path, vendor):
             assert "several servers" in office.setup("--restore", office.layout.backups, status=2)

@@ -1,4 +1,4 @@
-"""A server whose disk fills up exits with the reason, and recovers once space is available.
+"""A server whose disk fills up uses its reserve, then exits with the reason, and later recovers.
 
 Uses real servers. Each data directory is a small file system, and mounting one requires root.
 """
@@ -95,6 +95,19 @@ def exit_status(pool: ServerPool, name: str, within_s: float = 20.0) -> int:
     process = pool.processes[name].process
     wait_for(lambda: process.poll() is not None, within_s, f"{name} stops by itself")
     return int(process.returncode)
+
+
+def test_a_server_outlasts_a_full_disk_and_raises_a_critical_alert(small_disks):
+    pool = small_disks
+    token = pool.grant("alpha")["token"]
+    for name in pool.names:
+        fill_disk(data(pool, name))
+    for sequence in range(2, 12):  # More than the journal's last block could take.
+        assert install(pool, "alpha", sequence)
+    assert pool.status_of("alpha", token) == "renewed"
+    pool.grant("beta", count=SEATS - 1)
+    health = pool.get("alpha", "/v1/pool")["health"]
+    assert (health["severity"], health["code"]) == ("critical", "disk_full")
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])

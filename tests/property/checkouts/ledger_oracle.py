@@ -51,6 +51,8 @@ class LedgerOracle:
     written to disk. `begins_s` is the earliest time of the next attempt to create a file.
     """
 
+    keeps_deadlines = True
+    """Whether the file has the times of renewals, which are valid until a reboot."""
     ttl_s: float
     seats: dict[str, int]
     licensed: dict[str, bool]
@@ -156,7 +158,8 @@ class LedgerOracle:
         )
         if known and disk is not None:
             for id, row in disk.rows.items():
-                self.rows[id] = replace(row, until_s=now_s + self.ttl_s)
+                is_timed = self.keeps_deadlines and disk.boot == boot
+                self.rows[id] = row if is_timed else replace(row, until_s=now_s + self.ttl_s)
             self.saved_index = disk.moved_index
         return known
 

@@ -34,7 +34,9 @@ from licraft.server.seats import ledger_file
 from licraft.server.seats.checkout_ownership import derive_unused_id
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
+from licraft.server.seats.ledger_entries import TIMES_SINCE
+from licraft.server.seats.ledger_file import LedgerFile
+from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.tombstones import EndState, Tombstones
 from licraft.server.seats.waiters import WaitCondition, WaitDeadlines, Waiter
 from licraft.testing import ManualClock
@@ -50,6 +52,8 @@ STEPS = 20
 class LedgerMachine(RuleBasedStateMachine):
     """One server and its ledger file, across several restarts."""
 
+    state_version = TIMES_SINCE
+
     def __init__(self) -> None:
         super().__init__()
         self.slept = set[str]()
@@ -61,6 +65,7 @@ class LedgerMachine(RuleBasedStateMachine):
         self.pool.state = licensed(0).state
         state = self.pool.state
         state.secret, state.ttl_s, state.drift = "ab" * 32, TTL_S, DRIFT
+        state.version = self.state_version
         for name in FEATURES:
             state.table.features[name] = FeatureSeats(
                 name, SEATS, deployed=SEATS, allocations={ALPHA: SEATS}
@@ -68,6 +73,7 @@ class LedgerMachine(RuleBasedStateMachine):
         self.oracle = LedgerOracle(
             TTL_S * (1 + DRIFT), dict.fromkeys(FEATURES, SEATS), dict.fromkeys(FEATURES, True)
         )
+        self.oracle.keeps_deadlines = self.state_version >= TIMES_SINCE
         self.boot, self.incarnation = 1, 1
         self.waiters: list[tuple[Request, Waiter]] = []
         self.grants = self.start()
@@ -196,6 +202,7 @@ class LedgerMachine(RuleBasedStateMachine):
     @rule(id=record_ids, after_s=st.sampled_from([0.0, 1.0, 5.0]))
     def heartbeat(self, id: str, after_s: float) -> None:
         """Only checkouts in the ledger are renewed, not those that are being handed over."""
+        self.flush()
         self.clock.advance(after_s)
         checkout = self.grants.ledger.get(id)
         assert (checkout is not None) == (id in self.oracle.rows)
@@ -204,6 +211,7 @@ class LedgerMachine(RuleBasedStateMachine):
             self.grants.renew(checkout)
             row = self.oracle.rows[id]
             self.oracle.hold(self.now_s, id, row.feature, row.count, row.client)
+            self.flush()  # As before every response.
 
     @rule(id=record_ids, revoked=st.booleans(), crash=st.sampled_from([False] * 4 + [True]))
     def check_in(self, id: str, revoked: bool, crash: bool) -> None:
@@ -440,8 +448,14 @@ def _copies_one_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ledger_file, "_REWRITE_BATCH_SIZE", 1)
 
 
+class MixedPoolLedgerMachine(LedgerMachine):
+    state_version = TIMES_SINCE - 1
+
+
 TestLedger = LedgerMachine.TestCase
 TestLedger.settings = examples(2)
+TestMixedPoolLedger = MixedPoolLedgerMachine.TestCase
+TestMixedPoolLedger.settings = examples(0.5)
 
 
 def test_a_canceled_request_does_not_hold_up_a_later_one():

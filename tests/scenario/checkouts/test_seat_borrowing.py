@@ -349,3 +349,12 @@ async def test_a_request_gets_seats_that_are_on_their_way_to_a_server_as_a_reser
                 await must_checkout(pool, first, 2 * seats)
                 await pool.advance(delay_ms / 1000)
                 await must_checkout(pool, second, seats)
+
+
+async def test_a_server_borrows_ahead_of_fast_growth():
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 300})
+        await pool.advance(4)
+        await must_checkout(pool, "beta", 90)
+        await pool.advance(1)
+        assert allocated(pool)["beta"] == 225  # For another 90, at a threshold of 80%.

@@ -149,3 +149,13 @@ async def test_failed_transfer_reports_the_current_leader(monkeypatch):
         assert isinstance(answer, Problem)
         assert (answer.status, answer.code) == (503, "outcome_unknown")
         assert "alpha is the leader instead of gamma" in answer.detail
+
+
+async def test_a_stopping_server_abandons_a_transfer_that_it_has_begun():
+    async with InProcessPool(3, leader_handback=False) as pool:
+        old = pool.leader
+        other = next(name for name in pool.names if name != old)
+        pool.server(old).leader.transfer_leadership(other)
+        pool.server(old).leader.close()
+        await pool.advance(2)
+        assert pool.leader == old

@@ -497,5 +497,6 @@ async def test_no_seats_go_to_a_server_that_is_down_or_recovers():
         (pool.data_dir("gamma") / "ceilings.json").unlink()
         pool.start("gamma", reboot=True)
         await pool.advance(10.0)
-        assert (pool.server("gamma").status(), shares(pool)) == ("recovering", [0, 40, 0])
+        # Half of beta's seats are in the free pool, and gamma has got none of those either.
+        assert (pool.server("gamma").status(), shares(pool)) == ("recovering", [0, 20, 0])
         await pool.until(lambda: shares(pool) == [20, 15, 5], within_s=TTL_S)

@@ -451,8 +451,9 @@ async def test_a_seat_outlives_a_server_that_dies_again_while_it_recovers(return
             gamma = pool.start("gamma", reboot=reboot)
             await pool.until(gamma.lease.is_valid)
             (asked,) = await pool.heartbeat("gamma", token)
-            if returns and not reboot:
-                assert (asked.status, asked.code) == ("lost", "removed")
+            if not reboot:  # The ledger file has what the server learned during its recovery.
+                expected = ("lost", "removed") if returns else ("renewed", None)
+                assert (asked.status, asked.code) == expected
                 return
             assert asked.status == "confirm"
             (back,) = await pool.heartbeat("gamma", token, confirm={asked.id: asked.down_index})

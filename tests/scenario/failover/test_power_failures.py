@@ -212,3 +212,13 @@ async def test_a_former_holder_that_is_late_with_its_next_poll_keeps_its_seat():
         await pool.advance(8)  # The recovery ends meanwhile.
         assert (await pool.checkout("alpha", request))[0] == 201
         await waiter
+
+
+async def test_a_client_that_confirms_a_shared_seat_is_on_its_roster():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 1}, options={"share": "user"})
+        request = CheckoutRequest("cad", client=ClientInfo("run", "ann", "ws1"))
+        _, seat = await pool.checkout("alpha", request)
+        await cut_power(pool)
+        assert (await heartbeat_and_confirm(pool, "alpha", seat.token)).status == "renewed"
+        assert list(pool.server("alpha").seats.rosters.by_token) == [seat.token]

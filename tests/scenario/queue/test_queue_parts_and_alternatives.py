@@ -19,6 +19,7 @@ from licraft.schema.offline import OfflineRequest, OfflineReturn
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
+from licraft.server.seats.idle_seats import IDLE_S
 from licraft.testing import InProcessPool, PriceCode
 
 pytestmark = pytest.mark.gate
@@ -194,6 +195,7 @@ async def test_waiting_commits_nothing(pool):
         await take(pool, "cy", {"sim": 1, "big": 1})
         waiting = [await wait_for(pool, "ann", {"cad": 2, "sim": 1}, at=at) for at in range(3)]
         waiting.append(await wait_for(pool, "bob", "big", alternatives=["small", "sim"], at=1))
+        await pool.advance(2 * IDLE_S)  # Seats that the requests borrowed in vain return once.
         index = pool.server("alpha").state.index
         await pool.advance(10.0)
         assert not any(count_committed(pool, kind, index) for kind in (Borrow, Release, ClaimQuota))

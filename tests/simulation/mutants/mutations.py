@@ -41,8 +41,8 @@ from licraft.server.seats import transfer
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.ledger_file import SavedLedger
 from licraft.server.seats.lender import Lender
+from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.token_fields import TokenDetails
 from licraft.server.seats.tombstones import EndState, Tombstones
 from licraft.server.status_transitions import StatusTransitionHandler

@@ -69,11 +69,15 @@ def allocated(pool: InProcessPool, at: str = "") -> dict[str, int]:
     return {holder: count for holder, count in parts.items() if count}
 
 
-def count_committed(pool: InProcessPool, kind: type[Command], after: int) -> int:
-    """Return how many commands of type `kind` were committed after the log index `after`."""
+def list_committed(pool: InProcessPool, kind: type[Command], after: int) -> list[Command]:
+    """Return the commands of type `kind` that were committed after the log index `after`."""
     entries = (pool.log.entry(index) for index in range(after + 1, pool.log.index + 1))
     commands = [c for e in entries if e is not None for c in decode_entry(e).commands]
-    return sum(isinstance(command, kind) for command in commands)
+    return [command for command in commands if isinstance(command, kind)]
+
+
+def count_committed(pool: InProcessPool, kind: type[Command], after: int) -> int:
+    return len(list_committed(pool, kind, after))
 
 
 def fate_of(kind: type[Command], fate: Fate) -> Callable[[str, bytes], Fate]:

@@ -178,3 +178,17 @@ def test_a_power_cut_leaves_the_old_snapshot_or_the_new():
             assert current == make(9) or (not done and current == make(8))
             found.add((step, current.last[1]))
     assert found == {*((step, 8) for step in range(1, 6)), (5, 9), (6, 9)}
+
+
+def test_a_snapshot_is_postponed_while_the_disk_is_full(tmp_path, monkeypatch):
+    target = store(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(module.SYSTEM_DISK, "count_free_bytes", lambda _: 4096)
+        serialize(target, make())
+    assert target.current is None
+    assert target.checkSerializing() == (SERIALIZER_STATE.SERIALIZING, None)
+    later_s = module.time.monotonic() + 60
+    monkeypatch.setattr(module.time, "monotonic", lambda: later_s)
+    assert target.checkSerializing() == (SERIALIZER_STATE.NOT_SERIALIZING, None)
+    serialize(target, make())
+    assert target.checkSerializing() == (SERIALIZER_STATE.SUCCESS, 7)

@@ -22,8 +22,9 @@ from licraft.server.seats import checkout_moves as moves_module
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
-from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
+from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.peer_checkouts import PeerCheckouts
+from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tombstones import Tombstones

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 _DEFAULT_PORT = 7700
 DEFAULT_URL = f"http://127.0.0.1:{_DEFAULT_PORT}"
 CA_FILE_NAMES = ("ca.crt", "ca-both.crt")
+DEPLOYED_CONFIG = "/etc/licraft/server.yaml"
 _MAX_FAST_PARSED_URLS = 10
 _CANONICAL_URL = re.compile(r"http://[a-z0-9.-]*[a-z0-9]:([1-9][0-9]{1,3}|[1-5][0-9]{4})")
 """The most common form of a server URL, which needs no further parsing or validation."""
@@ -70,6 +71,7 @@ class PoolOptions:
             self.takes_seats,
             self.as_json,
             lambda known: self.for_pool(known).create_client(),
+            DEPLOYED_CONFIG,
         )
 
     @cached_property
@@ -238,6 +240,7 @@ def _may_have_connections() -> bool:
         sys.platform != "linux"
         or "LICRAFT_CONNECTION" in os.environ
         or any(map(os.path.exists, places))
+        or os.access(DEPLOYED_CONFIG, os.R_OK)
     )
 
 

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec import structs
+
 from licraft.cli.common.connection.installed import (
     admin_directory,
     is_same_pool,
@@ -51,6 +53,8 @@ class PoolFinder:
     takes_seats: bool
     as_json: bool
     create_client: Callable[[KnownPool], Client]
+    deployed_config: str
+    """Where a server on this machine would have its configuration."""
 
     def find(self) -> KnownPool | None:
         """Return the connection to use, if any. Raises InvalidRequest if that is ambiguous."""
@@ -64,7 +68,9 @@ class PoolFinder:
                 return KnownPool(self.directory, read_source(self.directory))
             return None
         known = self.list_candidates()
-        return _choose_pool(known, self._rate, takes_seats=self.takes_seats) if known else None
+        if known:
+            return _choose_pool(known, self._rate, takes_seats=self.takes_seats)
+        return None if self.token else _find_deployed_pool(Path(self.deployed_config))
 
     def list_candidates(self) -> list[KnownPool]:
         """Return the installed connections that the command may use, and report damaged ones."""
@@ -110,6 +116,22 @@ def _list_known_pools(*, admin_first: bool) -> tuple[list[KnownPool], list[str]]
         except LicraftError as error:
             problems.append(f"{error}. To forget that pool, delete it from {admin_directory()}")
     return (admins + clients if admin_first else clients + admins), problems
+
+
+def _find_deployed_pool(config: Path) -> KnownPool | None:
+    """Return the pool of the server on this machine, if this user can read its admin token."""
+    if not os.access(config, os.R_OK):
+        return None
+    from licraft.provisioning.pool_directory import read_servers
+
+    directory = config.parent
+    with suppress(LicraftError):
+        own = read_source(directory)
+        others = [entry.api for entry in read_servers(directory)[0].settings.servers]
+        if own.token:  # Otherwise, the default URL needs no connection.
+            urls = tuple(dict.fromkeys((*own.servers, *others)))
+            return KnownPool(directory, structs.replace(own, servers=urls))
+    return None
 
 
 def _find_named_pool(name: str, *, admin_first: bool) -> KnownPool:

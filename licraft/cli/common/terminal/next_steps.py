@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -88,6 +89,25 @@ def steps_to_start_servers(
             "   Then deploy and start each server. This requires root or sudo on its machine:",
             [f"{licraft_shell_command()} deploy{names} --dir {quote_path(directory, '')}"],
         )
+
+
+def steps_to_grow_pool(directory: Path, new: PlannedServer, servers: int) -> Iterator[NextStep]:
+    """Yield what remains of "Grow to three servers", now that the pool has `servers` members."""
+    licraft = ("sudo " if "SUDO_USER" in os.environ else "") + licraft_shell_command()
+    ports = f"{new.api_port}:{new.peer_port}"
+    if servers == 2:
+        yield (
+            "Add a third server, with its address:",
+            [f"{licraft} server add NAME ADDRESS:{ports}"],
+        )
+    yield f"Open TCP ports {new.api_port} and {new.peer_port} on all the servers' machines.", []
+    login = "" if (directory / SSH_LOGIN_FILE).exists() else " --ssh 'admin@{host}'"
+    action = "Install and start" if find_own_archive() else "Install licraft there. Then start"
+    yield (
+        f"{action} the new servers, with an SSH account that can use sudo:",
+        [f"{licraft} deploy{login}"],
+    )
+    yield "Copy the connection file that this command writes to each desktop.", []
 
 
 def quote_path(directory: Path, name: str) -> str:

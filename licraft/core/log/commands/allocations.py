@@ -47,7 +47,7 @@ class Release(Command):
 
     `due` is true if the seats are released because `server` or the pool has too many. Another
     server may have released seats first, so only the excess that remains when the command is
-    applied is released.
+    applied is released. `idle` is true if `server` has more than half of the unused seats.
 
     Clients may be waiting at `server` too. `need` is the number of seats that they still need, and
     `since` is the first one's place in the pool-wide waiting order.
@@ -65,6 +65,7 @@ class Release(Command):
     due: bool = False
     need: int = 0
     since: int = 0
+    idle: bool = field(default=False, metadata=added_in_version(7))
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,6 +53,7 @@ from licraft.server.checkout.model.responses import (
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
+from licraft.server.health.blocked_seats import advise_on_blocked_seats
 from licraft.server.health.checks import HealthChecks
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
@@ -139,7 +140,7 @@ class PoolViews:
         leader = status.leader if in_touch else None
         servers = self._build_server_views(leader, status.connected)
         alerts = self._health_checks.current_alerts()
-        advice = self._health_checks.current_advice()
+        advice = [*self._health_checks.current_advice(), *advise_on_blocked_seats(state)]
         return PoolView(
             pool=state.pool or self._context.config.pool,
             server=self._context.name,
@@ -189,6 +190,7 @@ class PoolViews:
             if state.version >= RecordBackup.SINCE
             else UNSET,
             backup_interval=UNSET if state.backup_interval_s is None else state.backup_interval_s,
+            is_ttl_set=bool(state.ttl_index),
         )
 
     def _build_server_views(

@@ -401,11 +401,11 @@ class SharedSeatManager:
         is_unknown = fields.sharer is not None or self._was_shareable_at_restart(checkout.id)
         # A token without an incarnation stands for a client that has left.
         tokens = [checkout.token] if fields.incarnation else []
-        heard_s = checkout.heard_s
-        roster = self.rosters.open(checkout.id, tokens, is_complete=bool(tokens) and not is_unknown)
-        if roster.is_complete:
-            checkout.heard_s = heard_s  # Its only client has not sent a heartbeat.
-        return roster
+        is_complete = bool(tokens) and not is_unknown
+        # If the roster is complete, its only client has not sent a heartbeat.
+        return self.rosters.open(
+            checkout.id, tokens, is_complete=is_complete, renews=not is_complete
+        )
 
     def _may_be_shared(self, checkout: LedgerCheckout) -> bool:
         id = checkout.id
