@@ -44,6 +44,8 @@ _MAX_CACHED_HEADERS = 4096
 _MAX_UNSENT: Final = 256
 _MAX_UNSENT_BYTES: Final = 64 * 1024
 _MAX_REQUESTS_PER_ITERATION: Final = 256
+_MAX_TASKS_PER_ITERATION: Final = 32
+"""Requests that have to wait for something take many times the CPU time of the others."""
 _MAX_BYTES_PER_ITERATION: Final = 4 * 1024 * 1024
 """The bytes of requests and responses that one event-loop iteration handles.
 
@@ -130,7 +132,7 @@ class SharedConnectionState:
         self._unsent: list[tuple[asyncio.Transport, bytes]] = []
         self._unsent_bytes = 0
         self._requests_this_iteration = 0
-        self.bytes_this_iteration = 0
+        self.bytes_this_iteration = self.tasks_this_iteration = 0
         self.budget = BufferBudget(limits.buffered_bytes)
         self.deferred: deque[Callable[[], None]] = deque()
         self.header_cache: dict[bytes, CachedRouting] = {}
@@ -197,22 +199,25 @@ class SharedConnectionState:
         renew its lease and borrow seats even while ten thousand clients send requests at once.
         """
         if not self._requests_this_iteration:
-            self.bytes_this_iteration = 0
+            self.bytes_this_iteration = self.tasks_this_iteration = 0
             asyncio.get_running_loop().call_soon(self._run_deferred_requests)
         self._requests_this_iteration += 1
+        return self._requests_this_iteration > _MAX_REQUESTS_PER_ITERATION or self._is_full()
+
+    def _is_full(self) -> bool:
         return (
-            self._requests_this_iteration > _MAX_REQUESTS_PER_ITERATION
-            or self.bytes_this_iteration > _MAX_BYTES_PER_ITERATION
+            self.bytes_this_iteration > _MAX_BYTES_PER_ITERATION
+            or self.tasks_this_iteration >= _MAX_TASKS_PER_ITERATION
         )
 
     def _run_deferred_requests(self) -> None:
         """Handle a batch of requests that busy event-loop iterations deferred, oldest first."""
         self._requests_this_iteration = len(self.deferred)
-        self.bytes_this_iteration = 0
+        self.bytes_this_iteration = self.tasks_this_iteration = 0
         if self.deferred:
             asyncio.get_running_loop().call_soon(self._run_deferred_requests)
         for _ in range(min(self._requests_this_iteration, _MAX_REQUESTS_PER_ITERATION)):
-            if self.bytes_this_iteration > _MAX_BYTES_PER_ITERATION:
+            if self._is_full():
                 break
             self.deferred.popleft()()
 
@@ -559,6 +564,7 @@ class HttpServerConnection:
     ) -> None:
         """Run a handler that has to wait, and send its response when it has finished."""
         work = self._loop.create_task(response, context=context)
+        self._shared.tasks_this_iteration += 1
         self._disconnected = self._loop.create_future()
         may_wait = not (
             self._shared.has_too_many_waiting() and endpoint.route.name in _WAITING_ROUTES

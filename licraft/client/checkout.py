@@ -186,6 +186,16 @@ class _PendingCheckout(Struct):
         """
         return min(self.remaining_wait_s(), SLICE_S)
 
+    def is_patient(self) -> bool:
+        """Return whether the request stays with a silent server until the first periodic check.
+
+        After an outage, thousands of former holders and waiters arrive at once. If they took the
+        busy servers for hung, each would join all queues, and might be granted several seats.
+        """
+        has_waited = self.request.wait - self.remaining_wait_s() >= QUEUED_S
+        is_former_holder = isinstance(self.request, CheckoutRequest) and self.request.instead_of
+        return self.remaining_wait_s() > WATCH_S and (has_waited or bool(is_former_holder))
+
     def is_overdue(self) -> bool:
         """Return whether the application has waited too long for a request to be repeated."""
         waited_s = asyncio.get_running_loop().time() - self.began_s
@@ -719,7 +729,8 @@ class CheckoutRequester:
             # At a load balancer, a failed health check could put the request in a second queue.
             is_balanced = self._server_selector.is_indirect(url)
             has_others = len(self._server_selector.failover_order(self._clock())) > 1
-            if has_others and not attempt.given_up.done() and not (is_balanced and wait_s):
+            stays = (is_balanced and wait_s) or pending.is_patient()
+            if has_others and not attempt.given_up.done() and not stays:
                 await wait_for_any_task([gate.entered, asking], None)
                 patience_s = HANG_S * 2 ** len(pending.hung_servers)
                 if gate.owner == url and await self._is_server_hung(

@@ -7,7 +7,7 @@ import textwrap
 import time
 
 import pytest
-from integration.helpers.client_fakes import Body, FakePool, Reply
+from integration.helpers.client_fakes import Body, FakePool, Hang, Reply
 from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
@@ -158,6 +158,17 @@ def test_client_retries_during_the_grace_period_until_it_reacquires(pool):
         wait_for(lambda: seat.valid)
         assert seat.id != before
     assert not lost
+
+
+def test_a_former_holder_stays_in_the_queue_of_one_busy_server(pool, clock, monkeypatch):
+    monkeypatch.setattr("licraft.client.checkout.HANG_S", 0.05)
+    with Client(pool.urls, clock=clock, connect_timeout_s=20) as client:
+        seat = client.checkout("cad", grace=36_000)
+        for server in pool.members:
+            server.always = {GRANT: Reply(201, server.authorization, after_s=1), "/healthz": Hang()}
+        clock.advance(7200)
+        wait_for(lambda: seat.valid)
+        assert sum("instead_of" in sent for each in pool.members for sent in each.calls(GRANT)) == 1
 
 
 def test_seat_is_lost_when_the_grace_period_ends(pool):
