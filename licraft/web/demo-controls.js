@@ -1,10 +1,10 @@
 // The controls of `licraft demo`. They talk to the demo's own process, which the page names in a meta
 // element. Outside the demo there is no such element, and these components render nothing.
 
-import { formatCount } from "./format.js";
+import { formatCount, formatNumber } from "./format.js";
 import { html, signal, useEffect, useState } from "./library.js";
 import { viewUrl } from "./router.js";
-import { pool, tabVisible } from "./state.js";
+import { pool, tabVisible, unitOf } from "./state.js";
 
 const POLL_MS = 1000;
 const TIMEOUT_MS = 8000;
@@ -90,6 +90,30 @@ export function DemoControls() {
       ${error && html`<p class="small bad">${error}</p>`}
     </div>
   </section>`;
+}
+
+const BORROW_REASONS = ["request", "threshold"];
+
+const sumCounts = (transfers) => transfers.reduce((sum, { count }) => sum + count, 0);
+
+/** What the latest rush has moved: `gamma borrowed 21 seats of cad: 11 from the free pool, 10 from alpha.` */
+export function RushNote({ transfers }) {
+  const rush = status.value?.recent_rush;
+  if (!rush || unreachable.value) return null;
+  const { server, feature } = rush;
+  const own = transfers.filter((each) => each.feature === feature && Date.parse(each.time) >= Date.parse(rush.started_at)).reverse();
+  const borrowed = own.filter(({ target, reason }) => target === server && BORROW_REASONS.includes(reason));
+  if (!borrowed.length) return null;
+  const sources = [...new Set(borrowed.map(({ source }) => source))].map(
+    (name) => `${formatNumber(sumCounts(borrowed.filter(({ source }) => source === name)))} from ${name || "the free pool"}`,
+  );
+  const returned = sumCounts(own.filter(({ source, reason }) => source === server && reason === "idle"));
+  return html`<div class="failover-note" role="status" aria-label="Rush">
+    <p>
+      <b>${server} borrowed ${formatCount(sumCounts(borrowed), unitOf(feature))} of ${feature}: ${sources.join(", ")}.</b>
+      ${returned > 0 && ` It has since returned ${formatNumber(returned)} to the free pool.`}
+    </p>
+  </div>`;
 }
 
 /** Leads a first-time visitor of the overview to the controls. */

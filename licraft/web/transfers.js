@@ -9,8 +9,9 @@ import { unitOf } from "./state.js";
 const INITIAL_TRANSFERS = 8;
 const EVENT_KINDS = ["borrowed", "transferred", "moved", "adopted"];
 
-export function Transfers() {
-  const resource = useResource("v1/transfers", ({ kind }) => EVENT_KINDS.includes(kind), { load: loadIfAvailable });
+export const useTransfers = () => useResource("v1/transfers", ({ kind }) => EVENT_KINDS.includes(kind), { load: loadIfAvailable });
+
+export function Transfers({ resource }) {
   if (resource.result === null) return null;
   return html`<section class="box transfers" aria-labelledby="transfers">
     <h2 id="transfers">Recent transfers</h2>

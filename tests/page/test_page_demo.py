@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from support.real.demo import run_demo
 from support.real.processes import wait_for
@@ -24,6 +26,7 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
     with run_demo(tmp_path) as demo, browser.new_context() as context, Client(demo.urls) as client:
         page, errors = context.new_page(), []
         page.on("pageerror", errors.append)
+        page.set_viewport_size({"width": 1366, "height": 650})  # A laptop, less the browser's bars.
         page.goto(f"{demo.urls[0]}/#/use")
         expect(page.get_by_role("note")).to_contain_text("Simulated usage")
         expect(page.get_by_role("region", name="Chart")).to_contain_text("20 licensed")
@@ -42,7 +45,18 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
         expect(controls).to_contain_text("from gamma, which has to borrow")
         expect(controls.get_by_role("button", name="Send a rush to beta")).to_be_disabled()
         wait_for(lambda: count_allocated("gamma") > 170 / 3 + 10, TIMEOUT_S, "gamma has borrowed")
+        note = page.get_by_role("status", name="Rush")
+        expect(note).to_contain_text(re.compile(r"gamma borrowed \d+ seats of cad: \d+ from "))
         assert accessibility_problems(page) == []
+        # When the users have left, the free pool fills, and the next rush empties it.
+        expect(note).to_contain_text("has since returned", timeout=1000 * TIMEOUT_S)
+        free_pool = page.get_by_role("row", name="cad").locator("td[data-label='Free pool'] b")
+        expect(free_pool).not_to_have_text("0")
+        for element in (note, free_pool):
+            expect(element).to_be_in_viewport(ratio=1)
+        click("Send a rush to beta")
+        expect(note).to_contain_text(re.compile(r"beta borrowed .* from the free pool"))
+        expect(free_pool).to_have_text("0")
 
         click("Kill alpha")
         expect(controls).to_contain_text("If you kill another server, the pool loses its quorum")

@@ -23,7 +23,7 @@ import msgspec
 from msgspec import Struct
 
 from licraft.cli.demo.processes import DemoServer, ServerProcesses
-from licraft.cli.demo.rush import DURATION_S, RushPlan, RushRunner, plan_rush
+from licraft.cli.demo.rush import DURATION_S, RecentRush, RushPlan, RushRunner, plan_rush
 from licraft.client import Client, LicraftError
 from licraft.config.demo import CONTROLS_HOST
 from licraft.util.plurals import format_count
@@ -41,6 +41,7 @@ class DemoStatus(Struct):
     rush: RushPlan | None
     rush_s: float
     has_simulated_usage: bool
+    recent_rush: RecentRush | None
 
 
 class ControlError(Exception):
@@ -79,7 +80,10 @@ class DemoControls:
     def describe(self) -> DemoStatus:
         """Return the demo's current status."""
         running = {name: self._processes.is_running(name) for name in self._urls}
-        return DemoStatus(running, self._rushes.current, DURATION_S, self._has_simulated_usage)
+        rushes = self._rushes
+        return DemoStatus(
+            running, rushes.current, DURATION_S, self._has_simulated_usage, rushes.recent
+        )
 
     def perform(self, action: str, name: str) -> None:
         """Kill, restart or rush the server `name`. Raise ControlError if that is not possible."""

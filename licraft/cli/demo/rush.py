@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -11,11 +12,13 @@ from dataclasses import dataclass
 from licraft.cli.demo.users import hold_seat
 from licraft.client import AsyncClient, LicraftError
 from licraft.schema.features import FeatureView
+from licraft.util.clock import format_timestamp
 
 MAX_USERS = 20
 DURATION_S = 20.0
 _ARRIVAL_INTERVAL_S = 0.2
 _MAX_WAIT_S = 5.0
+_SHOWN_S = 90.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +33,15 @@ class RushPlan:
         """Return the number of seats of each user."""
         users = min(self.seats, MAX_USERS)
         return [(self.seats + number) // users for number in range(users)]
+
+
+@dataclass(frozen=True, slots=True)
+class RecentRush:
+    """Identifies the transfers of seats that a rush has caused."""
+
+    server: str
+    feature: str
+    started_at: str
 
 
 def plan_rush(server: str, features: Sequence[FeatureView], lenders: set[str]) -> RushPlan | None:
@@ -59,10 +71,19 @@ class RushRunner(AbstractContextManager["RushRunner"]):
         self._stop = threading.Event()
         self._thread: threading.Thread | None = None
         self.current: RushPlan | None = None
+        self._latest: RecentRush | None = None
+        self._shown_until_s = 0.0
+
+    @property
+    def recent(self) -> RecentRush | None:
+        """The rush that is running, or whose seats have just returned."""
+        return self._latest if time.monotonic() < self._shown_until_s else None
 
     def start(self, plan: RushPlan, urls: Sequence[str]) -> None:
         """Start a rush, whose users try the `urls` in order. No other may be running."""
         self.current = plan
+        self._latest = RecentRush(plan.server, plan.feature, format_timestamp(time.time()))
+        self._shown_until_s = time.monotonic() + _SHOWN_S
         self._thread = threading.Thread(
             target=lambda: asyncio.run(self._run(plan, urls)), name="demo rush"
         )
