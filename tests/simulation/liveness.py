@@ -6,6 +6,7 @@ report. The exceptions are those of docs/start/limits.rst.
 
 import asyncio
 from collections import Counter
+from datetime import UTC, date, datetime
 from itertools import combinations
 
 from licraft.testing.pool import InProcessPool
@@ -16,7 +17,6 @@ from simulation.injection.network import FaultRates, Network
 LEASES_PER_TTL = 10
 """A shorter `ttl` leaves too little time for the failover from every kind of fault."""
 SAMPLE_S = 0.5
-EXCUSED = ("license_expired", "revoked")
 
 
 class LivenessBroken(SafetyBroken):
@@ -26,7 +26,15 @@ class LivenessBroken(SafetyBroken):
 class Liveness:
     """Notes when each part of a pool on Raft was last at fault, and judges each lost seat."""
 
-    def __init__(self, pool: InProcessPool, network: Network, tally: Counter[str]):
+    def __init__(
+        self,
+        pool: InProcessPool,
+        network: Network,
+        tally: Counter[str],
+        last_day: date = date.max,
+    ):
+        """`last_day` is the day at whose end the license expires."""
+        self._last_day = last_day
         self._pool = pool
         self._network = network
         self._tally = tally
@@ -45,7 +53,10 @@ class Liveness:
         """Judge the loss of a seat; raises LivenessBroken."""
         self._sample()
         since_s = self._pool.now() - renewed_ago_s
-        if reason in EXCUSED or self._faulty_s.get(client, -1.0) >= since_s:
+        if self._faulty_s.get(client, -1.0) >= since_s:
+            return
+        wall_s = max(clock.wall() for clock in self._pool.clocks.values())
+        if reason == "not_licensed" and datetime.fromtimestamp(wall_s, UTC).date() > self._last_day:
             return
         if majority := self._healthy(renewed_ago_s):
             raise LivenessBroken(

@@ -36,6 +36,13 @@ def test_a_missing_rule_costs_a_seat(fault):
     assert_killed_by_a_seed(BY_FAULT[fault], lambda seed: limp(seed, fault), range(1, 41))
 
 
+@pytest.mark.gate
+def test_the_end_of_the_license_excuses_a_lost_seat():
+    name, plan = chosen(6)
+    assert name == "expiring"
+    assert run_plan(plan)["lost"]
+
+
 @pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("fault", sorted(set(HALF_ALIVE)))
