@@ -73,6 +73,9 @@ class HolderReport(msgspec.Struct, rename="pascal"):
     worst_lag_s: float
     dials: int
     handshakes: int
+    grants: int
+    hedges: int
+    orphans: int
     proofs: int
     bad_proofs: int
     problems: dict[str, int]
@@ -131,19 +134,25 @@ def run_go_holders(
     apps: Sequence[App],
     *,
     timed: bool = False,
+    waits: bool = False,
     released: bool = False,
     victim: str = "",
 ) -> Iterator[GoHolders]:
-    """Run applications. With `timed`, each makes one checkout; otherwise it insists on a seat."""
-    assert pool.ca is not None
+    """Run applications, which insist on a seat. Over HTTPS, they also require license proofs.
+
+    With `timed`, each makes only one checkout. With `waits`, it queues for its seat, and for
+    another whenever that has expired.
+    """
     assert pool.vendor is not None
+    vendor_key = pool.vendor.public.key.public_bytes_raw() if pool.ca else b""
     program = build_go_program("holders")
     config = {
         "Token": pool.client_token,
-        "CA": pool.ca.read_text(),
-        "VendorKey": base64.b64encode(pool.vendor.public.key.public_bytes_raw()).decode(),
+        "CA": pool.ca.read_text() if pool.ca else "",
+        "VendorKey": base64.b64encode(vendor_key).decode(),
         "Victim": victim,
         "Timed": timed,
+        "Waits": waits,
         "Released": released,
     }
     # The clients share their cores with the servers, so they trade memory for CPU time.
@@ -153,10 +162,11 @@ def run_go_holders(
         environ |= {"GOGC": "off", "GOMEMLIMIT": "1GiB"}
     with ExitStack() as running:
         processes = []
-        for first in range(0, max(1, len(apps)), _CLIENTS_PER_PROCESS):
+        size = _CLIENTS_PER_PROCESS // 2 if waits else _CLIENTS_PER_PROCESS  # Health checks, too.
+        for first in range(0, max(1, len(apps)), size):
             process = subprocess.Popen([program], stdin=pipe, stdout=pipe, env=environ)
             processes.append(running.enter_context(process))
-            own = msgspec.to_builtins(apps[first : first + _CLIENTS_PER_PROCESS])
+            own = msgspec.to_builtins(apps[first : first + size])
             _send_line(process, json.dumps(config | {"First": first, "Apps": own}))
         yield GoHolders(processes)
 
@@ -187,7 +197,7 @@ class PythonHolders:
 
 @contextmanager
 def run_python_holders(
-    pool: Cluster, url: str, feature: str, clients: int
+    pool: Cluster, url: str, feature: str, clients: int, grace_s: float = 0.0
 ) -> Iterator[PythonHolders]:
     """Have `clients` real clients check out one seat each at `url`."""
     with ExitStack() as running:
@@ -198,9 +208,9 @@ def run_python_holders(
                 pool.client_token,
                 user=f"python{number}",
                 verify=pool.ca,
-                vendor_key=pool.folder / "vendor.pub",
+                vendor_key=pool.folder / "vendor.pub" if pool.ca else None,
             )
-            seats.append(running.enter_context(client).checkout(feature, wait=30))
+            seats.append(running.enter_context(client).checkout(feature, wait=30, grace=grace_s))
         yield running.enter_context(watch_python_seats(seats))
 
 

@@ -66,17 +66,29 @@ func newClient(number int, app App) *client {
 }
 
 func (c *client) run() {
-	if !config.Timed {
+	if !config.Timed && !config.Waits {
 		checkoutSlots <- true
 	}
 	c.Lock()
 	defer c.Unlock()
-	if config.Timed {
+	switch {
+	case config.Waits:
+		for !c.lost {
+			c.waitForSeat()
+			c.hold()
+		}
+	case config.Timed:
 		c.timeCheckout()
-	} else {
+	default:
 		c.insistOnSeat()
 		<-checkoutSlots
 	}
+	c.hold()
+	c.transport.close()
+}
+
+// hold renews the seat for as long as it is valid, or until it is time to check it in.
+func (c *client) hold() {
 	endAt := forever
 	if c.HoldS > 0 {
 		endAt = now() + c.HoldS
@@ -93,7 +105,6 @@ func (c *client) run() {
 			c.renew()
 		}
 	}
-	c.transport.close()
 }
 
 // waitFor waits until `done` is true or the time is up, and returns `done`.
@@ -152,9 +163,7 @@ func (c *client) timeCheckout() {
 
 // checkOut asks the first server that is available for a seat. The problem is empty for a grant.
 func (c *client) checkOut(id string, waitS float64) (problem string, connectedAt float64) {
-	nonce := makeNonce()
-	who := map[string]any{"id": c.name, "user": c.User, "host": "ws-" + c.User, "pid": 1000 + c.number, "app": "holders"}
-	fields := map[string]any{"feature": c.Feature, "id": id, "client": who, "nonce": nonce, "wait": waitS}
+	fields := c.describeCheckout(id, waitS)
 	var got response
 	for _, url := range c.URLs {
 		body, _ := json.Marshal(fields)
@@ -166,22 +175,43 @@ func (c *client) checkOut(id string, waitS float64) (problem string, connectedAt
 			break
 		}
 	}
-	var grant struct {
-		result
-		Servers *serverList
-		Proof   *proof
+	granted, problem := c.readGrant(got, fields)
+	if problem == "" {
+		c.takeSeat(granted, got)
 	}
-	json.Unmarshal(got.body, &grant) // an unreadable response has no proof
-	grant.Status = "granted"
-	if got.status != 201 || !c.isProved(grant.Proof, nonce, id, grant.result) {
-		return fmt.Sprint("checkout ", got.status, " ", grant.Code), connectedAt
+	return problem, connectedAt
+}
+
+func (c *client) describeCheckout(id string, waitS float64) map[string]any {
+	who := map[string]any{"id": c.name, "user": c.User, "host": "ws-" + c.User, "pid": 1000 + c.number, "app": "holders"}
+	fields := map[string]any{"feature": c.Feature, "id": id, "client": who, "wait": waitS}
+	addNonce(fields)
+	return fields
+}
+
+type grant struct {
+	result
+	Servers *serverList
+	Proof   *proof
+}
+
+// readGrant decodes the response to the checkout `fields`. The problem is empty for a proved grant.
+func (c *client) readGrant(got response, fields map[string]any) (granted grant, problem string) {
+	json.Unmarshal(got.body, &granted) // an unreadable response has no proof
+	granted.Status = "granted"
+	nonce, _ := fields["nonce"].(string)
+	if got.status/100 != 2 || !c.isProved(granted.Proof, nonce, fields["id"].(string), granted.result) {
+		problem = fmt.Sprint("checkout ", got.status, " ", granted.Code)
 	}
-	c.updateServers(grant.Servers)
-	c.id, c.token, c.owner, c.home = grant.ID, grant.Token, grant.Server, got.url
-	c.issuer, c.sentAt, c.ttlS = grant.Server, got.sentAt, grant.TTL
+	return granted, problem
+}
+
+func (c *client) takeSeat(granted grant, got response) {
+	c.updateServers(granted.Servers)
+	c.id, c.token, c.owner, c.home = granted.ID, granted.Token, granted.Server, got.url
+	c.issuer, c.sentAt, c.ttlS = granted.Server, got.sentAt, granted.TTL
 	c.dueAt = c.sentAt + heartbeatDelay(c.ttlS, firstHeartbeatEarly)
 	c.overdueAt = c.dueAt
-	return "", connectedAt
 }
 
 // checkIn returns the seat to the first server that accepts it.
@@ -205,12 +235,13 @@ func randomID() string { return fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Ui
 
 func (c *client) remainingS() float64 { return max(0, c.sentAt+c.ttlS-now()) }
 
-// isValid returns whether the client may use its seat. An expired seat is lost for good.
+// isValid returns whether the client may use its seat. Unless it waits for another, an expired seat
+// is lost for good.
 func (c *client) isValid() bool {
-	if c.token != "" && !c.checkedIn && c.remainingS() == 0 {
+	if c.token != "" && !c.checkedIn && c.remainingS() == 0 && !config.Waits {
 		c.lose("expired")
 	}
-	return c.token != "" && !c.checkedIn && !c.lost
+	return c.token != "" && !c.checkedIn && !c.lost && c.remainingS() > 0
 }
 
 func (c *client) lose(reason string) {

@@ -30,6 +30,8 @@ type target struct {
 
 var targets sync.Map // URL -> *target
 
+func hostOf(url string) string { return url[strings.Index(url, "//")+2:] }
+
 func findTarget(url string) *target {
 	found, known := targets.Load(url)
 	if !known {
@@ -75,7 +77,7 @@ func dial(ctx context.Context, dialer *net.Dialer, url string) (net.Conn, error)
 			t.unanswered.Add(1)
 		}
 	})
-	socket, err := dialer.DialContext(ctx, "tcp", strings.TrimPrefix(url, "https://"))
+	socket, err := dialer.DialContext(ctx, "tcp", hostOf(url))
 	if silence.Stop(); !isCounted.CompareAndSwap(false, true) {
 		t.unanswered.Add(-1)
 	}

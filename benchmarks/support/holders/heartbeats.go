@@ -74,11 +74,11 @@ func (a *attempt) start(walk func() string) *heartbeat {
 }
 
 func (a *attempt) build(h *heartbeat, confirm map[string]int64) {
-	h.token, h.nonce = a.token, makeNonce()
-	h.body, _ = json.Marshal(map[string]any{
-		"tokens": []string{h.token}, "client": a.name, "servers_version": a.servers.Version,
-		"confirm": confirm, "nonce": h.nonce,
-	})
+	fields := map[string]any{
+		"tokens": []string{a.token}, "client": a.name, "servers_version": a.servers.Version, "confirm": confirm,
+	}
+	h.token, h.nonce = a.token, addNonce(fields)
+	h.body, _ = json.Marshal(fields)
 }
 
 func (a *attempt) unanswered() (count int) {

@@ -23,13 +23,14 @@ import (
 // Config describes the pool and the clients of this process.
 type Config struct {
 	Token     string
-	CA        string // PEM
-	VendorKey []byte // the vendor's raw Ed25519 public key
+	CA        string // PEM; empty for HTTP
+	VendorKey []byte // the vendor's raw Ed25519 public key; empty for no proofs
 	Victim    string // the name of the server that will be killed
 	First     int    // the number of this process's first client
 	Apps      []App
 	Timed     bool // each client makes one timed checkout, instead of retrying until it has a seat
-	Released  bool // no jitter on connection timeouts, and no retries while a server is slow
+	Waits     bool // each client waits for its seat, and for another whenever that has expired
+	Released  bool // no jitter on connection timeouts, no retries while a server is slow, and no patience
 }
 
 // App describes one client. `App` in benchmarks/support/seat_holders.py explains the fields.
@@ -64,6 +65,9 @@ type Report struct {
 	WorstLagS     float64        // the longest that a due heartbeat waited for this process
 	Dials         int            // TLS handshakes begun
 	Handshakes    int            // TLS handshakes completed
+	Grants        int            // seats granted to waiting clients
+	Hedges        int            // how often such a client took a server for hung, and asked another
+	Orphans       int            // second seats that it got that way, and checked in
 	Proofs        int            // proofs verified
 	BadProofs     int
 	Problems      map[string]int // error responses, by code
@@ -131,13 +135,22 @@ func report(clients []*client, withCheckouts bool) []byte {
 	return line
 }
 
+// measureLag records how late a timer fires. Clients that wait have no heartbeats to show that.
+func measureLag() {
+	for {
+		dueAt := now() + 0.1
+		time.Sleep(duration(0.1))
+		record(func(r *Report) { r.WorstLagS = max(r.WorstLagS, now()-dueAt) })
+	}
+}
+
 func main() {
 	input := bufio.NewScanner(os.Stdin)
 	input.Buffer(nil, 1<<30)
 	if !input.Scan() || json.Unmarshal(input.Bytes(), &config) != nil {
 		log.Fatal("expected the configuration as one line of JSON")
 	}
-	if !roots.AppendCertsFromPEM([]byte(config.CA)) {
+	if config.CA != "" && !roots.AppendCertsFromPEM([]byte(config.CA)) {
 		log.Fatal("the configuration has no CA certificate")
 	}
 	vendorKey = config.VendorKey
@@ -147,6 +160,9 @@ func main() {
 	for i := range clients {
 		clients[i] = newClient(config.First+i, config.Apps[i])
 		time.AfterFunc(duration(config.Apps[i].StartS), clients[i].run)
+	}
+	if config.Waits {
+		go measureLag()
 	}
 	for input.Scan() {
 		if input.Text() == "mark" {

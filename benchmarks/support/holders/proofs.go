@@ -28,9 +28,15 @@ type proof struct {
 	Codes     []string
 }
 
-func makeNonce() string {
+// addNonce makes a request ask for a proof, if there is a vendor key, and returns its nonce.
+func addNonce(fields map[string]any) string {
+	if len(vendorKey) == 0 {
+		return ""
+	}
 	fingerprint := sha256.Sum256(vendorKey)
-	return fmt.Sprintf("4.%011x%011x.%x", rand.Int63n(1<<44), rand.Int63n(1<<44), fingerprint[:8])
+	nonce := fmt.Sprintf("4.%011x%011x.%x", rand.Int63n(1<<44), rand.Int63n(1<<44), fingerprint[:8])
+	fields["nonce"] = nonce
+	return nonce
 }
 
 func decode(text string) []byte {
@@ -40,6 +46,9 @@ func decode(text string) []byte {
 
 // isProved returns whether the vendor's pool signed a result for the seat `asked`.
 func (c *client) isProved(p *proof, nonce, asked string, r result) bool {
+	if nonce == "" {
+		return true
+	}
 	valid := p != nil && p.Signature != ""
 	sampled := valid && c.Verifies && c.number%clientsPerVerifier == 0
 	if sampled {

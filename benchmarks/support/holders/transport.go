@@ -25,7 +25,8 @@ const (
 )
 
 type connection struct {
-	*tls.Conn
+	net.Conn
+	tcp     *net.TCPConn
 	url     string
 	reader  *bufio.Reader
 	closing sync.Once
@@ -34,7 +35,7 @@ type connection struct {
 // abort closes the connection without waiting for the server.
 func (c *connection) abort() {
 	c.closing.Do(func() {
-		c.NetConn().Close()
+		c.tcp.Close()
 		record(func(r *Report) { r.Open[c.url]-- })
 	})
 }
@@ -89,16 +90,19 @@ func (t *transport) connect(ctx context.Context, r request) *connection {
 		return nil
 	}
 	record(func(r *Report) { r.Dials++ })
-	secure := tls.Client(socket, t.tls)
-	if secure.HandshakeContext(handshaking) != nil {
-		socket.Close()
-		return nil
+	stream := socket
+	if strings.HasPrefix(r.url, "https:") {
+		secure := tls.Client(socket, t.tls)
+		if stream = secure; secure.HandshakeContext(handshaking) != nil {
+			socket.Close()
+			return nil
+		}
 	}
 	record(func(report *Report) {
 		report.Handshakes++
 		report.Open[r.url]++
 	})
-	return &connection{Conn: secure, url: r.url, reader: bufio.NewReaderSize(secure, 512)}
+	return &connection{Conn: stream, tcp: socket.(*net.TCPConn), url: r.url, reader: bufio.NewReaderSize(stream, 512)}
 }
 
 // acquire takes the idle connection to a URL, unless the server has closed it.
@@ -107,7 +111,7 @@ func (t *transport) acquire(url string) *connection {
 	c := t.idle[url]
 	delete(t.idle, url)
 	t.lock.Unlock()
-	if c != nil && isReadable(c.NetConn().(*net.TCPConn)) {
+	if c != nil && isReadable(c.tcp) {
 		c.abort()
 		return nil
 	}
@@ -195,11 +199,14 @@ func (t *transport) send(ctx context.Context, c *connection, r request, into *re
 
 // exchange writes a request and reads its response. It returns whether the connection is reusable.
 func (c *connection) exchange(r request, into *response) bool {
-	const format = "POST %s HTTP/1.1\r\nhost: %s\r\naccept: application/json\r\n" +
+	const format = "%s %s HTTP/1.1\r\nhost: %s\r\naccept: application/json\r\n" +
 		"accept-encoding: identity\r\nuser-agent: licraft-holders\r\nauthorization: Bearer %s\r\n" +
 		"content-type: application/json\r\ncontent-length: %d\r\n\r\n%s"
-	host := strings.TrimPrefix(r.url, "https://")
-	if _, err := fmt.Fprintf(c, format, r.path, host, config.Token, len(r.body), r.body); err != nil {
+	method := "POST"
+	if r.body == nil {
+		method = "GET"
+	}
+	if _, err := fmt.Fprintf(c, format, method, r.path, hostOf(r.url), config.Token, len(r.body), r.body); err != nil {
 		return false
 	}
 	head, err := http.ReadResponse(c.reader, nil)
