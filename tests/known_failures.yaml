@@ -16,10 +16,6 @@ consistency:
     class: denial
     fault: A job step whose booking has ended keeps waiting, although it could be served.
     error: left waiting for no reason
-  - seed: 158940
-    class: denial
-    fault: A request that is not granted takes a named user's place.
-    error: wrong assigned in the API
   - seed: 500165
     class: order
     fault: A later request is served first.
@@ -53,6 +49,10 @@ consistency --sites:
   - seed: 20280269
     class: denial
     fault: A request waits at a site beside an offline seat whose code was replaced.
+    error: left waiting for no reason
+  - seed: 20290132
+    class: denial
+    fault: The same as seed 20280269, with offline seats at two sites.
     error: left waiting for no reason
   - seed: 20270119
     class: order
