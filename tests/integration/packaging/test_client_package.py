@@ -130,7 +130,7 @@ def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
     environment = Environment(tmp_path / "venv", python39)
     environment.pip("install", wheels[0])
     assert environment.packages() == {"eval_type_backport", "h11", "licraft-client", "msgspec"}
-    environment.pip("install", *OLD_FRAMEWORKS)
+    environment.pip("install", "--no-compile", *OLD_FRAMEWORKS)
     environment.pip("check")
     assert environment.python("import fastapi, openai, OpenSSL") == ""
     assert int(environment.python(IMPORT_ALL_SCRIPT)) > 40
