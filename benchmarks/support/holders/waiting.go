@@ -23,14 +23,14 @@ const (
 // A wait is one checkout. Its request stays open at a server that seems hung, and goes to the next.
 type wait struct {
 	*client
-	ctx      context.Context
-	beganAt  float64
-	oldToken string
-	requests map[string]map[string]any // by server, with the ID and the nonce that retries repeat
-	hung     map[string]bool
-	unsure   map[string]bool // the servers that may have granted a seat unnoticed
-	toldS    float64
-	granted  bool
+	ctx         context.Context
+	beganAt     float64
+	oldToken    string
+	requests    map[string]map[string]any // by server, with the ID and the nonce that retries repeat
+	hung        map[string]bool
+	unsure      map[string]bool // the servers that may have granted a seat unnoticed
+	retryAfterS float64
+	granted     bool
 }
 
 func (c *client) waitForSeat() {
@@ -42,7 +42,7 @@ func (c *client) waitForSeat() {
 	oldHome, isGranted := c.home, func() bool { return w.granted }
 	for servers, pauseS := len(c.URLs), firstPauseS; !w.granted; servers, pauseS = 1, min(1.5*pauseS, maxPauseS) {
 		w.runRound(servers)
-		c.waitFor(max(pauseS, min(w.toldS, maxPauseS))*(0.75+0.5*rand.Float64()), isGranted)
+		c.waitFor(max(pauseS, min(w.retryAfterS, maxPauseS))*(0.75+0.5*rand.Float64()), isGranted)
 	}
 	cancel()
 	for url := range w.unsure {
@@ -132,7 +132,7 @@ func (w *wait) ask(url string, isSent *bool) {
 		json.Unmarshal(got.body, &denial) // an unreadable response has no code
 		if got.status != 409 && got.status != 403 {
 			record(func(r *Report) { r.Problems[denial.Code]++ })
-			w.toldS = denial.RetryAfter
+			w.retryAfterS = denial.RetryAfter
 			return
 		}
 		if now() < got.sentAt+sliceS/2 {

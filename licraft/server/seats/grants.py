@@ -720,9 +720,8 @@ class GrantManager:
             for checkout in saved.checkouts:
                 self.ledger.grant(checkout, latest_s)
             return
-        for checkout in sorted(
-            saved.checkouts, key=attrgetter("heard_s")
-        ):  # As the ledger expects.
+        # The ledger expects renewals in chronological order.
+        for checkout in sorted(saved.checkouts, key=attrgetter("heard_s")):
             heard_s = min(checkout.heard_s, latest_s)
             self.ledger.grant(checkout, heard_s)
             checkout.heard_s = heard_s  # It must not be rounded down a second time.
