@@ -101,10 +101,10 @@ def measure(kind: str, scheme: str, options: argparse.Namespace) -> OutageResult
         poll_until("all holders have a seat", lambda: count_held() == options.holders)
         apps = _list_apps(pool, "waiter", options.waiters)
         with run_in_go(pool, apps) as waiters:
-            time.sleep(_SETTLE_S)
+            time.sleep(_SETTLE_S)  # The waiters join the queues, and the servers save their usage.
             for node in pool.nodes.values():
                 node.kill()
-            time.sleep(options.ttl + _SETTLE_S)
+            time.sleep(options.ttl + _SETTLE_S)  # The outage, during which every seat expires.
             if count_held():
                 raise RuntimeError("a seat has outlasted its ttl")
             holders.report(reset=True)
