@@ -40,8 +40,8 @@ def _update_connection_file(layout: Layout) -> None:
     if set(connection.servers) != set(known):
         path = handover.write_handover_files(layout, None) / (connection.pool + SUFFIX)
         click.echo(
-            f"wrote {path}, which lists the current servers: copy it to each desktop in place of "
-            "the old file"
+            f"wrote {path}, which lists the current servers: replace the old file with it on "
+            "each desktop"
         )
 
 
