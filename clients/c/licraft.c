@@ -70,6 +70,7 @@
 #define SUSPECT_S 5.0  /* how long a server that failed is tried after the others */
 #define HANG_S 0.35    /* how long to wait for a response before suspecting the server */
 #define RESPONSE_S 5.0 /* the longest that a healthy server may take to respond */
+#define QUEUED_S 2.0   /* a request that has lasted this long was probably in a queue */
 /* Interval between health checks of a server where a request is queued. */
 #define HEALTH_CHECK_S 15.0
 /* Interval between clock reads, because timers stop while the machine is suspended. */
@@ -4596,6 +4597,7 @@ struct session {
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
+    int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
     const char *header; /* an additional header line for POST requests, or NULL */
     struct sigpipe_guard sigpipe_guard;
     /* Called repeatedly while a request waits in a server's queue. */
@@ -4748,6 +4750,7 @@ static void call_server(struct session *session, struct server *server, const ch
     double overdue_s = balancer ? clamp(1.5, 4 * timeout_s, RESPONSE_S) : RESPONSE_S;
     double now = clock_s(), probe_at = now + timeout_s, overdue_at = now + wait_s + overdue_s;
     double connect_by = now + session->connect_s;
+    int is_patient = session->is_patient && !balancer;
     memset(response, 0, sizeof *response);
     response->sent_at = now;
     int begun = request_begin(session, &request, server, path, body, ca_check.needs_certificate);
@@ -4757,6 +4760,10 @@ static void call_server(struct session *session, struct server *server, const ch
         if (session->connect_s > 0 && !has_arrived(&request)) {
             if (is_looking_up(&request)) connect_by = now + session->connect_s;
             if (now > connect_by) break;
+        }
+        if (is_patient && has_arrived(&request)) {
+            request_end(session, &probe);
+            is_patient = 0, probe_at = now + HEALTH_CHECK_S, timeout_s = RESPONSE_S;
         }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */
@@ -6726,6 +6733,14 @@ static int omit_rejected_fields(struct acquire_request *acquire) {
     return acquire->omits_options = 1;
 }
 
+/* Return whether a request stays with a silent server until the first periodic health check. After
+   an outage, thousands of former holders and waiters arrive at once. If they took the busy servers
+   for hung, they would keep all of them busy with requests that are then abandoned. */
+static int is_patient(const struct acquire_request *acquire, double slice_s) {
+    return slice_s > HEALTH_CHECK_S + RESPONSE_S &&
+           (acquire->instead_of || clock_s() - acquire->began >= QUEUED_S);
+}
+
 /* Send one checkout request, and accept the seats if it is granted. */
 static enum outcome send_checkout(struct session *session, struct acquire_request *acquire,
                                   struct server *server, double timeout_s, double slice_s,
@@ -6737,8 +6752,9 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     if (!body) return set_error(&acquire->why, LICRAFT_FAILED, "no memory for a request"), FINAL;
     if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(server))
         session->header = "Prefer: referral";
+    session->is_patient = is_patient(acquire, slice_s);
     call_server(session, server, path, body, timeout_s, slice_s, response);
-    session->header = NULL;
+    session->header = NULL, session->is_patient = 0;
     free(body);
     enum outcome outcome =
         classify_response(session->client, server, response, expected_member(path), &acquire->why);

@@ -70,6 +70,7 @@
 #define SUSPECT_S 5.0  /* how long a server that failed is tried after the others */
 #define HANG_S 0.35    /* how long to wait for a response before suspecting the server */
 #define RESPONSE_S 5.0 /* the longest that a healthy server may take to respond */
+#define QUEUED_S 2.0   /* a request that has lasted this long was probably in a queue */
 /* Interval between health checks of a server where a request is queued. */
 #define HEALTH_CHECK_S 15.0
 /* Interval between clock reads, because timers stop while the machine is suspended. */

@@ -284,6 +284,14 @@ static int omit_rejected_fields(struct acquire_request *acquire) {
     return acquire->omits_options = 1;
 }
 
+/* Return whether a request stays with a silent server until the first periodic health check. After
+   an outage, thousands of former holders and waiters arrive at once. If they took the busy servers
+   for hung, they would keep all of them busy with requests that are then abandoned. */
+static int is_patient(const struct acquire_request *acquire, double slice_s) {
+    return slice_s > HEALTH_CHECK_S + RESPONSE_S &&
+           (acquire->instead_of || clock_s() - acquire->began >= QUEUED_S);
+}
+
 /* Send one checkout request, and accept the seats if it is granted. */
 static enum outcome send_checkout(struct session *session, struct acquire_request *acquire,
                                   struct server *server, double timeout_s, double slice_s,
@@ -295,8 +303,9 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     if (!body) return set_error(&acquire->why, LICRAFT_FAILED, "no memory for a request"), FINAL;
     if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(server))
         session->header = "Prefer: referral";
+    session->is_patient = is_patient(acquire, slice_s);
     call_server(session, server, path, body, timeout_s, slice_s, response);
-    session->header = NULL;
+    session->header = NULL, session->is_patient = 0;
     free(body);
     enum outcome outcome =
         classify_response(session->client, server, response, expected_member(path), &acquire->why);

@@ -10,6 +10,7 @@ struct session {
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
+    int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
     const char *header; /* an additional header line for POST requests, or NULL */
     struct sigpipe_guard sigpipe_guard;
     /* Called repeatedly while a request waits in a server's queue. */
@@ -162,6 +163,7 @@ static void call_server(struct session *session, struct server *server, const ch
     double overdue_s = balancer ? clamp(1.5, 4 * timeout_s, RESPONSE_S) : RESPONSE_S;
     double now = clock_s(), probe_at = now + timeout_s, overdue_at = now + wait_s + overdue_s;
     double connect_by = now + session->connect_s;
+    int is_patient = session->is_patient && !balancer;
     memset(response, 0, sizeof *response);
     response->sent_at = now;
     int begun = request_begin(session, &request, server, path, body, ca_check.needs_certificate);
@@ -171,6 +173,10 @@ static void call_server(struct session *session, struct server *server, const ch
         if (session->connect_s > 0 && !has_arrived(&request)) {
             if (is_looking_up(&request)) connect_by = now + session->connect_s;
             if (now > connect_by) break;
+        }
+        if (is_patient && has_arrived(&request)) {
+            request_end(session, &probe);
+            is_patient = 0, probe_at = now + HEALTH_CHECK_S, timeout_s = RESPONSE_S;
         }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */

@@ -14,6 +14,7 @@ import ssl
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -100,6 +101,16 @@ def test_another_server_grants_when_the_first_one_hangs(pool, patient, wait_s):
     assert patient.do(f"checkout 0 cad 1 {wait_s}") == "checkout 0"
     wait_for(lambda: pool.members[0].calls("/healthz"))
     assert len(pool.members[1].granted) == 1
+
+
+def test_a_waiter_that_changes_servers_stays_with_a_busy_one(pool, patient):
+    alpha, beta, gamma = pool.members
+    assert patient.do("checkout 1 cad") == "checkout 0"  # The response lists the servers.
+    alpha.plan(GRANT, replace(problem(503, "draining"), after_s=2.1))
+    beta.plan(GRANT, Reply(201, beta.authorization, after_s=1.5))
+    beta.always["/healthz"] = Hang()
+    assert patient.do("checkout 0 cad 1 3000") == "checkout 0"
+    assert (len(beta.calls(GRANT)), gamma.calls(GRANT)) == (1, [])
 
 
 def test_seat_ttl_starts_when_the_request_is_sent(pool, begin):
