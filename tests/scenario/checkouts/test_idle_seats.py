@@ -2,6 +2,7 @@
 
 import pytest
 from support.virtual.scenario_helpers import allocated, count_committed, must_checkout
+from support.virtual.sites import Company
 
 from licraft.core.log.commands import Release, SetBorrowing, SetDistribution
 from licraft.core.seats.borrow_types import BorrowingLimits
@@ -108,3 +109,35 @@ async def test_new_servers_get_their_share_of_the_unused_seats():
             await pool.until(pool.serving)
             await pool.advance(1)
         assert allocated(pool) == {"alpha": 5, "beta": 3, "gamma": 3}
+
+
+async def test_the_idle_seats_of_thousands_of_features_return_in_few_entries():
+    async with InProcessPool(3, tick_s=0.5) as pool:
+        await pool.install({f"f{number}": 1 for number in range(2_500)})
+        index = pool.log.index
+        await pool.advance(QUIET_S)
+        features = pool.server("beta").state.table.features.values()
+        assert sum(seats.free for seats in features) == 2_500
+        assert pool.log.index - index < 100
+
+
+async def test_a_site_grants_its_last_seat_without_its_parent_and_one_server():
+    async with Company() as company:
+        lyon = await company.add_site(servers=3, floor=1, cap=1)
+        await drag_seats(lyon, "beta", 1)
+        for name in company.parent.running:
+            company.parent.crash(name)
+        lyon.crash("beta")
+        began_s = lyon.now()
+        await company.hold(lyon, server="gamma")
+        assert lyon.now() - began_s < 5
+
+
+async def test_a_parent_leases_its_last_seat_after_a_failure():
+    async with Company({"cad": 1}, servers=3) as company:
+        lyon = await company.add_site()
+        await drag_seats(company.parent, "beta", 1)
+        company.parent.crash("beta")
+        began_s = lyon.now()
+        await company.hold(lyon, wait=5.0)
+        assert lyon.now() - began_s < 5

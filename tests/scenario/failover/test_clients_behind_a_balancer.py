@@ -96,6 +96,20 @@ async def test_checkout_gets_past_a_hung_server_within_seconds(tcp, wait):
             assert front.pool.now() - began_s < 3
 
 
+@any_balancing
+async def test_newcomer_gets_the_last_seat_after_its_server_has_failed(tcp):
+    async with balanced_pool(1, tcp=tcp) as front, front.client() as client:
+        front.route = ["beta"] * 2  # One asks for the server list.
+        async with client.checkout("cad") as seat:
+            assert seat.server == "beta"
+        await front.pool.advance(10)
+        front.pool.crash("beta")
+        front.route = ["beta"]
+        began_s = front.pool.now()
+        async with client.checkout("cad"):
+            assert front.pool.now() - began_s < 5
+
+
 @pytest.mark.parametrize("features", [{"cad": 6}, None], ids=["all", "one"])
 async def test_checkout_whose_response_is_lost_counts_once(features):
     async with balanced_pool() as front, front.client() as client:

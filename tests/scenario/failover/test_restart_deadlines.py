@@ -7,6 +7,7 @@ from support.virtual.scenario_helpers import (
     must_checkout,
     send_one_heartbeat,
 )
+from support.virtual.sites import Company
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.testing import InProcessPool
@@ -107,3 +108,13 @@ async def test_a_recovery_starts_again_after_a_clean_reboot():
         await expect_denial(pool, "alpha")
         await pool.advance(2.5)
         await must_checkout(pool, "alpha")
+
+
+async def test_a_site_keeps_its_deadlines_too():
+    async with Company() as company:
+        lyon = await company.add_site(floor=1, cap=1, lease=3600)
+        await must_checkout(lyon, "alpha")
+        granted_s = lyon.now()
+        await lyon.advance(6)
+        await restart(lyon)
+        await expect_free_at(lyon, 1, granted_s + 1.01 * lyon.server("alpha").state.ttl_s)
