@@ -14,8 +14,8 @@ import ssl
 import subprocess
 import sys
 import time
-from dataclasses import replace
 from contextlib import closing
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
