@@ -3,10 +3,12 @@
 import asyncio
 from itertools import pairwise
 
+import pytest
 from support.virtual.scenario_helpers import list_committed, must_checkout
 
 from licraft.core.log.commands import Release
 from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.features import BorrowingRequest
 from licraft.testing import InProcessPool
 
 SEATS = 240
@@ -49,3 +51,22 @@ async def test_each_server_serves_its_own_former_holders_without_moving_seats():
         index = pool.server("alpha").state.index
         assert {status for status, _ in await asyncio.gather(*waiting)} == {201}
         assert sum(release.count for release in list_committed(pool, Release, index)) == 0
+
+
+@pytest.mark.parametrize("limits", [{"enabled": False}, {"cap": 2}, {"floor": 2}])
+async def test_borrowing_limits_do_not_keep_a_former_holder_from_its_seat(limits):
+    async with InProcessPool(2, ttl_s=TTL_S) as pool:
+        await pool.install({"cad": 4}, distribution={"cad": "alpha:2^beta:2"})
+        handlers = pool.server("alpha").admin.change_handlers
+        await handlers.set_borrowing_limits("cad", BorrowingRequest(**limits))
+        tokens = [await must_checkout(pool, name) for name in ("alpha", "alpha", "beta")]
+        for name in pool.names:
+            pool.crash(name)
+        await pool.advance(2 * TTL_S)
+        for name in pool.names:
+            pool.start(name, reboot=True)
+        await pool.until(pool.serving)
+        requests = [CheckoutRequest("cad", wait=40, instead_of=token) for token in tokens]
+        answers = await asyncio.gather(*(pool.checkout("alpha", each) for each in requests))
+        assert [status for status, _ in answers] == [201] * 3
+        assert pool.server("alpha").grants.ledger.in_use == {"cad": 3}
