@@ -38,6 +38,9 @@ api:
 # a path. Use the same value on all servers. Default: none, so clients use each server's own URL.
 public_url: https://gateway.example.com/licenses
 
+# The URLs that connection files list for this server. Default: its `api` URL in `servers`.
+client_urls: [https://alpha.example.com:7700, https://vpn.example.com:7700]
+
 # All servers (1 to 9), in order of preference as leader. `api` is the URL for clients, and `peer`
 # is the address for the other servers. This list applies only when the pool first starts. After
 # that, change the membership with `licraft server add` and `licraft server remove`.
@@ -133,7 +136,15 @@ notify:
     secret_file: /etc/licraft/webhook.secret
   # A program that receives each notification on its standard input.
   command: /usr/local/bin/licraft-alert
-  # CA certificates that these channels trust in addition to the system's CAs.
+  # CA certificates that these channels trust instead of `outbound.ca_file`.
+  ca_file: /etc/licraft/mail-ca.crt
+
+# How license updates and notifications reach the internet.
+outbound:
+  # Default: https_proxy in the server's environment.
+  proxy: http://proxy.example.com:3128
+  no_proxy: .example.com
+  # CA certificates to trust in addition to the system's CAs.
   ca_file: /etc/licraft/company-ca.crt
 
 # The LDAP server or Active Directory from which the policy's LDAP groups are read (see

@@ -56,6 +56,7 @@ from licraft.schema.fields import (
 from licraft.schema.ldap_groups import LdapGroupList, LdapGroupView
 from licraft.schema.license_proofs import Proof, proof_text
 from licraft.schema.license_updates import (
+    AcceptRequest,
     HeldUpdate,
     LicenseUpdateList,
     UpdateResult,
@@ -132,6 +133,7 @@ __all__ = [
     "MAX_WAIT_S",
     "PROBLEM_TYPE",
     "SLICE_S",
+    "AcceptRequest",
     "AllocationView",
     "AllocationsRequest",
     "AskNote",

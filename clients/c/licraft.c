@@ -1084,7 +1084,8 @@ static int add_user_directory(struct text *text, const char *variable, const cha
 #if defined __APPLE__
     (void)variable, usual = "/Library/Application Support";
 #else
-    if (add_variable(text, variable)) return 1;
+    const char *value = getenv(variable); /* the XDG specification ignores a relative path */
+    if (value && *value == '/') return add(text, value), 1;
 #endif
     return add_variable(text, "HOME") || add_passwd_field(text, 1) ? add(text, usual), 1 : 0;
 }
@@ -1319,12 +1320,27 @@ struct authorization {
     char *line;
 };
 
+/* The content of a connection file. `servers` and `aliases` have normalized URLs, each followed by
+   a comma. `aliases` may be NULL. */
+struct pool_connection {
+    char *pool, *servers, *aliases, *token, *ca;
+    int is_admin;
+};
+
+static void free_pool_connection(struct pool_connection *connection) {
+    free(connection->pool), free(connection->servers), free(connection->aliases);
+    free(connection->token), free(connection->ca);
+    memset(connection, 0, sizeof *connection);
+}
+
 /* The servers that share an access token: those of the settings, or of one connection file. Neither
    that token nor a seat's token is ever sent to the servers of another route. */
 struct route {
     struct server *servers, *preferred;
     int pools;
     struct authorization *authorization; /* NULL without an access token */
+    char *withheld_token; /* a given token, until the pool has recognized its fingerprint */
+    double reload_at;     /* the earliest time to look for new addresses in the connection file */
     double slowest_s;                    /* duration of the slowest recent heartbeat */
     char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
     intptr_t record_file;
@@ -1338,7 +1354,9 @@ struct route {
     struct route *next;
     int secure;             /* servers that are learned must use HTTPS */
     char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
-    char *token_path;       /* the connection file, unless a setting has replaced its token */
+    char *path;             /* the connection file, or NULL */
+    int uses_file_token, uses_file_servers; /* whether no setting has replaced them */
+    struct pool_connection *origin;         /* the file as it was at the start, or NULL */
     char *ca_pem;           /* the file's CA certificates; NULL if it has none, or with `ca_file` */
     char *list_path;        /* the saved server list, or NULL */
 };
@@ -4730,7 +4748,8 @@ static int lists_no_request(const struct request *queue) {
     return queue->status == 200 && waiting && !json_first(waiting);
 }
 
-static int reload_token(struct route *route, const char *rejected);
+static int replace_token(struct route *route, const char *rejected, const char *problem);
+static void reload_servers(struct route *route);
 
 /* Send a request to one server, with a timeout of `timeout_s`. If `wait_s` is 0 or more, the server
    may queue the request. In that case the timeout triggers a health check, and the request is
@@ -4805,7 +4824,8 @@ static void call_server(struct session *session, struct server *server, const ch
     if (balancer && is_worth_repeating(response)) transport_disconnect(session->transport);
     end_ca_check(&ca_check, session->client, &request);
     request_end(session, &probe);
-    int has_new_token = request.status == 401 && reload_token(server->route, request.authorization);
+    int has_new_token = request.status == 401 &&
+                        replace_token(server->route, request.authorization, response->body);
     request_end(session, &request);
     if (!has_new_token) return;
     free(response->text);
@@ -4846,7 +4866,7 @@ static void set_unreachable(licraft_error *error, const struct client *client,
 
 static void set_unauthorized(licraft_error *error, int code, const struct route *route,
                              const char *detail) {
-    if (route->token_path)
+    if (route->uses_file_token)
         set_error(error, code,
                   "the pool rejects the access token in the connection file %s: " NEW_FILE_ADVICE,
                   route->file);
@@ -4901,6 +4921,7 @@ static enum outcome classify_response(struct client *client, struct server *serv
     spread_site_mark(server);
     unlock();
     if (done) return DONE;
+    if (elsewhere && !problem) reload_servers(server->route);
     elsewhere |= response->superseded;
     int by_proxy = *client->proxy && !is_https(server->url) && !problem &&
                    is_proxy_challenge(response->status);
@@ -5051,6 +5072,7 @@ static struct server *next_reachable(struct session *session, struct server_walk
         }
         request_end(session, &probes[i]);
     }
+    if (!found) reload_servers(servers[0]->route);
     return found;
 }
 
@@ -9658,20 +9680,30 @@ static void add_problem(struct text *list, const struct finding *found, size_t r
 }
 
 static void add_how_to_connect(struct text *text) {
-    struct text directory = {0};
     char path[SOURCE_SIZE];
-    add_license_directory(&directory, 0);
-    if (!directory.data) add_license_directory(&directory, 1);
     add(text, "put your administrator's connection file (.licraft) in ");
-    add(text, shorten_path(directory.data ? directory.data : "", path));
+    for (int is_machine_wide = 0; is_machine_wide < 2; is_machine_wide++) {
+        struct text directory = {0};
+        add_license_directory(&directory, is_machine_wide);
+        if (directory.data) add(text, shorten_path(directory.data, path));
+        if (directory.data && !is_machine_wide) add(text, " or ");
+        free(directory.data);
+    }
     add(text, ", or set LICRAFT_SERVERS");
-    free(directory.data);
 }
 
 static void add_where_to_put_a_license(struct text *list) {
     add(list, "no license file was found. For a license server, ");
     add_how_to_connect(list);
     add(list, ". For a license of your own, put it there, or set LICRAFT_LICENSE");
+}
+
+/* Append how to use a license server, if that fits into `room`. */
+static void suggest_server(struct text *list, size_t room) {
+    struct text advice = {0};
+    add(&advice, "; for a license server, "), add_how_to_connect(&advice);
+    if (advice.data && list->size + advice.size <= room) add(list, advice.data);
+    free(advice.data);
 }
 
 /* Append `part`, shortened to at most `room` bytes. */
@@ -9716,6 +9748,8 @@ static void describe_problems(const struct license_search *search, int lists_all
     room -= strlen(advice) + strlen(link);
     list_problems(search, lists_all, room > strlen(start) ? room - strlen(start) : 0, &list);
     if (!list.size) add_where_to_put_a_license(&list);
+    if (lists_all && best == TRIAL_ENDED && !*search->client->file_problems)
+        suggest_server(&list, room > strlen(start) ? room - strlen(start) : 0);
     add_shortened(&message, start,
                   (size_t)max_of((double)(room / 3), (double)room - (double)list.size));
     room -= message.size;
@@ -9768,15 +9802,32 @@ static void extend_local_seat(struct seat *seat) {
     seat->due_at = seat->sent_at + min_of(max_of(1, soon_s), REFRESH_S);
 }
 
+/* Return whether `use_local` would use a trial. This starts none. */
+static int needs_trial(struct license_search *search, const struct acquire_request *acquire) {
+    for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
+        struct seat *bought = find_local(search, &acquire->wants[i], 0);
+        int is_bought = bought != NULL;
+        free_seats(bought);
+        if (is_bought && acquire->alternatives) return 0;
+        for (struct finding *found = search->findings; found && !is_bought; found = found->next) {
+            if (!is_usable_trial(found)) continue;
+            read_trial(search->client, found, max_of(0, (double)time(NULL)));
+            if (found->trial.left_s > 0) return 1;
+        }
+    }
+    return 0;
+}
+
 /* Find local licenses for a request, and remove their features from it. If none remain, the claim
    is granted; otherwise it gets these seats together with the others. Returns a result code and
    sets `acquire->why`. */
-static int use_local(struct license_search *search, struct acquire_request *acquire) {
+static int use_local(struct license_search *search, struct acquire_request *acquire,
+                     int allows_trials) {
     struct seat *seats = NULL, **last = &seats;
     struct text others = {0};
     int missing = 0, is_first_local = 0;
     for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
-        if (!(*last = find_local(search, &acquire->wants[i], 1))) {
+        if (!(*last = find_local(search, &acquire->wants[i], allows_trials))) {
             acquire->wants[missing++] = acquire->wants[i];
             continue;
         }
@@ -9901,6 +9952,34 @@ static struct job *new_job(struct claim *claim, const char *names, double wait_s
     return job;
 }
 
+/* Get seats from local licenses, or else from offline seats or a pool. Offline seats are used only
+   if `failures` is given, which receives their problems. Returns a result code and sets
+   `acquire->why`. */
+static int try_sources(struct license_search *search, struct acquire_request *acquire,
+                       int allows_trials, enum source *source, char *failures) {
+    int code = use_local(search, acquire, allows_trials);
+    *source = NO_SOURCE;
+    if (failures) *failures = 0;
+    if (code || !acquire->features) return code;
+    if (failures) *source = use_offline(search->client, acquire, failures);
+    return *source == NO_SOURCE ? check_out_anywhere(search->client, acquire) : LICRAFT_OK;
+}
+
+/* Like `try_sources`, but use a trial only if nothing else grants the seats at once. */
+static int use_best_source(struct license_search *search, struct acquire_request *acquire,
+                           enum source *source, char *failures) {
+    if (needs_trial(search, acquire)) {
+        struct acquire_request attempt = *acquire;
+        attempt.wait_s = attempt.place_at = 0;
+        if (!try_sources(search, &attempt, 0, source, failures)) return LICRAFT_OK;
+        lock();
+        struct claim *claim = live_claim(attempt.claim);
+        if (claim) free_seats(claim->local_seats), claim->local_seats = NULL;
+        unlock();
+    }
+    return try_sources(search, acquire, 1, source, failures);
+}
+
 static void run_job(void *it) {
     struct job *job = it;
     struct client *client = job->client;
@@ -9909,12 +9988,8 @@ static void run_job(void *it) {
     char failures_text[REASONS_SIZE] = "", reason[1000];
     enum source source = NO_SOURCE;
     begin_search(&search, client, acquire->version, acquire->required);
-    int code = use_local(&search, acquire);
-    if (!code && acquire->features) {
-        if (!job->lapse && (!acquire->booking || client->booking_is_inferred))
-            source = use_offline(client, acquire, failures_text);
-        if (source == NO_SOURCE) code = check_out_anywhere(client, acquire);
-    }
+    int uses_offline = !job->lapse && (!acquire->booking || client->booking_is_inferred);
+    int code = use_best_source(&search, acquire, &source, uses_offline ? failures_text : NULL);
     if (code) {
         licraft_error why = acquire->why;
         if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;
@@ -10312,7 +10387,10 @@ static void free_routes(struct route *routes) {
         if (route->ca_stream) fclose(route->ca_stream);
         for (struct authorization *one; (one = route->authorization); free(one))
             route->authorization = one->previous, free(one->line);
-        free(route->token_path);
+        if (route->origin) free_pool_connection(route->origin);
+        free(route->origin);
+        free(route->path);
+        free(route->withheld_token);
         free(route->ca_pem);
         free(route->list_path);
     }
@@ -10323,24 +10401,13 @@ static void free_routes(struct route *routes) {
 
 #define CONNECTION_BEGIN "BEGINLICRAFTCONNECTION"
 #define CONNECTION_END "ENDLICRAFTCONNECTION"
-
-/* The content of a connection file. `servers` has normalized URLs, each followed by a comma. */
-struct pool_connection {
-    char *pool, *servers, *token, *ca;
-    int is_admin;
-};
+#define MAX_ALIASES 64
 
 /* What the blocks of one file contain. */
 struct connection_scan {
     struct pool_connection first; /* `pool` is NULL until an intact block is found */
     int has_block, has_several;
 };
-
-static void free_pool_connection(struct pool_connection *connection) {
-    free(connection->pool), free(connection->servers);
-    free(connection->token), free(connection->ca);
-    memset(connection, 0, sizeof *connection);
-}
 
 static int is_same_connection(const struct pool_connection *one,
                               const struct pool_connection *other) {
@@ -10374,12 +10441,12 @@ static int has_valid_prefix(const char *url) {
 }
 
 /* Convert a JSON array to `pool_connection.servers`. Returns NULL if it is invalid. */
-static char *copy_server_urls(const char *array) {
+static char *copy_server_urls(const char *array, int limit) {
     struct text list = {0};
     char text[URL_SIZE], url[URL_SIZE];
     int count = 0;
     for (const char *one = json_first(array); one; one = json_next(one)) {
-        if (++count > MAX_LISTED || !json_string(one, text, sizeof text) ||
+        if (++count > limit || !json_string(one, text, sizeof text) ||
             !server_url(text, strlen(text), url) || !has_valid_prefix(url))
             return free(list.data), NULL;
         add(&list, url), add(&list, ",");
@@ -10398,7 +10465,8 @@ static int decode_connection(const char *digits, size_t length, struct pool_conn
     into->pool = copy_string_member(object, "pool");
     into->token = copy_string_member(object, "token");
     into->ca = copy_string_member(object, "ca");
-    into->servers = copy_server_urls(json_member(object, "servers"));
+    into->servers = copy_server_urls(json_member(object, "servers"), MAX_LISTED);
+    into->aliases = copy_server_urls(json_member(object, "aliases"), MAX_ALIASES);
     into->is_admin = admin && !strncmp(admin, "true", 4);
     int good = into->pool && into->token && into->ca && into->servers && is_pool_name(into->pool) &&
                is_valid_token(into->token, strlen(into->token)) &&
@@ -10474,16 +10542,20 @@ static const char *read_connection(const char *path, struct pool_connection *int
 
 /* ---- Finding the connection files, and creating a route for each ---- */
 
+#define MAX_STRAY_ENTRIES 50
+#define RELOAD_S 1.0
+
 struct found_connection {
     struct found_connection *next;
     struct pool_connection content;
+    int is_named; /* by $LICRAFT_CONNECTION */
     char path[PATH_SIZE], source[SOURCE_SIZE];
 };
 
 /* Append a file's connection to `list`, or its problem to `client->file_problems`. */
 static void collect_connection(struct client *client, struct found_connection **list,
                                const char *path, int is_named) {
-    struct found_connection found = {0};
+    struct found_connection found = {.is_named = is_named};
     const char *problem = read_connection(path, &found.content);
     snprintf(found.path, PATH_SIZE, "%s", path);
     shorten_path(path, found.source);
@@ -10538,27 +10610,108 @@ static int have_common_server(const char *urls, const char *others) {
     return 0;
 }
 
+/* Return whether two files are for one pool, whose address may have changed. */
+static int is_same_pool(const struct pool_connection *one, const struct pool_connection *other) {
+    return have_common_server(one->servers, other->servers) ||
+           (!strcmp(one->pool, other->pool) && !strcmp(one->ca, other->ca) && *one->token &&
+            !strcmp(one->token, other->token));
+}
+
 static int is_one_pool(const struct found_connection *list) {
     for (; list; list = list->next)
         for (const struct found_connection *other = list->next; other; other = other->next)
-            if (!have_common_server(list->content.servers, other->content.servers)) return 0;
+            if (!is_same_pool(&list->content, &other->content)) return 0;
     return 1;
 }
 
-/* Create the route of a file. `token` replaces the file's own, unless it is NULL. Returns a result
-   code and sets `error`. */
+static void free_connections(struct found_connection *list) {
+    for (struct found_connection *found; (found = list); free(found))
+        list = found->next, free_pool_connection(&found->content);
+}
+
+/* Send only a token's fingerprint until the pool has recognized it, because the token may be
+   another pool's. Returns a result code and sets `error`. */
+static int withhold_token(struct route *route, const char *token, licraft_error *error) {
+    unsigned char digest[32];
+    char fingerprint[32];
+    uint32_t number = crc32_of(token, strlen(token));
+    if (sha256_of(token, strlen(token), digest))
+        for (int i = 0; i < 4; i++) number = number << 8 | digest[i];
+    snprintf(fingerprint, sizeof fingerprint, "fingerprint:%08" PRIx32, number);
+    if (!(route->withheld_token = copy_string(token)))
+        return set_error(error, LICRAFT_FAILED, "no memory for a client");
+    return read_token(route, fingerprint, error);
+}
+
+/* Create the route of a file, with the `servers` that the application has named or else the file's.
+   `token` replaces the file's own, unless it is NULL. The route takes the file's content. Returns a
+   result code and sets `error`. */
 static int create_file_route(const struct client *client, struct found_connection *found,
-                             const char *token, struct route **into, licraft_error *error) {
-    struct pool_connection *content = &found->content;
+                             const char *servers, const char *token, struct route **into,
+                             licraft_error *error) {
     struct route *route = *into = calloc(1, sizeof *route);
-    if (!route) return set_error(error, LICRAFT_FAILED, "no memory for a client");
+    struct pool_connection *content = route ? (route->origin = malloc(sizeof *content)) : NULL;
+    if (!content) return set_error(error, LICRAFT_FAILED, "no memory for a client");
+    *content = found->content, memset(&found->content, 0, sizeof found->content);
     strcpy(route->file, found->source);
-    if (!token) route->token_path = copy_string(found->path);
-    if (!client->given[CA_FILE] && *content->ca) route->ca_pem = content->ca, content->ca = NULL;
-    int code = read_servers(route, content->servers, error);
-    route->secure = strstr(content->servers, "https://") != NULL;
-    load_server_list(route, content->token);
-    return code ? code : read_token(route, token ? token : content->token, error);
+    route->uses_file_token = !token, route->uses_file_servers = !servers;
+    int uses_ca = !client->given[CA_FILE] && *content->ca;
+    if (!(route->path = copy_string(found->path)) ||
+        (uses_ca && !(route->ca_pem = copy_string(content->ca))))
+        return set_error(error, LICRAFT_FAILED, "no memory for a client");
+    int code = read_servers(route, servers ? servers : content->servers, error);
+    route->secure = strstr(servers ? servers : content->servers, "https://") != NULL;
+    if (!servers) load_server_list(route, content->token);
+    if (code) return code;
+    if (token && !servers && !found->is_named && strcmp(token, content->token))
+        return withhold_token(route, token, error);
+    return read_token(route, token ? token : content->token, error);
+}
+
+/* Report a connection file at `path`, which is not searched. Returns whether there is one. */
+static int report_stray_file(struct client *client, const char *path, const char *directory) {
+    struct pool_connection found;
+    char source[SOURCE_SIZE], place[SOURCE_SIZE];
+    licraft_error why;
+    int is_stray = !read_connection(path, &found) && !found.is_admin;
+    if (is_stray) {
+        set_error(&why, 0, "the connection file %s is not used: save it as %s" SLASH "%s.licraft",
+                  shorten_path(path, source), shorten_path(directory, place), found.pool);
+        add_reason(client->file_problems, why.text);
+    }
+    free_pool_connection(&found);
+    return is_stray;
+}
+
+/* Look for a stray file in `parent` and `depth` levels below it. Returns whether there is one. */
+static int find_stray_file(struct client *client, const char *parent, const char *directory,
+                           int depth) {
+    struct text names = {0};
+    char path[PATH_SIZE];
+    int is_found = 0, entries = 0;
+    list_directory(parent, &names);
+    for (size_t at = 0; names.data && at < names.size && !is_found && entries++ < MAX_STRAY_ENTRIES;
+         at += strlen(names.data + at) + 1)
+        if (names.data[at] != '.' &&
+            snprintf(path, sizeof path, "%s" SLASH "%s", parent, names.data + at) < PATH_SIZE)
+            is_found = report_stray_file(client, path, directory) ||
+                       (depth && find_stray_file(client, path, directory, depth - 1));
+    free(names.data);
+    return is_found;
+}
+
+/* Report a connection file with the wrong name, or next to a license directory. */
+static void report_stray_connection(struct client *client) {
+    char parent[PATH_SIZE];
+    for (int is_shared = 0; is_shared < 2 && !*client->file_problems; is_shared++) {
+        struct text directory = {0};
+        add_license_directory(&directory, is_shared);
+        if (!directory.data) continue;
+        snprintf(parent, sizeof parent, "%.*s", (int)(directory.size - strlen("/licenses")),
+                 directory.data);
+        find_stray_file(client, parent, directory.data, 1);
+        free(directory.data);
+    }
 }
 
 /* Replace the client's route, which has no servers, with those of the connection files, if there
@@ -10567,15 +10720,14 @@ static int use_connection_files(struct client *client, licraft_error *error) {
     struct found_connection *list = find_connections(client);
     struct route *routes = NULL, **last = &routes;
     const char *token = current_token(client->routes);
-    /* The application's own token goes only to a pool that it certainly belongs to. */
     int code = LICRAFT_OK, uses_all = !token || is_one_pool(list);
-    for (struct found_connection *found; (found = list); free(found)) {
-        list = found->next;
-        if (!code && (uses_all || !strcmp(found->content.token, token)))
-            code = create_file_route(client, found, token, last, error);
+    if (!list) report_stray_connection(client);
+    for (struct found_connection *found = list; found && !code; found = found->next) {
+        if (uses_all || !strcmp(found->content.token, token))
+            code = create_file_route(client, found, NULL, token, last, error);
         if (*last) last = &(*last)->next;
-        free_pool_connection(&found->content);
     }
+    free_connections(list);
     if (routes) free_routes(client->routes), client->routes = routes;
     else if (!uses_all)
         add_reason(client->file_problems,
@@ -10584,24 +10736,108 @@ static int use_connection_files(struct client *client, licraft_error *error) {
     return code;
 }
 
-/* After a server has `rejected` a header, look for a new token in the route's file, so that a
-   running program survives a rotation. Returns whether there is another token to try. */
-static int reload_token(struct route *route, const char *rejected) {
-    struct pool_connection found;
-    struct text urls = {0};
-    if (!route->token_path) return 0;
-    int is_usable = !read_connection(route->token_path, &found) && !found.is_admin;
+/* Append the route's URLs with the schemes of a file. Returns 0 unless all are the file's servers.
+   `port@host` cannot say HTTPS, so `http` matches `https`. The reverse never does. */
+static int match_servers(const struct route *route, const struct pool_connection *file,
+                         struct text *urls) {
+    char url[URL_SIZE + 2];
+    for (const struct server *server = route->servers; server; server = server->next) {
+        int is_listed = 0;
+        for (int is_secure = is_https(server->url); is_secure < 2 && !is_listed; is_secure++) {
+            snprintf(url, sizeof url, "http%s%s,", is_secure ? "s" : "", strchr(server->url, ':'));
+            is_listed = have_common_server(url, file->servers) ||
+                        (file->aliases && have_common_server(url, file->aliases));
+        }
+        if (!is_listed) return 0;
+        add(urls, url);
+    }
+    return !urls->failed;
+}
+
+/* If a connection file has all the servers that the application has named, use its CA and token.
+   Returns a result code and sets `error`. */
+static int use_file_of_servers(struct client *client, licraft_error *error) {
+    struct found_connection *list = find_connections(client);
+    struct route *route = NULL;
+    int code = LICRAFT_OK;
+    *client->file_problems = 0; /* the other files do not concern this client */
+    for (struct found_connection *found = list; found && !route && !code; found = found->next) {
+        struct text urls = {0};
+        if (match_servers(client->routes, &found->content, &urls))
+            code = create_file_route(client, found, urls.data, current_token(client->routes),
+                                     &route, error);
+        free(urls.data);
+    }
+    free_connections(list);
+    if (route) free_routes(client->routes), client->routes = route;
+    return code;
+}
+
+/* Read a route's file again. Returns whether it is still for that pool. The caller frees `into`. */
+static int reread_connection(const struct route *route, struct pool_connection *into) {
+    const struct pool_connection *origin = route->origin;
+    if (read_connection(route->path, into) || into->is_admin) return 0;
+    return is_same_pool(into, origin) ||
+           (*origin->ca && !strcmp(into->ca, origin->ca) && !strcmp(into->pool, origin->pool));
+}
+
+/* After a server has `rejected` a header, switch to a withheld token if the `problem` asks for it.
+   Or look for a new token in the route's file, so that a running program survives a rotation.
+   Returns whether there is another token to try. */
+static int replace_token(struct route *route, const char *rejected, const char *problem) {
+    struct pool_connection found = {0};
+    const char *next = NULL;
+    if (route->uses_file_token && reread_connection(route, &found)) next = found.token;
+    /* A server before 0.7 cannot recognize a fingerprint, and gets the token as it always has. */
+    if (route->withheld_token && json_equals(json_member(problem, "code"), "not_authorized") &&
+        !json_equals(json_member(problem, "cause"), "token_unknown"))
+        next = route->withheld_token;
     lock();
     const char *token = current_token(route);
-    add_given_urls(&urls, route), add(&urls, ",");
-    if (is_usable && urls.data && have_common_server(urls.data, found.servers) &&
-        (!token || strcmp(token, found.token)))
-        read_token(route, found.token, NULL);
+    if (next && (!token || strcmp(token, next))) read_token(route, next, NULL);
     int is_new = route->authorization && route->authorization->line != rejected;
     unlock();
-    free(urls.data);
     free_pool_connection(&found);
     return is_new;
+}
+
+static int has_new_server(const char *urls, const char *known) {
+    char url[URL_SIZE + 1];
+    for (; *urls; urls = strchr(urls, ',') + 1) {
+        snprintf(url, sizeof url, "%.*s", (int)strcspn(urls, ",") + 1, urls);
+        if (!have_common_server(url, known)) return 1;
+    }
+    return 0;
+}
+
+/* After a failure, switch to the servers in the route's file if their addresses have changed. */
+static void reload_servers(struct route *route) {
+    struct pool_connection found = {0};
+    struct text before = {0};
+    lock();
+    int is_due = route->uses_file_servers && clock_s() >= route->reload_at;
+    if (is_due) route->reload_at = clock_s() + RELOAD_S;
+    unlock();
+    int is_usable = is_due && reread_connection(route, &found);
+    lock();
+    int secure = route->secure, pool = 0;
+    if (is_usable) add_given_urls(&before, route), add(&before, ",");
+    if (before.data && has_new_server(found.servers, before.data) &&
+        !(secure && strstr(found.servers, "http://"))) {
+        for (struct server *server = route->servers; server; server = server->next) {
+            if (server->given && server->pool) pool = server->pool;
+            if (server->given && !server->listed) server->place = UNLISTED;
+            server->given = 0;
+        }
+        read_servers(route, found.servers, NULL);
+        /* Seats are renewed only in the pool that granted them. */
+        for (struct server *server = route->servers; server; server = server->next)
+            if (server->given && !server->pool) server->pool = pool;
+        route->secure = secure;
+    }
+    unlock();
+    free(before.data);
+    free_pool_connection(&found);
 }
 
 
@@ -10722,7 +10958,9 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (given[SERVERS] && (code = read_servers(route, given[SERVERS], error))) return code;
     if (given[ACCESS_TOKEN] && (code = read_token(route, given[ACCESS_TOKEN], error))) return code;
     if (given[PROXY] && (code = read_proxy(client, given[PROXY], proxy_source, error))) return code;
-    if (!route->servers && (code = use_connection_files(client, error))) return code;
+    if (route->servers) code = use_file_of_servers(client, error);
+    else code = use_connection_files(client, error);
+    if (code) return code;
     if (transport_init(client, &client->unreachable) || client->routes->servers) return LICRAFT_OK;
     if (*client->file_problems)
         return set_error(&client->unreachable, LICRAFT_INVALID, "%s", client->file_problems),
@@ -11068,8 +11306,8 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
     if (!code) {
         struct license_search search;
         begin_search(&search, client, version, NULL);
-        code = use_local(&search, &acquire);
-        if (!code && acquire.features && check_out_anywhere(client, &acquire))
+        enum source source;
+        if (use_best_source(&search, &acquire, &source, NULL))
             explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
         end_search(&search);
     }

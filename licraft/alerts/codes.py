@@ -160,11 +160,12 @@ CODES: dict[str, AlertType] = {
     ),
     "upgrade_incomplete": AlertType(
         "servers",
-        "warning",
+        "info",
         messages=("still runs under the rules of an older release",),
         description="The servers that the alert names run an older release, or have never started. "
         "Upgrade, start or remove them. Until then, some license terms are refused or not fully "
-        "enforced (see :ref:`compatibility`). This alert is expected during a rolling upgrade.",
+        "enforced (see :ref:`compatibility`). This alert is expected during a rolling upgrade, "
+        "and becomes a warning after a day.",
     ),
     "server_removed": AlertType(
         "servers",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import hmac
+import zlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -14,12 +15,13 @@ from licraft.api.http.response import Response
 from licraft.api.roles import ExtraAllowedRoles
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import ADMINISTERS, Me
-from licraft.schema.problems import Problem
+from licraft.schema.problems import FINGERPRINT_PREFIX, TOKEN_UNKNOWN, Problem
 from licraft.server.admin.changes.administrators import AccessSettings
 from licraft.server.consensus.admin_identity import AdminRequester
 
 _MAX_USER_CHARS = 128
 _MAX_USER_BYTES = 1024
+_FINGERPRINT_HEADER = f"Bearer {FINGERPRINT_PREFIX}".encode()
 
 
 class AccessLevel(Enum):
@@ -160,19 +162,36 @@ class AccessControl:
                 return None
             return _build_not_authorized_error(403, f"the token of {person[0]} is read-only")
         if not _matches_any_header(header, self._client_headers):
-            if _matches_any_header(
-                header.translate(None, b"\"'"), (*self._client_headers, *self._admin_headers)
-            ):
-                return _build_not_authorized_error(
-                    401, "the access token is in quotes: send it without them"
-                )
-            return _build_not_authorized_error(
-                401, "the access token is not one of this pool's: check the token file"
-            )
+            return self._reject_unknown_token(header)
         if access is AccessLevel.ANY:
             return None
         reader = ", or the token of a reader" if extra_roles is ExtraAllowedRoles.READERS else ""
         return _build_not_authorized_error(403, f"this request needs the admin token{reader}")
+
+    def _reject_unknown_token(self, header: bytes) -> Problem:
+        if header.startswith(_FINGERPRINT_HEADER):
+            return self._check_fingerprint(header.removeprefix(_FINGERPRINT_HEADER))
+        detail = "the access token is not one of this pool's: check the token file"
+        unquoted = header.translate(None, b"\"'")
+        if _matches_any_header(unquoted, (*self._client_headers, *self._admin_headers)):
+            detail = "the access token is in quotes: send it without them"
+        return _build_not_authorized_error(401, detail)
+
+    def _check_fingerprint(self, fingerprint: bytes) -> Problem:
+        """Reject a request, and say whether it would succeed with the fingerprint's token.
+
+        A C client that was built without cryptography can compute only a CRC-32.
+        """
+        shared = (*self._client_headers, *self._admin_headers)
+        known = [digest[:8] for digest in (*map(_token_sha256, shared), *self._administrators)]
+        known += [f"{zlib.crc32(header.partition(b' ')[2]):08x}" for header in shared]
+        if _matches_any_header(fingerprint, tuple(each.encode() for each in known)):
+            return _build_not_authorized_error(401, "send the access token itself")
+        detail = (
+            "the given access token is not one of this pool's, so it was not sent: name the "
+            "token's server, or remove the token (LICRAFT_TOKEN) to use the connection file"
+        )
+        return Problem(401, DenialCode.NOT_AUTHORIZED, detail, cause=TOKEN_UNKNOWN)
 
     def identify_requester(
         self, authorization: bytes | None, user: bytes, address: str

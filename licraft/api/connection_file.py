@@ -11,7 +11,8 @@ from licraft.api.credentials import CredentialsInUse
 from licraft.api.http.response import Response
 from licraft.api.route_declaration import Route
 from licraft.core.command_outcomes import DenialCode
-from licraft.offline.connection_file import SUFFIX, PoolConnection, format_connection
+from licraft.offline.connection_file import SUFFIX, PoolConnection, add_aliases, format_connection
+from licraft.provisioning.directory_connection import list_aliases
 from licraft.schema.pool import ConnectionFile, PoolView
 from licraft.schema.problems import Problem
 from licraft.system.client_trust import select_client_cas
@@ -41,7 +42,7 @@ def build_connection_route(credentials: CredentialsInUse) -> Route:
 
 
 async def _build_response(pool: PoolView, credentials: CredentialsInUse) -> Response | Problem:
-    urls = _list_client_urls(pool)
+    urls = _list_client_urls(pool, credentials.client_urls)
     if not urls:
         detail = f"server {pool.server} has not joined its pool yet"
         return Problem(503, DenialCode.NO_QUORUM, detail, retry_after=1.0)
@@ -50,15 +51,20 @@ async def _build_response(pool: PoolView, credentials: CredentialsInUse) -> Resp
         ca = await run_in_daemon_thread(
             select_client_cas, credentials.https_pem, credentials.peer_ca_pem
         )
-    text = format_connection(PoolConnection(pool.pool, urls, credentials.newest_client_token, ca))
+    own = [each.url for each in pool.servers if each.name == pool.server and not pool.public_url]
+    aliases = [alias for url in own for alias in list_aliases(url, credentials.https_pem)]
+    connection = PoolConnection(pool.pool, urls, credentials.newest_client_token, ca)
+    text = format_connection(add_aliases(connection, aliases))
     body = msgspec.json.encode(ConnectionFile(pool.pool + SUFFIX, text))
     return Response(200, body, extra=((b"cache-control", b"no-store"),))
 
 
-def _list_client_urls(pool: PoolView) -> tuple[str, ...]:
-    """Return the public URL, or one URL for each machine that can hold seats."""
+def _list_client_urls(pool: PoolView, own_urls: list[str]) -> tuple[str, ...]:
+    """Return the public URL, or the URLs of each machine that can hold seats."""
     if pool.public_url:
         return (pool.public_url,)
     urls = {s.name: s.url for s in pool.servers if not s.witness and s.state != "removing"}
     # A machine's processes share the port of the first, which stays if their number changes.
-    return tuple(dict.fromkeys(urls.get(parse_machine_name(n), url) for n, url in urls.items()))
+    listed = dict.fromkeys(urls.get(parse_machine_name(name), url) for name, url in urls.items())
+    own = urls.get(parse_machine_name(pool.server))
+    return tuple(each for url in listed for each in (url == own and own_urls) or [url])

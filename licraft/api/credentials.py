@@ -99,6 +99,8 @@ class CredentialsInUse:
         """The fingerprint of each certificate file, by configuration key."""
         self.https_pem = ""
         self.peer_ca_pem = ""
+        self.client_urls: list[str] = []
+        """This server's URLs for connection files, if they are not the one that the pool lists."""
         self._reloads = self._refused_restarts = 0
         self._last_refusal = ""
         self._last_reload: list[ReloadStep] = []

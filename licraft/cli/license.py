@@ -37,7 +37,11 @@ from licraft.cli.common.terminal.output import (
     print_table,
     sanitize_for_terminal,
 )
-from licraft.cli.common.views.license_codes import format_pool_binding
+from licraft.cli.common.views.license_codes import (
+    format_code_amount,
+    format_pool_binding,
+    print_installed_codes,
+)
 from licraft.cli.common.views.setup_steps import print_setup_steps
 from licraft.cli.license_refresh import refresh
 from licraft.cli.seats import validate_distribution
@@ -289,7 +293,8 @@ def install(
 
     If the file reduces the seats or narrows another term, now or later, the command warns you
     first. On a terminal it also asks for confirmation. A file without a usable code is refused,
-    even with --yes. `licraft license rollback` undoes an installation.
+    even with --yes, unless it withdraws a vendor's codes with a single expired one.
+    `licraft license rollback` undoes an installation.
 
     The exit status is 2 if you decline. JSON fields: `sequence` and `index`, or `path` for a
     node-locked license.
@@ -297,6 +302,8 @@ def install(
     \b
     licraft license install acme.lic --token-file admin.token
     """
+    from licraft.licensing.codes import read_codes_in
+
     received = _read_received_license(file, is_text="LIC1." in file and not isfile(file))
     if received.is_additive and not alone:
         with prefix_license_errors(file) if isfile(file) else nullcontext():
@@ -318,6 +325,8 @@ def install(
             codes = client.license(installed.index).codes
         message = _format_install_result(text, installed.sequence, len(codes))
         pool_options.print_result(installed, message)
+        if not pool_options.as_json:
+            print_installed_codes(client, installed.index, {c.id for c in read_codes_in(text)})
         with suppress(ClientError):
             _warn_of_codes_for_other_pools(codes, client.pool().pool)
             for line in _describe_code_replacements(codes):
@@ -569,8 +578,10 @@ def _add_codes(
         pool_options.print_result(
             installed, f"{what} in license file number {installed.sequence} of the pool"
         )
+        added = {read_code(text, ()).id for text in codes}
+        if not pool_options.as_json:
+            print_installed_codes(client, installed.index, added)
         with suppress(ClientError):
-            added = {read_code(text, ()).id for text in codes}
             for line in _describe_code_replacements(client.license(installed.index).codes, added):
                 print_message(line)
             _print_steps_after_install(client)
@@ -927,16 +938,8 @@ def _describe_code_replacements(
 
 def _format_code_seats(codes: Iterable[CodeView]) -> str:
     """Format the seats or prices of license codes, for example `2 seats for 2026 and 1 seat`."""
-    parts = [_format_code_amount(c) + (f" for {c.version}" if c.version else "") for c in codes]
+    parts = [format_code_amount(c) + (f" for {c.version}" if c.version else "") for c in codes]
     return join_names(parts)
-
-
-def _format_code_amount(code: CodeView) -> str:
-    if code.paid_with:
-        return f"price {code.price} {code.paid_with}"
-    if code.named_users:
-        return format_count(code.named_users, "named user")
-    return "uncounted" if code.uncounted else format_seats(code.count)
 
 
 def _format_code_count(count: int) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -15,11 +16,17 @@ from licraft.cli.common.terminal.output import (
     print_message,
     sanitize_for_terminal,
 )
-from licraft.errors import Denied, LicenseError
+from licraft.cli.common.views.license_codes import print_installed_codes
+from licraft.errors import ClientError, Denied, LicenseError
 
 if TYPE_CHECKING:
     from licraft.client import Client
-    from licraft.schema.license_updates import UpdateResult, VendorUpdates
+    from licraft.schema.license_updates import (
+        HeldUpdate,
+        LicenseUpdateList,
+        UpdateResult,
+        VendorUpdates,
+    )
 
 
 @click.command()
@@ -29,9 +36,12 @@ if TYPE_CHECKING:
 def refresh(pool_options: PoolOptions, accept: bool, yes: bool) -> int:
     """Fetch the vendors' renewals and added seats now (administrator).
 
-    This machine downloads what each vendor has published for the pool, so the servers need no
-    internet access. Codes that would take something away are held, and listed with the reason.
-    --accept installs them too; on a terminal, it asks first.
+    A server downloads what each vendor has published for the pool, with its own proxy settings.
+    If it cannot, this machine does, so the servers need no internet access. Without
+    `license_updates`, this machine tries first.
+
+    Codes that would take something away are held, and listed with the reason. --accept installs
+    them too, even if the vendor cannot be reached now. On a terminal, it asks first.
 
     The exit status is 1 if an update is held, and 4 if a file cannot be fetched or read.
     JSON field: `vendors`, each with `vendor`, `url`, `added`, `held`, `note` and `error`.
@@ -43,13 +53,16 @@ def refresh(pool_options: PoolOptions, accept: bool, yes: bool) -> int:
     results: list[dict[str, object]] = []
     errors = []
     with pool_options.create_client() as client:
-        for vendor in _list_vendors(client):
+        updates = _list_vendors(client)
+        for vendor in updates.vendors:
             source = sanitize_for_terminal(vendor.url.rpartition("/")[0])
             row: dict[str, object] = {"vendor": vendor.vendor, "url": vendor.url}
             row |= {"added": [], "held": [], "note": "", "error": ""}
             results.append(row)
             try:
-                result = _refresh_vendor(client, vendor, accept=accept, yes=yes)
+                result = _refresh_vendor(client, vendor, updates.automatic, accept=accept)
+                if accept:
+                    result = _accept_held(pool_options, client, vendor.vendor, result, yes=yes)
             except LicenseError as error:
                 row["error"] = str(error)
                 errors.append(f"{source}: {error}")
@@ -57,6 +70,7 @@ def refresh(pool_options: PoolOptions, accept: bool, yes: bool) -> int:
             row |= {"added": result.added, "held": result.held, "note": result.note}
             if not pool_options.as_json:
                 _print_result(source, result)
+                print_installed_codes(client, result.index, result.added)
     if pool_options.as_json:
         print_json({"vendors": results})
     if errors:
@@ -64,44 +78,110 @@ def refresh(pool_options: PoolOptions, accept: bool, yes: bool) -> int:
     return DENIED if any(row["held"] for row in results) else 0
 
 
-def _list_vendors(client: Client) -> list[VendorUpdates]:
+def _list_vendors(client: Client) -> LicenseUpdateList:
     try:
-        vendors = client.license_updates().vendors
+        updates = client.license_updates()
     except Denied as error:
         if error.code != "not_found":
             raise
         raise LicenseError("this server is too old for license updates: upgrade it") from None
-    if not vendors:
+    if not updates.vendors:
         raise LicenseError(
             "none of the pool's vendor keys has a line `Updates: https://...`: ask your vendor for "
             "a vendor.pub with that line, or install its license files by hand"
         )
-    return vendors
+    return updates
 
 
 def _refresh_vendor(
-    client: Client, vendor: VendorUpdates, *, accept: bool, yes: bool
+    client: Client, vendor: VendorUpdates, is_automatic: bool, *, accept: bool
 ) -> UpdateResult:
-    from licraft.licensing.update_files import MAX_UPDATE_BYTES
+    """Fetch a vendor's file on a server or here. For `accept`, the last result is enough."""
+    from licraft.schema.license_updates import UpdateResult
+
+    reasons = {}
+    for on_server in (is_automatic, not is_automatic):
+        try:
+            if on_server:
+                return client.refresh_license_update(vendor.vendor)
+            return _refresh_from_here(client, vendor)
+        except LicenseError as error:
+            reasons[on_server] = str(error)
+        except Denied as error:
+            if not on_server or error.code != "not_found":  # Servers before 0.7 cannot.
+                raise
+    reason = reasons.get(True, reasons[False])
+    if (own := reasons[False].partition("; ")[0]) not in reason:
+        reason += f". On this machine, {own}"
+    if not (accept and any(not held.rejected for held in vendor.held)):
+        raise LicenseError(reason)
+    print_message(f"using the update that was fetched at {vendor.checked_at}: {reason}")
+    return UpdateResult([], list(vendor.held), "", 0, 0)
+
+
+def _refresh_from_here(client: Client, vendor: VendorUpdates) -> UpdateResult:
     from licraft.schema.license_updates import NOTHING_PUBLISHED, UpdateResult
+
+    if (text := _download(vendor.url)) is None:
+        return UpdateResult([], [], NOTHING_PUBLISHED, 0, 0)
+    return client.apply_license_update(vendor.vendor, text)
+
+
+def _download(url: str) -> str | None:
+    from licraft.licensing.update_files import MAX_UPDATE_BYTES
     from licraft.system.update_download import download_update
 
-    text = download_update(vendor.url, MAX_UPDATE_BYTES)
-    if text is None:
-        return UpdateResult([], [], NOTHING_PUBLISHED, 0, 0)
-    if not text.strip():
+    text = download_update(url, MAX_UPDATE_BYTES)
+    if text is not None and not text.strip():
         raise LicenseError("the file is empty")
-    result = client.apply_license_update(vendor.vendor, text)
+    return text
+
+
+def _accept_held(
+    pool_options: PoolOptions, client: Client, vendor: str, result: UpdateResult, *, yes: bool
+) -> UpdateResult:
     waiting = [held for held in result.held if not held.rejected]
-    if not (accept and waiting):
+    if not waiting:
         return result
     for held in waiting:
         print_message(f"{held.feature}: {held.reason}")
     if not yes:
         confirm_if_interactive("Install these updates?")
-    accepted = client.apply_license_update(vendor.vendor, text, accept=True)
+    codes = [id for held in waiting for id in held.codes]
+    try:
+        accepted = _accept_on_any_server(pool_options, client, vendor, codes)
+    except Denied as error:
+        if error.code != "not_found":
+            raise
+        accepted = _accept_on_older_server(client, vendor, waiting)
     accepted.added[:0] = result.added
     return accepted
+
+
+def _accept_on_any_server(
+    pool_options: PoolOptions, client: Client, vendor: str, codes: list[str]
+) -> UpdateResult:
+    """Each server has only the file that it has fetched or was given."""
+    try:
+        return client.accept_license_update(vendor, codes)
+    except LicenseError:
+        view = client.pool()
+        for name in (each.name for each in view.servers if each.state != "down"):
+            other = pool_options.for_server(view, name)
+            with suppress(ClientError, LicenseError), other.create_client() as connection:
+                return connection.accept_license_update(vendor, codes)
+        raise
+
+
+def _accept_on_older_server(client: Client, vendor: str, held: list[HeldUpdate]) -> UpdateResult:
+    """A server before 0.7 needs the file, which must still have only the reviewed codes."""
+    (url,) = (each.url for each in client.license_updates().vendors if each.vendor == vendor)
+    text = _download(url)
+    if text is None or not set(held).issuperset(
+        each for each in client.apply_license_update(vendor, text).held if not each.rejected
+    ):
+        raise LicenseError("the vendor has changed the file meanwhile: repeat the command")
+    return client.apply_license_update(vendor, text, accept=True)
 
 
 def _print_result(source: str, result: UpdateResult) -> None:

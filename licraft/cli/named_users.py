@@ -12,7 +12,7 @@ from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.input_files import display_path, read_bytes, reject_wrong_file
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.confirmation import unannounced_option
 from licraft.cli.common.terminal.output import (
     Columns,
     join_names,
@@ -135,7 +135,7 @@ def add(
 @click.argument("feature")
 @click.argument("users", metavar="[USER]...", nargs=-1)
 @_file_option
-@yes_option
+@unannounced_option
 @with_pool_options
 def remove(
     pool_options: PoolOptions,
@@ -148,7 +148,7 @@ def remove(
 
     A place that was never used is free at once. Any other place stays taken until the user's seats
     have expired and the vendor's waiting time has passed. Offline seats last until they expire or
-    are returned. Without --yes, the command first names any checkouts, and asks on a terminal.
+    are returned. Without --yes, the command first names any checkouts.
 
     The command stops at the first user that fails. JSON field: `changes`.
 
@@ -161,12 +161,12 @@ def remove(
         literal = printed | {name: name for name in listed}
         names = _collect_users(users, files, literal)
         unique = {name if name in literal else user_key(name): name for name in names}
-        if not yes and announce_ending(
-            client,
-            [CheckoutFilter(None, None, feature)],
-            select=lambda each: each.feature == feature and user_key(each.client.user) in unique,
-        ):
-            confirm_if_interactive("Remove these users, and end their checkouts?")
+        if not yes:
+            announce_ending(
+                client,
+                [CheckoutFilter(None, None, feature)],
+                select=lambda c: c.feature == feature and user_key(c.client.user) in unique,
+            )
         _change_each(
             pool_options, [*unique.values()], lambda user: client.remove_named_user(feature, user)
         )

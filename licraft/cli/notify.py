@@ -34,6 +34,7 @@ from licraft.system.notifications import (
     describe_destination,
     make_test_notification,
 )
+from licraft.system.outbound import use_proxy
 from licraft.util.clock import format_timestamp
 from licraft.util.outgoing_tls import create_outgoing_context
 from licraft.util.text_input import parse_access_tokens, read_pem, read_text
@@ -106,7 +107,7 @@ def _send_test_via_configured_server(config: Path, pool_options: PoolOptions) ->
     If that server is unavailable or uses different channels, send the test from this process.
     """
     settings = load_settings(config, os.environ)
-    channels = build_channels(settings.notify)
+    channels = build_channels(settings.notify_with_defaults)
     if not channels:
         raise CommandError(
             f"{config}: no channel is configured under `notify`; "
@@ -136,12 +137,13 @@ def _send_test_via_configured_server(config: Path, pool_options: PoolOptions) ->
             f"server {settings.server} {reason}, and its `notify.command` cannot run on Windows: "
             "run this command on the server's machine"
         )
-    channels = build_usable_channels(settings.notify)
+    channels = build_usable_channels(settings.notify_with_defaults)
     print_message(
         f"server {settings.server} {reason}. This command sends the test instead. That does not "
         "prove that the server can send notifications, because it has its own account, sandbox "
         "and proxy settings"
     )
+    use_proxy(settings.outbound.proxy, settings.outbound.no_proxy)
     message = make_test_notification(
         settings.pool, settings.server, format_timestamp(time.time()), settings.effective_public_url
     )

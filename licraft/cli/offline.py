@@ -21,7 +21,7 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import CountParam
-from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.confirmation import unannounced_option
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.messages import format_paid
 from licraft.cli.common.terminal.output import (
@@ -296,14 +296,14 @@ def show(pool_options: PoolOptions, whole_pool: bool) -> None:
 
 @offline.command("write-off")
 @click.argument("id")
-@yes_option
+@unannounced_option
 @with_pool_options
 def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
     """Free the offline seats of a lost machine (administrator).
 
     The lost machine can still use the seats until they expire. Until then, `licraft status` warns
     that usage may exceed the license. `licraft offline list --all-machines` shows the ID. Without
-    --yes, the command first names the holder, and asks on a terminal.
+    --yes, the command first names the holder.
 
     \b
     licraft offline write-off k3m97qpx --token-file admin.token
@@ -314,9 +314,8 @@ def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
         if not yes and (held := next((each for each in client.offline() if each.id == id), None)):
             print_message(
                 f"{(held.product or held).feature}: the offline checkout of "
-                f"{name_holder(held.client)} would end at {held.until}, without a renewal"
+                f"{name_holder(held.client)} will end at {held.until}, without a renewal"
             )
-            confirm_if_interactive("Write it off?")
         client.write_off(id)
     pool_options.print_result(
         {"written_off": id}, f"{id} is written off: its seats are free for others"

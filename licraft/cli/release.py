@@ -11,8 +11,7 @@ from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import (
     after_change,
-    confirm_if_interactive,
-    yes_option,
+    unannounced_option,
 )
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import format_seats, print_message, sanitize_for_terminal
@@ -38,7 +37,7 @@ _MAX_CHECKOUTS_SHOWN = 10
 @click.option("--host", metavar="HOST", help="Release all your checkouts of FEATURE on HOST.")
 @click.option("--id", metavar="ID", help="Release this checkout; `licraft holders` lists the IDs.")
 @click.option("--no-wait", is_flag=True, help="Do not wait until the seats are free.")
-@yes_option
+@unannounced_option
 @with_pool_options
 def release(
     pool_options: PoolOptions,
@@ -83,8 +82,7 @@ def release(
             apps = (
                 f"{each.client.app or 'an application'} on {_format_host(each)}" for each in chosen
             )
-            question = f"End the checkout of {', '.join(apps)}? It may exit without saving."
-            confirm_if_interactive(sanitize_for_terminal(question))
+            print_message(f"ending the checkout of {', '.join(apps)}: it may exit without saving")
         released = [
             each for seat in chosen if (each := _release_checkout(client, seat)) is not None
         ]
@@ -121,9 +119,9 @@ def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> list[s
         with record as is_locked:
             if is_locked and any(seat.feature == feature for seat in record.seats):
                 if not (record.is_this_boot or yes):
-                    confirm_if_interactive(
-                        "This seat is from before the last boot. If this machine is a clone, the "
-                        "original may still be using it. Release it?"
+                    print_message(
+                        "releasing a seat from before the last boot: if this machine is a clone, "
+                        "the original loses it"
                     )
                 response = check_in([seat.token for seat in record.seats])
                 released += response.released

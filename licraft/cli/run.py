@@ -47,6 +47,7 @@ from licraft.daemon.token_files import AccessTokens
 from licraft.server.lifecycle import RunningServer, start_server
 from licraft.server.sites.uplink.parent_client import ParentTransport
 from licraft.system.file_limit import raise_file_limit
+from licraft.system.outbound import use_proxy
 from licraft.system.startup_retry import retry_until_available
 from licraft.system.task_error_logging import log_loop_exception, log_task_failure
 from licraft.util.portable.processes import IS_MACOS, exit_with_parent
@@ -118,6 +119,8 @@ def run(config: Path, processes: int, check: bool) -> None:
     if IS_MACOS:
         log.warning("on macOS, the server is for evaluation only: use Linux in production")
     exit_with_parent()
+    environ = dict(os.environ)
+    use_proxy(settings.outbound.proxy, settings.outbound.no_proxy)
     raise_file_limit()
     # The disk writer thread needs the GIL only briefly, and must not wait for Python's default
     # switch interval of 5 ms each time.
@@ -131,7 +134,7 @@ def run(config: Path, processes: int, check: bool) -> None:
     if uvloop.run(serve(config, settings, sibling)):
         for number in (signal.SIGHUP, signal.SIGUSR2):
             signal.signal(number, signal.SIG_IGN)  # Until the new server installs its handlers.
-        os.execv(sys.executable, build_run_command(config))
+        os.execve(sys.executable, build_run_command(config), environ)
 
 
 async def serve(config: Path, settings: Settings, sibling: WorkerProcess | None = None) -> bool:
@@ -286,6 +289,7 @@ async def start_server_and_api(
             demo_url=find_controls_url(settings, os.environ),
         )
         api.credentials.server = settings.server
+        api.credentials.client_urls = settings.client_urls
         api.enable_relay(running.server.admin.relay)
         api.set_public_url(settings.effective_public_url)
         await running.server.wait_for_policy()  # Meanwhile, clients use the other servers.

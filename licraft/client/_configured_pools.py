@@ -11,22 +11,30 @@ from msgspec import Struct
 from licraft.client.servers import resolve_urls_and_token
 from licraft.errors import InvalidRequest
 from licraft.offline.connection_file import (
+    VARIABLE,
     LoadedConnection,
     PoolConnection,
+    describe_stray_connection,
     find_connections,
     read_connection,
     select_for_token,
 )
+from licraft.offline.saved_servers import match_server_urls
 from licraft.offline.storage_directory import has_offline_seats
 
 
 class ConfiguredPools(Struct, frozen=True):
-    """A client's `urls` or `files`, an explicit token, and why other files cannot be used."""
+    """A client's `urls` or `files`, an explicit token, and why other files cannot be used.
+
+    With both, the one file provides the token and the CA for the `urls`.
+    """
 
     urls: tuple[str, ...] = ()
     token: str | None = None
     files: tuple[LoadedConnection, ...] = ()
     problems: tuple[str, ...] = ()
+    is_token_unverified: bool = False
+    """Whether the token was given without a pool, and so may be another pool's."""
 
     def __repr__(self) -> str:
         """List the servers, and leave out the tokens."""
@@ -56,7 +64,11 @@ def resolve_pools(
             return found
         if found.problems:
             raise InvalidRequest("; ".join(found.problems))
-    return ConfiguredPools(*resolve_urls_and_token(urls, token, has_vendor_key=has_vendor_key))
+    named, token = resolve_urls_and_token(urls, token, has_vendor_key=has_vendor_key)
+    for path, each in find_connections()[0].items() if named else ():
+        if matched := match_server_urls(each, named):
+            return ConfiguredPools(matched, token, (LoadedConnection(os.path.abspath(path), each),))
+    return ConfiguredPools(named, token)
 
 
 def _read_argument(connection: object) -> LoadedConnection:
@@ -71,6 +83,8 @@ def _read_argument(connection: object) -> LoadedConnection:
 
 def _find_files(token: str | None) -> ConfiguredPools:
     found, problems = find_connections()
+    if not (found or problems) and (stray := describe_stray_connection()):
+        problems.append(stray)
     try:
         found = select_for_token(found, token if isinstance(token, str) else None)
     except InvalidRequest as error:
@@ -78,4 +92,4 @@ def _find_files(token: str | None) -> ConfiguredPools:
             problems=(str(error),)
         )  # Local licenses and offline seats still work.
     files = tuple(LoadedConnection(os.path.abspath(path), each) for path, each in found.items())
-    return ConfiguredPools((), token, files, tuple(problems))
+    return ConfiguredPools((), token, files, tuple(problems), not os.environ.get(VARIABLE))

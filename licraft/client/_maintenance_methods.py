@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from licraft.client._api_paths import build_path, with_query
 from licraft.client._blocking import make_blocking
 from licraft.client.administration import AdminMethods, AsyncAdminMethods
 from licraft.schema.failovers import FailoverList, FailoverRecord, TransferList, TransferView
-from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
+from licraft.schema.license_updates import AcceptRequest, LicenseUpdateList, UpdateResult
 from licraft.schema.servers import PriorityAnswer, PriorityRequest
 
 
@@ -51,6 +51,23 @@ class AsyncMaintenanceMethods(AsyncAdminMethods):
             "POST", path, UpdateResult, text.encode(), changes=True, content_type="text/plain"
         )
 
+    async def refresh_license_update(self, vendor: str) -> UpdateResult:
+        """Like `apply_license_update`, but the responding server downloads the file.
+
+        Raises LicenseError if the download fails.
+        """
+        path = build_path("license", "updates", vendor, "refresh")
+        return await self._send_request("POST", path, UpdateResult, changes=True, is_slow=True)
+
+    async def accept_license_update(self, vendor: str, codes: Sequence[str]) -> UpdateResult:
+        """Install the held codes with these IDs, which the responding server has already fetched.
+
+        Idempotent. Raises LicenseError if that server holds other codes.
+        """
+        path = build_path("license", "updates", vendor, "accept")
+        request = AcceptRequest(list(codes))
+        return await self._send_mutating_request("POST", path, UpdateResult, request)
+
     async def record_backup(self) -> None:
         """Record that a complete backup has just been written, as `licraft pool save` does."""
         await self._send_mutating_request("POST", "/v1/saved/completed", type(None))
@@ -63,5 +80,7 @@ class MaintenanceMethods(AdminMethods):
     transfers = make_blocking(AsyncMaintenanceMethods.transfers)
     set_leader_priority = make_blocking(AsyncMaintenanceMethods.set_leader_priority)
     license_updates = make_blocking(AsyncMaintenanceMethods.license_updates)
+    refresh_license_update = make_blocking(AsyncMaintenanceMethods.refresh_license_update)
+    accept_license_update = make_blocking(AsyncMaintenanceMethods.accept_license_update)
     apply_license_update = make_blocking(AsyncMaintenanceMethods.apply_license_update)
     record_backup = make_blocking(AsyncMaintenanceMethods.record_backup)

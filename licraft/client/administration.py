@@ -123,13 +123,13 @@ class AsyncAdminMethods(ABC):
         content: bytes | None = None,
         *,
         changes: bool = False,
-        reads_ldap: bool = False,
+        is_slow: bool = False,
         content_type: str = "application/json",
     ) -> T:
         """Send a request to the pool and decode the response.
 
-        Set `changes` if the request may modify the pool, and `reads_ldap` if the server may read an
-        LDAP directory before it responds, which can take minutes.
+        Set `changes` if the request may modify the pool, and `is_slow` if the server may read an
+        LDAP directory or download a file before it responds, which can take minutes.
         """
 
     @abstractmethod
@@ -372,17 +372,17 @@ class AsyncAdminMethods(ABC):
         which names the offending line.
         """
         request = PolicyRequest(text, anyway)
-        reads_ldap = bool(_LDAP_KEY.search(text))
+        is_slow = bool(_LDAP_KEY.search(text))
         return await self._send_mutating_request(
-            "PUT", "/v1/policy", PolicyInstalled, request, reads_ldap=reads_ldap
+            "PUT", "/v1/policy", PolicyInstalled, request, is_slow=is_slow
         )
 
     async def preview_policy(self, text: str) -> PolicyPreview:
         """Return a policy's likely mistakes, and the current holders that each rule would deny."""
         request = PolicyRequest(text)
-        reads_ldap = bool(_LDAP_KEY.search(text))
+        is_slow = bool(_LDAP_KEY.search(text))
         return await self._send_mutating_request(
-            "POST", "/v1/policy/preview", PolicyPreview, request, reads_ldap=reads_ldap
+            "POST", "/v1/policy/preview", PolicyPreview, request, is_slow=is_slow
         )
 
     async def ldap_groups(self) -> LdapGroupList:
@@ -409,7 +409,7 @@ class AsyncAdminMethods(ABC):
         groups = [accept] if isinstance(accept, str) else list(accept)
         request = LdapSyncRequest(groups, retry_password)
         return await self._send_mutating_request(
-            "POST", "/v1/policy/groups/sync", LdapGroupList, request, reads_ldap=True
+            "POST", "/v1/policy/groups/sync", LdapGroupList, request, is_slow=True
         )
 
     async def connection_file(self) -> ConnectionFile:
@@ -853,11 +853,11 @@ class AsyncAdminMethods(ABC):
         body_type: type[T],
         request: msgspec.Struct | None = None,
         *,
-        reads_ldap: bool = False,
+        is_slow: bool = False,
     ) -> T:
         content = None if request is None else msgspec.json.encode(request)
         return await self._send_request(
-            method, path, body_type, content, changes=True, reads_ldap=reads_ldap
+            method, path, body_type, content, changes=True, is_slow=is_slow
         )
 
 

@@ -85,7 +85,7 @@ from licraft.client.transport import (
 from licraft.errors import ClientError, Denied, LicraftError, LimitReached
 from licraft.offline.checkout_records import CheckoutRecord
 from licraft.offline.connection_file import LoadedConnection
-from licraft.offline.saved_servers import list_server_urls, save_server_urls
+from licraft.offline.saved_servers import FileServers, list_server_urls
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.events import PoolEvent
 from licraft.util.process_identity import detect_identity
@@ -223,7 +223,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
       server sends the pool's own server list. The servers of a site may be followed by those of its
       parent pool, which then gets the requests that the site cannot serve. If `urls` is omitted,
       the client reads `LICRAFT_SERVERS`, or else the connection file that `LICRAFT_CONNECTION`
-      names, or else all those in the user's and the machine's license directories.
+      names, or else all those in the user's and the machine's license directories. If one of
+      these files has all the `urls`, it provides the defaults for `token` and `verify`.
     * `connection`: the path of a connection file, instead of `urls`. A connection file provides
       the servers, and the defaults for `token` and `verify`.
     * `token`: the access token. The default is `LICRAFT_TOKEN`, but only if `urls` and
@@ -246,7 +247,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
       proof raise NotProved.
     * `license`: node-locked or trial codes, as text or as a path. A client with a `vendor_key`
       needs no servers, because it first looks for such a license: here, then at the paths in
-      `LICRAFT_LICENSE`, and then in the user's and the machine's license directories.
+      `LICRAFT_LICENSE`, and then in the user's and the machine's license directories. A trial is
+      used only if no offline seat and no pool grants the checkout at once.
     * `project`: the project that uses the seats, which the pool's policy may require. The default
       is `LICRAFT_PROJECT`.
     * `display`: the user's desktop session, for policies and seat sharing. The default is
@@ -306,7 +308,9 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
         self._close_timeout_s = close_timeout_s
         settings = pools.token, resolve_ca(verify), connect_timeout_s, clock, proxy
         self._links = [
-            self._create_link(file, Transport(*settings, file), is_simulated)
+            self._create_link(
+                file, Transport(*settings, file, pools.is_token_unverified), is_simulated
+            )
             for file in pools.files or (None,)
         ]
         self._router = PoolRouter(self._links, pools.problems)
@@ -348,7 +352,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
         self, file: LoadedConnection | None, transport: Transport, is_simulated: bool
     ) -> PoolLink:
         clock = self._clock
-        selector = ServerSelector(list_server_urls(file.content) if file else self._pools.urls)
+        named = self._pools.urls
+        selector = ServerSelector(list_server_urls(file.content) if file and not named else named)
         shared: dict[str, Any] = {
             "read_timeout_s": self._read_timeout_s,
             "verifier": self._verifier,
@@ -358,7 +363,9 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
         sender = HedgedSender(transport, selector, clock)
         link = PoolLink(file, selector, transport, sender, manager, requester)
         if file:
-            selector.on_new_list = partial(save_server_urls, file.content)
+            servers = FileServers(file)
+            selector.on_new_list = servers.save
+            selector.reload_urls = None if named else servers.reload
             manager.token_source = "" if self._pools.token else str(file)
         if not is_simulated:
             manager.record = CheckoutRecord(selector.configured_urls)
@@ -697,7 +704,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
         content: bytes | None = None,
         *,
         changes: bool = False,
-        reads_ldap: bool = False,
+        is_slow: bool = False,
         content_type: str = "application/json",
     ) -> T:
         self._ensure_open()
@@ -708,7 +715,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
             body_type,
             content,
             changes,
-            reads_ldap,
+            is_slow,
             content_type,
         )
         if self._router.selected:
@@ -722,7 +729,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
         body_type: type[T],
         content: bytes | None,
         changes: bool,
-        reads_ldap: bool,
+        is_slow: bool,
         content_type: str,
     ) -> T:
         """Send an API request to the pool's servers in turn until one responds.
@@ -734,7 +741,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods, AsyncMaintenance
         link = self._router.selected
         assert link is not None
         is_backup = path == "/v1/saved"  # A backup of a large pool is slow.
-        timeout_s = self._read_timeout_s * (60 if is_backup or reads_ldap else 3 if changes else 1)
+        timeout_s = self._read_timeout_s * (60 if is_backup or is_slow else 3 if changes else 1)
 
         def send(
             url: str, gate: SingleServerLatch

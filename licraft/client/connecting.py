@@ -99,9 +99,7 @@ async def connect(
     if first is None:
         dns_cache.mark_stale(next_host)
         what = "encrypted connection" if accepted else "connection"
-        late = TimeoutError(
-            f"no {what} within {within_s:g} s; increase connect_timeout_s to wait longer"
-        )
+        late = TimeoutError(f"no {what} within {within_s:g} s")
         raise errors[0] if errors else late
     return first
 

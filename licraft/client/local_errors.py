@@ -55,9 +55,8 @@ def build_not_licensed(
     if connection_problems and not any(each.is_relevant for each in ranked):
         message = _shorten(start + "; ".join(connection_problems), MAX_MESSAGE_BYTES)
         return NotLicensed(message, "not_licensed", "damaged")
-    message = _shorten(
-        "; ".join([_describe(start, ranked), *connection_problems]), MAX_MESSAGE_BYTES
-    )
+    described = _describe(start, ranked, suggests_server=not connection_problems)
+    message = _shorten("; ".join([described, *connection_problems]), MAX_MESSAGE_BYTES)
     return NotLicensed(message, "not_licensed", ranked[0].cause if ranked else "no_license")
 
 
@@ -81,7 +80,7 @@ def _importance(problem: LicenseProblem) -> tuple[bool, int]:
     return is_secondary, _CAUSES.index(problem.cause)
 
 
-def _describe(start: str, ranked: Sequence[LicenseProblem]) -> str:
+def _describe(start: str, ranked: Sequence[LicenseProblem], suggests_server: bool = False) -> str:
     """Return as many problems as fit, followed by what to send the vendor."""
     advice = f". Send the vendor this machine ID: {machine_id.read_machine_id()}"
     if code_id := next((each.code_id for each in ranked if each.code_id), ""):
@@ -92,6 +91,9 @@ def _describe(start: str, ranked: Sequence[LicenseProblem]) -> str:
         f"{describe_installation(_shorten_path(license_directories()[0]))}. For a license of your "
         "own, put it there, or set LICRAFT_LICENSE"
     ]
+    if suggests_server and ranked and ranked[0].cause == "trial_ended":
+        directory = _shorten_path(license_directories()[0])
+        texts.append(f"for a license server, {describe_installation(directory)}")
     first, *rest = dict.fromkeys(texts)
     message = _shorten(start + first, room)
     for text in map(to_safe_line, rest):

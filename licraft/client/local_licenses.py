@@ -7,6 +7,7 @@ client with a vendor key imports it.
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Sequence
@@ -35,6 +36,8 @@ from licraft.offline.license_files import LicenseSource, list_sources
 from licraft.offline.storage_directory import has_offline_seats
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.servers import ServerList
+
+log = logging.getLogger(__name__)
 
 REFRESH_S = 600.0
 """The interval at which a running application saves its trial record and looks for new files."""
@@ -75,13 +78,36 @@ class LocalLicenseManager:
     async def check_out(
         self, request: Wish, fall_back: Callable[[Wish], Awaitable[list[HeldCheckout]]]
     ) -> list[HeldCheckout]:
-        """Check out the features that are licensed locally, and the rest with `fall_back`."""
+        """Check out the features that are licensed locally, and the rest with `fall_back`.
+
+        A trial is used only if `fall_back` has no seats to grant at once.
+        """
+        sources = list_sources(self._license)
+        may_have_bought = sources and (self._has_pool or has_offline_seats())
+        if may_have_bought and await asyncio.to_thread(self._needs_trial, sources, request):
+            try:
+                return await self._check_out(replace(request, wait=0.0), fall_back, sources, False)
+            except ClientError as error:
+                log.warning("using the trial license: %s", error)
+        return await self._check_out(request, fall_back, sources, True)
+
+    def _needs_trial(self, sources: Sequence[LicenseSource], request: Wish) -> bool:
+        search = LicenseSearch(sources, self._verifier, required_terms(request), is_dry_run=True)
+        return any(grant.model == TRIAL for grant in _find_grants(search, request, True).values())
+
+    async def _check_out(
+        self,
+        request: Wish,
+        fall_back: Callable[[Wish], Awaitable[list[HeldCheckout]]],
+        sources: Sequence[LicenseSource],
+        trials: bool,
+    ) -> list[HeldCheckout]:
         search: LicenseSearch | None = None
         grants: dict[str, LocalGrant] = {}
         counts = acceptable_seat_counts(request)
         now = self._clock()
-        if sources := list_sources(self._license):
-            search, grants = await asyncio.to_thread(self._search, sources, request)
+        if sources:
+            search, grants = await asyncio.to_thread(self._search, sources, request, trials)
         checkouts: list[HeldCheckout] = []
         if len(grants) < len(requested_seat_counts(request)):
             rest = {name: count for name, count in counts.items() if name not in grants}
@@ -97,16 +123,10 @@ class LocalLicenseManager:
         ] + checkouts
 
     def _search(
-        self, sources: Sequence[LicenseSource], request: Wish
+        self, sources: Sequence[LicenseSource], request: Wish, trials: bool
     ) -> tuple[LicenseSearch, dict[str, LocalGrant]]:
         search = LicenseSearch(sources, self._verifier, required_terms(request))
-        grants = {}
-        for feature, count in acceptable_seat_counts(request).items():
-            if grant := search.find(feature, count):
-                grants[feature] = grant
-                if isinstance(request, CheckoutRequest):
-                    break  # The other features are alternatives.
-        return search, grants
+        return search, _find_grants(search, request, trials)
 
     def _explain(
         self,
@@ -193,6 +213,16 @@ class LocalLicenseManager:
         license_in_use.grant = found
         license_in_use.ends_at = now + found.left_s
         return True
+
+
+def _find_grants(search: LicenseSearch, request: Wish, trials: bool) -> dict[str, LocalGrant]:
+    grants = {}
+    for feature, count in acceptable_seat_counts(request).items():
+        if grant := search.find(feature, count, trials=trials):
+            grants[feature] = grant
+            if isinstance(request, CheckoutRequest):
+                break  # The other features are alternatives.
+    return grants
 
 
 def _refresh_interval_s(left_s: float) -> float:

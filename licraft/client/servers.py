@@ -6,6 +6,7 @@ load balancer, where consecutive requests reach different servers.
 
 from __future__ import annotations
 
+import math
 import os
 import re
 from collections import Counter
@@ -34,6 +35,8 @@ all reach it in one of 6,561 cases.
 """
 SUSPECT_S = 5.0
 """How long a server that failed stays at the end of the failover order."""
+
+_RELOAD_S = 1.0
 
 _PORT_AT_HOST = re.compile(r"(\d{1,5})@(\[[0-9A-Fa-f:.]+(?:%[^\s\]@/]+)?\]|[^\s:@\[\]/]+)")
 _SERVER_NAME_PATTERN = re.compile(r"[!-~]{1,128}")
@@ -148,6 +151,9 @@ class ServerSelector:
     def __init__(self, urls: Sequence[str]) -> None:
         self.configured_urls = normalize_server_urls(urls) if urls else ()
         self.on_new_list: Callable[[tuple[str, ...]], None] | None = None
+        self.reload_urls: Callable[[], tuple[str, ...]] | None = None
+        """Returns new URLs for `configured_urls`, if there are any. It is called after failures."""
+        self._reload_due_s = -math.inf
         self._newest_list = KnownServerList()
         self._list_by_url: dict[str, KnownServerList] = {}  # by the URL of each server
         self._preferred: str | None = None
@@ -280,6 +286,11 @@ class ServerSelector:
         self._failed_at[url] = now
         if len(self._failed_at) > MAX_FAILED:
             del self._failed_at[next(iter(self._failed_at))]
+        if self.reload_urls is not None and now >= self._reload_due_s:
+            self._reload_due_s = now + _RELOAD_S
+            new = self.reload_urls()
+            if new and not (self._secure_only and any(u.startswith("http://") for u in new)):
+                self.configured_urls = new
 
     def failover_order(
         self,

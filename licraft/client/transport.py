@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from licraft import __version__
 from licraft.client._ca_expiry import CaExpiryMonitor
 from licraft.client._tls_sessions import SavedSession, SessionCache
+from licraft.client._token_fingerprint import format_fingerprint, is_token_expected
 from licraft.client.clock import Clock
 from licraft.client.connecting import SessionOffer, connect
 from licraft.client.connection import MAX_ANSWER_BYTES as MAX_ANSWER_BYTES
@@ -130,8 +131,12 @@ class Transport:
         clock: Clock,
         proxy: str | None = None,
         file: LoadedConnection | None = None,
+        is_token_unverified: bool = False,
     ) -> None:
-        """Create a transport. `file` provides the token and the CA, unless they are given."""
+        """Create a transport. `file` provides the token and the CA, unless they are given.
+
+        An unverified token is withheld until the file's pool has recognized its fingerprint.
+        """
         self._proxy = resolve_proxy(proxy)
         self._headers = {
             "accept": "application/json",
@@ -143,11 +148,14 @@ class Transport:
         # During a rotation, a token file has two lines, and the newer token comes first.
         token = (token or "").strip().partition("\n")[0].rstrip()
         self._token_source = None if token else file
+        self._withheld_token = ""
         self._ca_source = file if verify is None else None
         self._trusts_system_cas = not (self._ca_source and self._ca_source.content.ca)
         if token := token or (file.content.token if file else ""):
             if not (token.isascii() and token.isprintable()) or " " in token:
                 raise InvalidRequest("token: only visible ASCII characters are allowed")
+            if is_token_unverified and file and token != file.content.token:
+                self._withheld_token, token = token, format_fingerprint(token)
             self._headers["authorization"] = f"Bearer {token}"
         self.connect_timeout_s = math.inf if connect_timeout_s is None else connect_timeout_s
         self._clock = clock
@@ -209,13 +217,11 @@ class Transport:
         is_forwarded = self._proxy is not None and url.startswith("http:")
         kept_alive = None if is_forwarded and not repeat else self._idle.acquire(url)
         outcome = await send(kept_alive)
-        if isinstance(outcome, ReceivedResponse) and outcome.token_source:
-            self._reload_token()
-            if self._headers.get("authorization") != sent_token:
-                request = self._build_request(method, url, path, headers, content)
-                return await self._send_on_connection(
-                    url, request, content or b"", connect_s, read_timeout_s, gate, None
-                )
+        if self._has_new_token(outcome, sent_token):
+            request = self._build_request(method, url, path, headers, content)
+            return await self._send_on_connection(
+                url, request, content or b"", connect_s, read_timeout_s, gate, None
+            )
         if repeat and kept_alive and isinstance(outcome, NoResponse) and outcome.broken:
             again = await send(None)
             if isinstance(again, NoResponse):
@@ -223,12 +229,17 @@ class Transport:
             return replace(again, sent_at=outcome.sent_at)
         return outcome
 
-    def _reload_token(self) -> None:
-        """Read the connection file again, because an application may outlive its token."""
-        assert self._token_source is not None
-        self._token_source = self._token_source.reload()
-        if token := self._token_source.content.token:
+    def _has_new_token(self, outcome: ReceivedResponse | NoResponse, sent: str | None) -> bool:
+        """Return whether a request that was rejected may succeed with another token."""
+        if not isinstance(outcome, ReceivedResponse) or outcome.status != 401:
+            return False
+        token = self._withheld_token if is_token_expected(outcome.body) else ""
+        if self._token_source:  # An application may outlive the token of its connection file.
+            self._token_source = self._token_source.reload()
+            token = self._token_source.content.token
+        if token:
             self._headers["authorization"] = f"Bearer {token}"
+        return self._headers.get("authorization") != sent
 
     async def stream(
         self, url: str, path: str, headers: Mapping[str, str], on_chunk: Take, quiet_s: float
@@ -239,9 +250,10 @@ class Transport:
         only for an error response.
         """
         request = self._build_request("GET", url, path, headers, None)
+        sent_token = self._headers.get("authorization")
         if unknown := await self._resolve_next_hop(url):
             return NoResponse(url, self._clock(), unknown, may_have_arrived=False)
-        return await self._send_on_connection(
+        outcome = await self._send_on_connection(
             url,
             request,
             b"",
@@ -251,6 +263,9 @@ class Transport:
             self._idle.acquire(url),
             on_chunk,
         )
+        if self._has_new_token(outcome, sent_token):
+            return await self.stream(url, path, headers, on_chunk, quiet_s)
+        return outcome
 
     def is_host_unresponsive(self, url: str) -> bool:
         """Return whether the host of `url` has stopped acknowledging TCP data."""

@@ -31,6 +31,7 @@ from licraft.util.value_parsing import (
 
 MAX_SERVERS = 9
 MAX_GENERATION = 1000
+MAX_CLIENT_URLS = 8
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 EXPECTED_TOKENS = "{admin: FILE, client: FILE}, or `tokens: none` for a pool on loopback"
 _RESERVED_PATHS = ("/web", "/metrics", "/healthz", "/readyz")
@@ -149,6 +150,12 @@ def _validate_email_address(value: object) -> str:
 def _validate_http_url(value: object) -> str:
     if not isinstance(value, str) or not re.fullmatch(r"https?://[!-~]+", value):
         raise ValueError("a URL, such as https://chat.example.com/hooks/licraft")
+    return value
+
+
+def _validate_proxy_url(value: object) -> str:
+    if not isinstance(value, str) or not re.fullmatch(r"(http://([!-~]*@)?[\w.:\[\]-]+/?)?", value):
+        raise ValueError("http://host:port or http://user:password@host:port")
     return value
 
 
@@ -353,7 +360,7 @@ class NotifySettings(ConfigSection):
     command: FilePath | None = None
     """A program that receives each notification on its standard input."""
     ca_file: FilePath | None = None
-    """CA certificates (PEM) that the channels trust in addition to the system's CAs."""
+    """CA certificates (PEM) that the channels trust instead of `outbound.ca_file`."""
 
     def secret_files(self) -> dict[str, Path]:
         """Return the files that contain passwords, URLs and keys, by dotted configuration key."""
@@ -364,6 +371,25 @@ class NotifySettings(ConfigSection):
             for key, path in section
             if isinstance(path, Path)
         }
+
+
+class OutboundSettings(ConfigSection):
+    """The `outbound` section: how license updates and notifications reach the internet."""
+
+    proxy: Annotated[
+        Annotated[str, BeforeValidator(_validate_proxy_url)] | None, Field(repr=False)
+    ] = None
+    """The HTTP proxy, as `http://[user:password@]host:port`, or `""` for none. The default is
+    `https_proxy` or `http_proxy` in the server's environment. Email does not use it.
+    """
+    no_proxy: Annotated[str, Field(pattern=r"^[ -~]*$")] = ""
+    """The hosts and domains that are reached without `proxy`, separated by commas. Loopback
+    addresses always are.
+    """
+    ca_file: PemFile | None = None
+    """CA certificates (PEM) to trust in addition to the system's, such as that of a proxy that
+    inspects TLS.
+    """
 
 
 class LdapSettings(ConfigSection):
@@ -453,6 +479,12 @@ class Settings(ConfigSection):
     and accept requests with or without its path. If all `servers` have the same `api` URL, that URL
     is the default.
     """
+    client_urls: Annotated[
+        list[Annotated[str, BeforeValidator(_validate_api_url)]], Field(max_length=MAX_CLIENT_URLS)
+    ] = []
+    """The URLs that connection files list for this server instead of its `api` URL, such as one in
+    the office and one behind NAT. `licraft setup --address` sets this key.
+    """
     servers: Annotated[list[ServerEntry], Field(min_length=1, max_length=MAX_SERVERS)]
     """A list of all servers (1 to 9), in order of preference as leader."""
     peer_listen: HostPortSetting | None = None
@@ -515,6 +547,8 @@ class Settings(ConfigSection):
     """The notification channels. Slack, Teams, Mattermost and PagerDuty require the package extra
     `licraft[notify]`.
     """
+    outbound: OutboundSettings = OutboundSettings()
+    """The proxy and the company's CA for license updates and notifications."""
     ldap: LdapSettings | None = None
     """The directory from which the policy's LDAP groups are read. It requires the package extra
     `licraft[ldap]`.
@@ -536,6 +570,12 @@ class Settings(ConfigSection):
     def own_server_entry(self) -> ServerEntry:
         """This server's entry in `servers`."""
         return next(entry for entry in self.servers if entry.name == self.server)
+
+    @property
+    def notify_with_defaults(self) -> NotifySettings:
+        """The `notify` section, with `outbound.ca_file` unless it has its own."""
+        ca_file = self.notify.ca_file or self.outbound.ca_file
+        return self.notify.model_copy(update={"ca_file": ca_file})
 
     @property
     def servers_share_api_url(self) -> bool:

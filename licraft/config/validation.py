@@ -26,7 +26,7 @@ A checkout must last longer than it takes to detect a failed server.
 """
 
 _DECIMAL_COMMA = re.compile(r"\d+,\d+")
-_SENSITIVE_KEY = re.compile("notify|token|secret|password|^key$")
+_SENSITIVE_KEY = re.compile("notify|proxy$|token|secret|password|^key$")
 """Configuration keys whose values, nested ones included, never appear in errors.
 
 The values may be passwords, tokens or webhook URLs.

@@ -21,6 +21,7 @@ from licraft.config.settings import Settings
 from licraft.daemon.waiting_api import respond_while_waiting
 from licraft.offline.storage_directory import state_directory
 from licraft.provisioning.formed_marker import (
+    DATA_MISSING_NOTE,
     FormedMarker,
     build_marker,
     format_marker_name,
@@ -54,7 +55,7 @@ class DataGuard:
         settings = self._settings
         if has_stored_log(settings.data_dir):
             return ""
-        missing = f"{settings.server} is waiting for its data: {settings.data_dir} has none"
+        missing = f"{settings.server} {DATA_MISSING_NOTE}: {settings.data_dir} has none"
         remedy = "Mount its disk, or correct `data_dir` and restart the server"
         if settings.join and len(settings.servers) == 1:
             return (

@@ -52,5 +52,4 @@ class HttpParentTransport:
 
 def _make_error(detail: str) -> ParentError:
     """Replace the advice for a client, whose options do not affect a site's connection."""
-    detail = detail.removesuffix("; increase connect_timeout_s to wait longer")
     return ParentError(detail.replace("--ca or LICRAFT_CA", "`licraft site join --parent-ca`"))

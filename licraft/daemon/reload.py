@@ -89,7 +89,7 @@ def check_startup_files(settings: Settings) -> list[str]:
     """
     access = AccessTokens(settings.tokens, settings.data_dir)
     warnings = [*_check_certificates(settings)]
-    build_usable_channels(settings.notify)
+    build_usable_channels(settings.notify_with_defaults)
     build_usable_directory(settings.ldap)
     text = settings.license_file and read_license_text(settings.license_file)
     local = explain_local_license(text) if isinstance(text, str) else ""

@@ -1,13 +1,14 @@
 """Reading of orders from a CSV file, as spreadsheets and shops export it.
 
 A code cannot be revoked, and a term that is left out is unlimited. A column or a cell whose meaning
-is uncertain is therefore an error, and is never skipped or guessed.
+is uncertain is therefore an error, and is never guessed. Only the vendor can have it skipped.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -27,6 +28,9 @@ _COLUMNS = {
 }
 """The field of an order for each heading."""
 _NOTE_COLUMNS = ("note", "notes", "comment", "comments", "remark", "remarks")
+_LIMITING_FIELDS = ("starts", "expires", "version", "pool_key", "machine", "options", "trial_days")
+_MAPPING_ADVICE = "name the wanted columns with --column FIELD=HEADING"
+_MAX_NAMED_COLUMNS = 200
 _DATE_FIELDS = ("starts", "expires")
 _FLAGS = {
     **dict.fromkeys(("true", "yes", "y", "x", "1"), True),
@@ -54,16 +58,25 @@ class OrderLine:
 
 
 def read_order_table(
-    data: bytes, ignored: Iterable[str], warn: Callable[[str], None]
+    data: bytes,
+    ignored: Iterable[str],
+    warn: Callable[[str], None],
+    columns: Sequence[tuple[str, str]] = (),
+    defaults: Sequence[tuple[str, str]] = (),
 ) -> list[OrderLine]:
     """Parse a CSV file of orders, without the `ignored` columns.
 
-    Raises LicenseError for a fault that does not concern a single order.
+    `columns` pairs fields with headings. If there are any, all other columns are ignored.
+    `defaults` pairs fields with the values for orders that have none. Raises LicenseError for a
+    fault that does not concern a single order.
     """
-    sheet = _open_sheet(data)
+    mapping = [(_find_field(field), normalize_heading(heading)) for field, heading in columns]
+    fixed = {_find_field(field): value for field, value in defaults}
+    sheet = _open_mapped_sheet(data, mapping) if mapping else _open_sheet(data)
     if sheet.is_encoding_guessed:
         warn('it is read as Windows-1252: if names look wrong, save it as "CSV UTF-8"')
-    fields = _map_columns(sheet.headings, {*_NOTE_COLUMNS, *map(normalize_heading, ignored)})
+    skipped = {*_NOTE_COLUMNS, *map(normalize_heading, ignored)}
+    fields = None if mapping else _map_columns(sheet.headings, skipped)
     rows = {
         sheet.line_of(number): cells
         for number, _, cells in sheet.iter_rows()
@@ -71,6 +84,10 @@ def read_order_table(
     }
     if rows and _TOTALS_ROW.fullmatch(" ".join(rows[max(rows)]).strip()):
         warn(f"line {rows.popitem()[0]} is skipped as a row of totals")
+    if fields is None:
+        _warn_of_unmapped_terms(sheet.headings, mapping, skipped, warn)
+        fields = list(dict.fromkeys(field for field, _ in mapping))
+        rows = {line: _select_cells(sheet.headings, mapping, cells) for line, cells in rows.items()}
     dates = [
         cell
         for cells in rows.values()
@@ -81,7 +98,7 @@ def read_order_table(
     orders = []
     for line, cells in rows.items():
         try:
-            orders.append(OrderLine(line, _parse_row(fields, cells, date_order)))
+            orders.append(OrderLine(line, _parse_row(fields, cells, date_order, fixed)))
         except LicenseError as error:
             orders.append(OrderLine(line, {}, str(error)))
     return orders
@@ -90,41 +107,106 @@ def read_order_table(
 def _open_sheet(data: bytes) -> CsvSheet:
     with suppress(LicenseError):
         return CsvSheet(data, ["renews"])  # A renewal inherits its feature.
-    return CsvSheet(data, ["feature"])
+    try:
+        return CsvSheet(data, ["feature"])
+    except LicenseError as error:
+        if "no row" not in str(error):
+            raise
+        raise LicenseError(f"{error}. For a shop's export, {_MAPPING_ADVICE}") from None
+
+
+def _open_mapped_sheet(data: bytes, mapping: Sequence[tuple[str, str]]) -> CsvSheet:
+    for field, count in Counter(field for field, _ in mapping).items():
+        if count > 1 and field != "id":
+            raise LicenseError(f"two columns give `{field}`: remove one")
+    for _, heading in mapping:  # The error then names the heading that is missing.
+        CsvSheet(data, [heading])
+    return CsvSheet(data, [heading for _, heading in mapping])
+
+
+def _find_field(name: str) -> str:
+    if field := _COLUMNS.get(normalize_heading(name).replace("-", "_")):
+        return field
+    raise LicenseError(
+        f"{shown(name)} is not a field of an order{suggest_spelling(name, _COLUMNS)}"
+    )
+
+
+def _warn_of_unmapped_terms(
+    headings: Sequence[str],
+    mapping: Sequence[tuple[str, str]],
+    skipped: Collection[str],
+    warn: Callable[[str], None],
+) -> None:
+    used = {name for pair in mapping for name in pair}
+    for heading in headings:
+        if heading in _LIMITING_FIELDS and heading not in used and heading not in skipped:
+            warn(f"the column `{heading}` is ignored, because no --column names it")
+
+
+def _select_cells(
+    headings: Sequence[str], mapping: Sequence[tuple[str, str]], cells: Sequence[str]
+) -> list[str]:
+    """Return a row's cell for each mapped field, up to the first one that the row is missing.
+
+    An ID may have several parts, such as an order's number and an article. Shops write `#1001`.
+    """
+    if any(cells[len(headings) :]):  # An unquoted separator has shifted the cells.
+        return [*[""] * len(headings), *cells[len(headings) :]]
+    by_heading = dict(zip(headings, cells, strict=False))
+    selected = []
+    for field in dict.fromkeys(field for field, _ in mapping):
+        if any(name == field and heading not in by_heading for name, heading in mapping):
+            break
+        parts = [by_heading[heading] for name, heading in mapping if name == field]
+        if field == "id":
+            parts = [part.removeprefix("#") for part in parts]
+        selected.append(":".join(filter(None, parts)))
+    return selected
 
 
 def _map_columns(headings: Sequence[str], ignored: Collection[str]) -> list[str | None]:
     """Return each column's field: None if it is ignored, and "" if it has no heading."""
-    fields: list[str | None] = []
-    for heading in headings:
-        field = None if heading in ignored else _COLUMNS.get(heading.replace("-", "_"), "")
-        if heading and field == "":
-            raise LicenseError(
-                f"the column {shown(heading)} is not a field of an order"
-                f"{suggest_spelling(heading, _COLUMNS)}: rename it, or skip it with --ignore-column"
-            )
-        if field and field in fields:
+    fields = [
+        None if heading in ignored else _COLUMNS.get(heading.replace("-", "_"), "")
+        for heading in headings
+    ]
+    unknown = [name for name, field in zip(headings, fields, strict=True) if name and field == ""]
+    if len(unknown) == 1:
+        raise LicenseError(
+            f"the column {shown(unknown[0])} is not a field of an order"
+            f"{suggest_spelling(unknown[0], _COLUMNS)}: rename it, or skip it with --ignore-column"
+        )
+    if unknown:
+        names = ", ".join(map(shown, unknown[:_MAX_NAMED_COLUMNS]))
+        raise LicenseError(
+            f"{len(unknown)} columns are not fields of an order: {names}. Rename them, skip each "
+            f"with --ignore-column, or {_MAPPING_ADVICE}"
+        )
+    for field, count in Counter(filter(None, fields)).items():
+        if count > 1:
             raise LicenseError(f"two columns give `{field}`: remove one")
-        fields.append(field)
     return fields
 
 
 def _parse_row(
-    fields: Sequence[str | None], cells: Sequence[str], date_order: str
+    fields: Sequence[str | None], cells: Sequence[str], date_order: str, defaults: Mapping[str, str]
 ) -> dict[str, Any]:
     if missing_cell := next(filter(None, fields[len(cells) :]), None):
         # Without its last terms, a row that was cut off would sell more than was ordered.
         raise LicenseError(f"it ends before the column `{missing_cell}`: add the empty cells")
     order: dict[str, Any] = {}
+    texts = dict(defaults)
     for index, cell in enumerate(cells):
         field = fields[index] if index < len(fields) else ""
-        if not cell or field is None:
-            continue
-        if not field:
+        if cell and field == "":
             raise LicenseError(
                 f"{shown(cell)} is in column {index + 1}, which has no heading: add one, or put "
                 "quotes around a value that contains the separator"
             )
+        if cell and field:
+            texts[field] = cell
+    for field, cell in texts.items():
         try:
             # Some exports write ="007" to keep a spreadsheet from dropping the zeros.
             order[field] = _parse_cell(field, re.sub(r'^="(.+)"$', r"\1", cell), date_order)

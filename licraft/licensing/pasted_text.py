@@ -10,7 +10,8 @@ import re
 
 from licraft.errors import LicenseError
 from licraft.licensing.quoting import character
-from licraft.util.delivered_text import find_email_parts, unwrap_email
+from licraft.util.delivered_text import find_email_parts, is_email, unwrap_email
+from licraft.util.file_kinds import FileKind, identify_file
 from licraft.util.pasted_codes import (
     BLANK,
     CODE,
@@ -24,6 +25,7 @@ from licraft.util.pasted_codes import (
 from licraft.util.pasted_codes import PREFIX as PREFIX
 from licraft.util.pasted_codes import SIGNATURE_CHARS as SIGNATURE_CHARS
 from licraft.util.pasted_codes import split_codes as split_codes
+from licraft.util.saved_email import decode_email_parts
 
 _SEQUENCE = re.compile(r"(?m)^ *sequence:")
 
@@ -31,9 +33,12 @@ _SEQUENCE = re.compile(r"(?m)^ *sequence:")
 def find_mailed_license(content: bytes) -> str:
     """Return the license file or the codes in a saved email, or "" for any other file.
 
-    Raises LicenseError if choosing a license file would lose codes, other than quoted ones.
+    Raises LicenseError if an email has no license, or if choosing a license file would lose codes,
+    other than quoted ones.
     """
     parts = find_email_parts(content, rf"{PREFIX}\.")
+    if not parts and is_email(content) and PREFIX.encode() not in content:
+        raise LicenseError(_describe_email_without_license(content))
     files = list(filter(_SEQUENCE.search, parts))
     if not files:
         return "\n".join(parts)
@@ -42,6 +47,15 @@ def find_mailed_license(content: bytes) -> str:
     if not set(map(unwrap_code, codes)) <= set(map(unwrap_code, CODE.findall(attached))):
         raise LicenseError("this email has several licenses: save each as a file of its own")
     return attached
+
+
+def _describe_email_without_license(content: bytes) -> str:
+    text = "this is an email without a license in its text or its attachments"
+    kinds = (identify_file(part) for part in reversed(decode_email_parts(content)))
+    decorations = None, FileKind.HTML, FileKind.IMAGE, FileKind.BINARY
+    if kind := next((each for each in kinds if each not in decorations), None):
+        return f"{text}. It has {kind.noun}: {kind.advice}"
+    return f"{text}: ask your vendor for the license file"
 
 
 def readings(text: str) -> tuple[str, ...]:

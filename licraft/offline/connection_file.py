@@ -11,6 +11,7 @@ import os
 import re
 import textwrap
 import zlib
+from collections.abc import Iterable
 from contextlib import suppress
 
 import msgspec
@@ -22,6 +23,7 @@ from licraft.offline.license_files import (
     license_directories,
     read_regular_file,
 )
+from licraft.util.conventions import POOL_CA_PREFIX
 from licraft.util.saved_email import decode_email_parts
 from licraft.util.value_parsing import NAME_PATTERN, parse_pool_url
 
@@ -34,6 +36,9 @@ _END = "END LICRAFT CONNECTION"
 _IGNORED = re.compile(rb"=[0-9A-F]{2}|[^A-Za-z0-9+/]")
 """Everything but Base64, including the quoted-printable escapes of such characters."""
 GET_NEW_COPY = "get a new copy from your license administrator"
+_PEM_BODY = re.compile("-----BEGIN CERTIFICATE-----([^-]+)")
+_MAX_ALIASES = 64
+_MAX_STRAY_ENTRIES = 50
 _DAMAGED = f"is incomplete or was changed: {GET_NEW_COPY}"
 
 
@@ -47,6 +52,8 @@ class PoolConnection(msgspec.Struct, frozen=True, omit_defaults=True):
     """PEM certificates, which are trusted for these servers in addition to the system's."""
     admin: bool = False
     """Whether `token` is an administrator's. Applications never use such a file by themselves."""
+    aliases: tuple[str, ...] = ()
+    """Other URLs of these servers. A client uses one only if its application names it."""
 
     def __repr__(self) -> str:
         """Leave out the token."""
@@ -66,16 +73,41 @@ class LoadedConnection(msgspec.Struct, frozen=True):
         """Return the file as it is now, unless it is unusable or for another pool."""
         with suppress(InvalidRequest):
             new = read_connection(self.path)
-            if {*new.servers} & {*self.content.servers} and new.admin == self.content.admin:
+            if is_same_pool(new, self.content) and new.admin == self.content.admin:
                 return LoadedConnection(self.path, new)
         return self
+
+
+def add_aliases(connection: PoolConnection, urls: Iterable[str]) -> PoolConnection:
+    """Return a connection that also recognizes these URLs as those of its servers."""
+    new = [
+        url for url in dict.fromkeys((*connection.aliases, *urls)) if url not in connection.servers
+    ]
+    return msgspec.structs.replace(connection, aliases=tuple(new[:_MAX_ALIASES]))
+
+
+def is_same_pool(one: PoolConnection, other: PoolConnection) -> bool:
+    """Return whether two connections are for one pool, whose address may have changed.
+
+    Different pools often have the same name, and sometimes a company's CA.
+    """
+    if not set(one.servers).isdisjoint(other.servers):
+        return True
+    if one.pool != other.pool:
+        return False
+    if one.token and (one.token, one.ca) == (other.token, other.ca):
+        return True
+    shared = set(_PEM_BODY.findall(one.ca)).intersection(_PEM_BODY.findall(other.ca))
+    with suppress(ValueError):
+        return any(POOL_CA_PREFIX.encode() in base64.b64decode(body) for body in shared)
+    return False
 
 
 def describe_installation(directory: str) -> str:
     """Return the advice for a user whose computer knows no server."""
     return (
-        f"put your administrator's connection file ({SUFFIX}) in {directory}, or set "
-        "LICRAFT_SERVERS"
+        f"put your administrator's connection file ({SUFFIX}) in {directory} or "
+        f"{license_directories()[1]}, or set LICRAFT_SERVERS"
     )
 
 
@@ -185,12 +217,32 @@ def find_connections() -> tuple[dict[str, PoolConnection], list[str]]:
     return found, problems
 
 
+def describe_stray_connection() -> str:
+    """Return how to fix an unused connection file in or near a license directory, or ""."""
+
+    def list_paths(directory: str) -> list[str]:
+        with suppress(OSError, ValueError):
+            names = sorted(os.listdir(directory))[:_MAX_STRAY_ENTRIES]
+            return [os.path.join(directory, name) for name in names]
+        return []
+
+    for directory in license_directories():
+        for entry in list_paths(os.path.dirname(directory)):
+            for path in list_paths(entry) or [entry]:
+                with suppress(InvalidRequest):
+                    if not (found := read_connection(path)).admin:
+                        right = os.path.join(directory, found.pool + SUFFIX)
+                        return f"the connection file {path} is not used: save it as {right}"
+    return ""
+
+
 def select_for_token(
     connections: dict[str, PoolConnection], token: str | None
 ) -> dict[str, PoolConnection]:
     """Return the connections to which a token from an argument or LICRAFT_TOKEN may be sent.
 
-    Raises InvalidRequest if they are for several pools, and the token is in none of them.
+    If the token is not the file's own, the pool must first recognize its fingerprint. Raises
+    InvalidRequest if they are for several pools, and the token is in none of them.
     """
     token = (token or "").strip().partition("\n")[0].rstrip()
     if not token or _is_one_pool(list(connections.values())):
@@ -204,5 +256,4 @@ def select_for_token(
 
 
 def _is_one_pool(connections: list[PoolConnection]) -> bool:
-    """Return whether the server lists overlap. Names do not tell, as pools often share one."""
-    return all({*one.servers} & {*other.servers} for one in connections for other in connections)
+    return all(is_same_pool(one, other) for one in connections for other in connections)

@@ -56,7 +56,9 @@ def license_directories() -> list[str]:
         machine = "/Library/Application Support"
         user = os.path.expanduser(f"~{machine}")
     else:
-        user = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+        user = os.environ.get("XDG_CONFIG_HOME", "")
+        if not os.path.isabs(user):  # The XDG specification says to ignore a relative path.
+            user = os.path.expanduser("~/.config")
         machine = "/etc"
     return [os.path.join(parent, "licraft", "licenses") for parent in (user, machine)]
 

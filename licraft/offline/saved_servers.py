@@ -9,15 +9,47 @@ from __future__ import annotations
 import os
 import sys
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from licraft.offline.connection_file import MAX_SERVERS, PoolConnection
+from licraft.offline.connection_file import MAX_SERVERS, LoadedConnection, PoolConnection
 from licraft.offline.license_files import read_regular_file
 from licraft.offline.storage_directory import state_directory
 from licraft.util.value_parsing import parse_pool_url
 
 _MAX_BYTES = 64 * 1024
+
+
+class FileServers:
+    """The servers of a connection file that may be replaced while a client runs."""
+
+    def __init__(self, file: LoadedConnection) -> None:
+        self._file = file
+
+    def save(self, urls: Iterable[str]) -> None:
+        """Save the server list that the pool has sent."""
+        save_server_urls(self._file.content, urls)
+
+    def reload(self) -> tuple[str, ...]:
+        """Read the file again, and return its URLs if they have changed."""
+        before = self._file.content.servers
+        self._file = self._file.reload()
+        return () if self._file.content.servers == before else list_server_urls(self._file.content)
+
+
+def match_server_urls(connection: PoolConnection, urls: Sequence[str]) -> tuple[str, ...]:
+    """Return `urls` with the schemes of a connection, or () unless all are its servers.
+
+    `port@host` cannot say HTTPS, so `http` matches `https`. The reverse never does.
+    """
+    known = {*connection.aliases, *list_server_urls(connection)}
+    matched = []
+    for url in urls:
+        secure = url.replace("http://", "https://", 1)
+        if url not in known and secure not in known:
+            return ()
+        matched.append(url if url in known else secure)
+    return tuple(dict.fromkeys(matched))
 
 
 def list_server_urls(connection: PoolConnection) -> tuple[str, ...]:

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from licraft.system.certificate_names import POOL_CA_PREFIX
+from licraft.util.conventions import POOL_CA_PREFIX
 
 VALIDITY = timedelta(days=3653)
 HTTPS_VALIDITY = timedelta(days=820)

@@ -68,17 +68,19 @@ class CertificateRenewer:
         )
 
     def renew_ca(self) -> datetime | None:
-        """Renew the CA if it would expire before a new HTTPS certificate does.
+        """Renew the CA if it would expire before a new HTTPS certificate does, or is not valid yet.
 
         Returns the new expiration time, or None if no renewal was needed.
         """
         with load_pool_ca(self._directory) as authority:
             (old,) = _parse_certificates(authority.cert)
-            if old.not_valid_after_utc > self._now + HTTPS_VALIDITY:
+            has_started = old.not_valid_before_utc <= self._now  # The clock may have been ahead.
+            if has_started and old.not_valid_after_utc > self._now + HTTPS_VALIDITY:
                 return None
             (new,) = _parse_certificates(renew_ca_certificate(authority, self._now))
         others = [ca for ca in self._read_ca_bundle(CA_FILE) if ca != old]
-        self._write_ca_bundle(OLD_CA_FILE, [old])
+        if has_started:
+            self._write_ca_bundle(OLD_CA_FILE, [old])
         self._write_ca_bundle(CA_FILE, [new, *others])
         return new.not_valid_after_utc
 

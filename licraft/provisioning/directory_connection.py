@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from licraft.offline.connection_file import PoolConnection
+from cryptography import x509
+
+from licraft.config.addresses import is_loopback
+from licraft.errors import TextError
+from licraft.offline.connection_file import PoolConnection, add_aliases
 from licraft.provisioning.certificate_renewal import CA_FILE, COMBINED_CA_FILE, CertificateRenewer
 from licraft.provisioning.pool_directory import ConfiguredServer, read_servers
+from licraft.system.certificate_names import read_certificate_names
 from licraft.util.text_input import parse_access_tokens, read_pem, read_text
+from licraft.util.value_parsing import parse_pool_url
 
 
 def read_directory_connection(directory: Path, *, admin: bool) -> PoolConnection:
@@ -19,9 +26,15 @@ def read_directory_connection(directory: Path, *, admin: bool) -> PoolConnection
     """
     servers = read_servers(directory)
     settings = servers[0].settings
-    urls = [each.settings.own_server_entry.api for each in servers if not each.settings.witness]
+    urls = [
+        url
+        for each in servers
+        if not each.settings.witness
+        for url in (not admin and each.settings.client_urls) or [each.settings.own_server_entry.api]
+    ]
+    aliases = [url for each in servers for url in read_aliases(each)]
     if settings.effective_public_url:
-        urls = [settings.effective_public_url]
+        urls, aliases = [settings.effective_public_url], []
     elif not urls:
         urls = [each.api for each in settings.servers]
     token = ""
@@ -32,7 +45,32 @@ def read_directory_connection(directory: Path, *, admin: bool) -> PoolConnection
             token = "".join(parse_access_tokens(read_text(path), str(path))[:1])
     uses_tls = any(url.startswith("https:") for url in urls)
     ca = _read_cas(directory, servers) if uses_tls else ""
-    return PoolConnection(settings.pool, tuple(dict.fromkeys(urls)), token, ca, admin)
+    connection = PoolConnection(settings.pool, tuple(dict.fromkeys(urls)), token, ca, admin)
+    return add_aliases(connection, aliases)
+
+
+def list_aliases(url: str, https_pem: str, *, loopback: bool = False) -> list[str]:
+    """Return a server's URL with each name in its certificate: the loopback names, or the others.
+
+    A company's certificate yields none, because it may also cover the servers of other pools.
+    """
+    try:
+        names = read_certificate_names(x509.load_pem_x509_certificate(https_pem.encode()))
+    except ValueError:
+        return []
+    if not (names.from_pool_ca and url.startswith("https:")):
+        return []
+    address = parse_pool_url(url)
+    hosts = (*names.dns_names, *names.ip_addresses)
+    return [str(address._replace(host=host)) for host in hosts if is_loopback(host) == loopback]
+
+
+def read_aliases(server: ConfiguredServer, *, loopback: bool = False) -> list[str]:
+    """Return the URLs for which a server's HTTPS certificate is valid, as `list_aliases` does."""
+    with suppress(KeyError, TextError):
+        pem = read_pem(server.referenced_files()["api.tls.cert"])
+        return list_aliases(server.settings.own_server_entry.api, pem, loopback=loopback)
+    return []
 
 
 def _read_cas(directory: Path, servers: list[ConfiguredServer]) -> str:

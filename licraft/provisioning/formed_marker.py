@@ -21,6 +21,8 @@ from licraft.errors import TextError
 from licraft.provisioning.pool_files import replace_file
 from licraft.util.text_input import read_text
 
+DATA_MISSING_NOTE = "is waiting for its data"
+"""Identifies the message of a server that a marker keeps from starting."""
 MARKER_SUFFIX = ".formed"
 PERMIT_NAME = "allow-empty"
 PERMIT_LIFETIME = timedelta(days=1)

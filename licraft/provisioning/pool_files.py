@@ -31,6 +31,7 @@ from licraft.provisioning.certificate_authority import (
 )
 from licraft.provisioning.systemd_unit import render_unit
 from licraft.util.atomic_files import atomic_write
+from licraft.util.conventions import DEFAULT_API_PORT as DEFAULT_API_PORT
 from licraft.util.portable.files import copy_permissions, create_descriptor, rename_over
 from licraft.util.strict_yaml import read_yaml
 from licraft.util.text_input import read_pem, read_text
@@ -47,7 +48,6 @@ DEFAULT_SERVER_NAMES = (
     "theta",
     "iota",
 )
-DEFAULT_API_PORT = 7700
 PEER_PORT_OFFSET = 100
 TOKEN_BYTES = 32
 SECRET_BYTES = 32
@@ -60,6 +60,7 @@ The certificate or key of such a server would overwrite another file in the pool
 INHERITED_KEYS = (
     *("vendor_keys", "expiry_grace", "lease", "ttl", "drift", "borrowing", "leader_handback"),
     *("notify", "ldap", "log", "usage_keep", "usage_names", "public_url", "license_updates"),
+    "outbound",
 )
 """The configuration keys that a joining server copies from an existing server."""
 

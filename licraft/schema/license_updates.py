@@ -1,4 +1,4 @@
-"""Responses about the license codes that vendors publish for the pool."""
+"""Requests and responses about the license codes that vendors publish for the pool."""
 
 from __future__ import annotations
 
@@ -46,6 +46,13 @@ class LicenseUpdateList(Struct):
     """Whether the responding server checks for updates by itself."""
     vendors: list[VendorUpdates]
     """The latest check for each vendor, by any server."""
+
+
+class AcceptRequest(Struct, forbid_unknown_fields=True):
+    """`POST /v1/license/updates/{vendor}/accept`: install the codes that are held."""
+
+    codes: list[str]
+    """The IDs of all held codes that are not `rejected`, as the administrator has reviewed them."""
 
 
 class UpdateResult(Struct):

@@ -30,9 +30,9 @@ from licraft.server.admin.process.process_control import ProcessControl
 from licraft.server.admin.process.request_relay import RequestRelay
 from licraft.server.admin.queue.dry_run import CheckoutDryRun
 from licraft.server.admin.queue.pool_queue import PoolQueue
+from licraft.server.admin.views.denial_holders import DenialHolders
 from licraft.server.admin.views.event_subscriptions import EventSubscriptions
 from licraft.server.admin.views.feature_deltas import FeatureChangeFeed
-from licraft.server.admin.views.largest_holders import LargestHolders
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
@@ -561,8 +561,9 @@ class AdminComponents:
             context, sites.parent_client, sites.link, *handlers, flush_ledger
         )
         sites.link.start_calls = parent_calls.start
-        holders = LargestHolders(context, ledger_sync)
-        clients.checkouts.describe_holders = holders.describe
+        holders = DenialHolders(context, ledger_sync)
+        clients.checkouts.describe_holders = holders.describe_largest
+        clients.checkouts.name_holders = holders.name_users
         self.dry_run = CheckoutDryRun(
             context,
             lease,

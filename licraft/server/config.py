@@ -70,6 +70,8 @@ class ServerConfig:
     public_url: str = ""
     update_source: UpdateSource | None = None
     """How the server fetches the vendors' license updates, if it does."""
+    manual_update_source: UpdateSource | None = None
+    """How it fetches them at an administrator's request, if it has no `update_source`."""
 
 
 @dataclass(slots=True)

@@ -130,7 +130,7 @@ async def start_server(
     failures raise DataError, SettingsError, LicenseError or InvariantBroken.
     """
     logging.root.addHandler(_PROCESS)
-    channels = build_usable_channels(settings.notify)
+    channels = build_usable_channels(settings.notify_with_defaults)
     ldap = build_usable_directory(settings.ldap, require_files=False)
     _prepare_data_dir(settings.data_dir)
     is_new = not has_stored_log(settings.data_dir)
@@ -138,6 +138,7 @@ async def start_server(
     keys, missing = load_trusted_keys(settings.vendor_keys)
     for path in missing:
         log.warning("vendor key %s does not exist yet: copy vendor.pub there", path)
+    fetch_update = partial(_fetch_update, settings.outbound.ca_file or settings.notify.ca_file)
     config = ServerConfig(
         pool=settings.pool,
         server=settings.server,
@@ -161,9 +162,8 @@ async def start_server(
         notify_after_s=settings.notify.after_s,
         notify_advice=settings.notify.advice,
         witness=settings.witness,
-        update_source=partial(_fetch_update, settings.notify.ca_file)
-        if settings.license_updates
-        else None,
+        update_source=fetch_update if settings.license_updates else None,
+        manual_update_source=fetch_update,
     )
     tls = settings.peer_tls
     engine_config = EngineConfig(

@@ -11,9 +11,7 @@ from cryptography import x509
 from cryptography.x509.oid import NameOID
 
 from licraft.system.server_process_names import parse_machine_name
-
-POOL_CA_PREFIX = "licraft pool "
-"""How the common name of every CA that licraft creates begins."""
+from licraft.util.conventions import POOL_CA_PREFIX
 
 
 @dataclass(frozen=True, slots=True)

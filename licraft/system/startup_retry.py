@@ -16,6 +16,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 RETRY_S = 1.0
+RETRY_NOTE = "retrying until this is fixed"
 INTERACTIVE_TIMEOUT_S = 8.0
 """How long to retry when started from a terminal, where the cause is often a mistake, not a
 delay.
@@ -50,7 +51,7 @@ async def retry_until_available(step: Callable[[], Awaitable[T]]) -> T:
                 raise
             if str(error) != last_logged:
                 last_logged = str(error)
-                log.warning("%s; retrying until this is fixed", last_logged)
+                log.warning("%s; %s", last_logged, RETRY_NOTE)
         await asyncio.sleep(RETRY_S)
 
 

@@ -7,10 +7,11 @@ import ssl
 import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException, HTTPSConnection, IncompleteRead
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
+from io import BufferedReader
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
 from urllib.request import HTTPHandler, HTTPRedirectHandler, HTTPSHandler, Request, build_opener
@@ -18,13 +19,15 @@ from urllib.request import HTTPHandler, HTTPRedirectHandler, HTTPSHandler, Reque
 from licraft.errors import LicenseError
 from licraft.system.notifications.messages import DeliveryError, describe_error
 from licraft.system.notifications.network_helpers import USER_AGENT, tls_context
+from licraft.system.outbound import PROXY_SETTING, advise_on_failure, read_at_most
 
 DEADLINE_S = 60.0
 _SILENCE_S = 15.0
+_MAX_HEADER_BYTES = 64 * 1024
 _STATUS_HINTS = {
     401: "the web server wants a login, but license updates must be public files",
     403: "access is forbidden; some object stores also say that of a file that does not exist",
-    407: "the proxy wants a login: put it into `https_proxy`",
+    407: f"the proxy wants a login: put it into {PROXY_SETTING}",
 }
 
 
@@ -43,7 +46,7 @@ def download_update(
             handler = _ConnectionHandler(deadline, tls_context(ca_file))
             opener = build_opener(handler, _RedirectHandler())
             with opener.open(request, timeout=min(_SILENCE_S, deadline_s)) as response:
-                data: bytes = response.read(max_bytes + 1)
+                data = read_at_most(response, max_bytes + 1)
         except HTTPError as error:
             error.close()
             if error.code in (404, 410):
@@ -52,7 +55,7 @@ def download_update(
             raise LicenseError(f"HTTP status {error.code}: {hint}") from None
         except (OSError, HTTPException, ValueError, DeliveryError) as error:
             if not deadline.has_passed:
-                raise LicenseError(_describe_failure(error)) from None
+                raise LicenseError(_describe_failure(url, error)) from None
         if deadline.has_passed:
             raise LicenseError(f"the download took more than {deadline_s:g} s")
     if len(data) > max_bytes:
@@ -78,17 +81,49 @@ def _is_loopback(url: str) -> bool:
     return host == "localhost"
 
 
-def _describe_failure(error: Exception) -> str:
+def _describe_failure(url: str, error: Exception) -> str:
     cause = getattr(error, "reason", None)
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return f"the web server's certificate is not trusted ({cause.verify_message})"
-    if isinstance(error, IncompleteRead):
+        reason = f"the web server's certificate is not trusted ({cause.verify_message})"
+    elif isinstance(error, IncompleteRead):
         return "the download was cut off"
-    if isinstance(error, HTTPException) and not isinstance(error, OSError):
+    elif isinstance(error, HTTPException) and not isinstance(error, OSError):
         return "the response is not valid HTTP"
-    if isinstance(error, TimeoutError) or isinstance(cause, TimeoutError):
-        return "the web server does not respond"
-    return f"the download failed: {describe_error(error)[:150]}"
+    elif isinstance(error, TimeoutError) or isinstance(cause, TimeoutError):
+        reason = "the web server does not respond"
+    else:
+        reason = f"the download failed: {describe_error(error)[:150]}"
+    return reason + advise_on_failure(url, reason)
+
+
+class _HeaderLimit:
+    """Reads the lines of a response's headers up to a total size. http.client allows 6 MB."""
+
+    def __init__(self, file: BufferedReader) -> None:
+        self._file = file
+        self._left = _MAX_HEADER_BYTES
+        self.close = file.close
+
+    def readline(self, limit: int) -> bytes:
+        """Return the next line, or raise HTTPException."""
+        line = self._file.readline(limit)
+        self._left -= len(line)
+        if self._left < 0:
+            raise HTTPException("the headers are too long")
+        return line
+
+
+class _BoundedResponse(HTTPResponse):
+    """A response whose headers cannot fill the memory, even in a chain of redirects."""
+
+    def begin(self) -> None:
+        """Read the status line and the headers."""
+        file = self.fp
+        self.fp = cast("BufferedReader", _HeaderLimit(file))
+        try:
+            super().begin()
+        finally:
+            self.fp = self.fp and file  # It is None if the response has been closed.
 
 
 class _Deadline:
@@ -143,6 +178,7 @@ class _ConnectionHandler(HTTPHandler, HTTPSHandler):
         def create(*args: Any, **options: Any) -> HTTPConnection:
             connection = kind(*args, **options)
             vars(connection)["_create_connection"] = self._deadline.connect
+            connection.response_class = _BoundedResponse
             return connection
 
         return create

@@ -26,6 +26,12 @@ def unwrap_json(text: str, field: str = "text") -> str:
     return text
 
 
+def is_email(content: bytes) -> bool:
+    """Return whether a file starts with the headers of an email."""
+    headers = _decode(content).partition("\n\n")[0]
+    return bool(_FIRST_HEADER.match(headers) and _MAIL_HEADER.search(headers))
+
+
 def find_email_parts(content: bytes, pattern: str) -> list[str]:
     """Return the different parts of a saved email in which `pattern` occurs.
 
@@ -35,8 +41,7 @@ def find_email_parts(content: bytes, pattern: str) -> list[str]:
         _decode(part) for part in decode_email_parts(content) if not decode_email_parts(part, 1)
     ]
     if not parts:
-        headers, _, body = _decode(content).partition("\n\n")
-        parts = [body] if _FIRST_HEADER.match(headers) and _MAIL_HEADER.search(headers) else []
+        parts = [_decode(content).partition("\n\n")[2]] if is_email(content) else []
     plain = (unwrap_json(part) for part in parts if not _HTML.search(part))
     for texts in (plain, map(_strip_html, filter(_HTML.search, parts))):
         if found := {"".join(text.split()): text for text in texts if re.search(pattern, text)}:

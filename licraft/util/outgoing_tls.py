@@ -38,6 +38,11 @@ def create_outgoing_context(ca_pem: str | None = None, *, system_cas: bool) -> s
     return context
 
 
+def is_system_ca_file(path: str) -> bool:
+    """Return whether a file is the operating system's bundle of CAs."""
+    return os.path.realpath(path) in map(os.path.realpath, _SYSTEM_CA_FILES)
+
+
 def _load_system_cas(context: ssl.SSLContext) -> None:
     """Trust the system's CAs, even if Python brings an OpenSSL that was built for other paths.
 

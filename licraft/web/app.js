@@ -11,6 +11,7 @@ import { Header, poolName } from "./header.js";
 import { headline } from "./headline.js";
 import { HoldersView } from "./holders-view.js";
 import { computed, effect, html, printable, render } from "./library.js";
+import { LicenseView } from "./license-view.js";
 import { RecentActivity, ServersPanel } from "./overview-panels.js";
 import { PolicyView } from "./policy.js";
 import { view } from "./router.js";
@@ -44,6 +45,7 @@ function Overview() {
 const VIEWS = new Map([
   ["holders", [HoldersView, () => true]],
   ["use", [UsageView, () => true]],
+  ["license", [LicenseView, canSeeLicenseAndPolicy]],
   ["policy", [PolicyView, canSeeLicenseAndPolicy]],
   ["sites", [SitesView, canSeeLicenseAndPolicy]],
   ["servers", [ServersView, () => true]],

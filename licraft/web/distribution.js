@@ -5,9 +5,11 @@ import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
 import { formatNumber, formatPercent } from "./format.js";
 import { html, useState } from "./library.js";
 import { formatAmount } from "./seat-counts.js";
+import { hasOneServer } from "./state.js";
 
 /** A table of each server's seats in use, allocation and target. */
 export function Distribution({ seats }) {
+  if (hasOneServer.value) return null;
   const servers = Object.entries(seats.servers);
   const targets = servers.some(([, share]) => share.target !== null);
   return html`<h3>

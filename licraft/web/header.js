@@ -19,7 +19,7 @@ import { html } from "./library.js";
 import { search, view, viewUrl } from "./router.js";
 import { openSignInDialog } from "./signin.js";
 import { sitesLabel } from "./sites.js";
-import { online, pool, staleSince, unreachableSince } from "./state.js";
+import { hasOneServer, online, pool, staleSince, unreachableSince } from "./state.js";
 import { live, streamLimitReached } from "./stream.js";
 
 export const poolName = () => pool.value.shown_as || pool.value.pool;
@@ -30,9 +30,10 @@ export function Header() {
     ["", "Overview"],
     ["holders", "Holders"],
     canAudit() && ["use", "Usage"],
+    canSeeLicenseAndPolicy() && !pool.value.site && ["license", "License"],
     canSeeLicenseAndPolicy() && ["policy", "Policy"],
     sitesLabel() && ["sites", sitesLabel()],
-    canAudit() && ["servers", "Servers"],
+    canAudit() && ["servers", hasOneServer.value ? "Server" : "Servers"],
     canAudit() && ["log", "Audit log"],
     canAudit() && ["settings", "Settings"],
   ].filter(Boolean);

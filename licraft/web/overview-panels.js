@@ -1,7 +1,7 @@
 // The panels below the feature list: servers, sites, license file, backup, pending borrows and recent activity.
 
 import { confirmDrain } from "./admin-actions.js";
-import { canAudit, canChange } from "./api.js";
+import { canAudit, canChange, canSeeLicenseAndPolicy } from "./api.js";
 import { eventText } from "./audit-text.js";
 import { ClientName, isLingering } from "./client-name.js";
 import { formatCount, formatDatesIn, formatNumber, formatQuotesIn, formatTime } from "./format.js";
@@ -13,7 +13,7 @@ import { describeSeats, requested, unitsSuffix } from "./products.js";
 import { view, viewUrl } from "./router.js";
 import { isFailed, roleOf } from "./server-state.js";
 import { ParentSummary, sitesLabel, SitesSummary } from "./sites.js";
-import { canGrant, features, pool, unitOf } from "./state.js";
+import { canGrant, features, hasOneServer, pool, unitOf } from "./state.js";
 import { checkoutsHidden, events, live, streamLimitReached } from "./stream.js";
 import { VendorFiles } from "./vendor-files.js";
 import { queuePositionText } from "./wait-reasons.js";
@@ -24,7 +24,7 @@ const MAX_BORROWS = 8;
 export function ServersPanel() {
   const { servers, license, site } = pool.value;
   return html`<section aria-labelledby="servers">
-    <h3 id="servers">Servers</h3>
+    <h3 id="servers">${hasOneServer.value ? "Server" : "Servers"}</h3>
     <${ServerList} all=${servers} />
     <${Borrows} />
     ${sitesLabel() && html`<${site ? ParentSummary : SitesSummary} />`}
@@ -38,7 +38,7 @@ const LicenseSummary = ({ sequence }) =>
   html`<h3>License</h3>
     <ul class="lines">
       <li>
-        ${sequence ? `License file ${sequence}` : "No license is installed"}
+        ${!sequence ? "No license is installed" : canSeeLicenseAndPolicy() ? html`<a href=${viewUrl({ page: "license" })}>License file ${sequence}</a>` : `License file ${sequence}`}
         ${canChange() && html`<button class="end" onClick=${openLicenseDialog}>Install license</button>`}
         ${canChange() && sequence > 1 && html`<button onClick=${openRollbackDialog}>Roll back</button>`}
       </li>
@@ -52,7 +52,7 @@ export const ServerList = ({ all }) =>
         <a href=${viewUrl({ page: "servers", of: server.name })}><b>${server.name}</b></a>
         <${ServerState} server=${server} />
         <span class="soft end">${describeAllocation(server)}</span>
-        ${canChange() && canGrant.value && !server.witness && ["up", "draining"].includes(server.state) && html`<${DrainButton} server=${server} />`}
+        ${canChange() && canGrant.value && !server.witness && (server.state === "draining" || (server.state === "up" && !hasOneServer.value)) && html`<${DrainButton} server=${server} />`}
       </li>`,
     )}
   </ul>`;
@@ -66,7 +66,7 @@ export function describeAllocation({ witness, in_use: inUse, allocated, uncounte
 
 function ServerState({ server }) {
   const role = roleOf(server);
-  if (role === "follower" || role === "witness") return null;
+  if (role === "up" || role === "follower" || role === "witness") return null;
   return html`<span class=${isFailed(role) ? "bad" : role === "leader" ? "soft" : "wait"}>${role}</span>`;
 }
 
@@ -82,7 +82,7 @@ function Borrows() {
   const open = features.value.flatMap((seats) =>
     seats.borrowing.open.map((borrow) => ({ ...borrow, feature: seats.feature })),
   );
-  if (!open.length) return null;
+  if (!open.length || hasOneServer.value) return null;
   return html`<h3>Borrowing${open.length > MAX_BORROWS && `: ${MAX_BORROWS} of ${formatNumber(open.length)}`}</h3>
     <ul class="lines">
       ${open.slice(0, MAX_BORROWS).map(
@@ -104,8 +104,10 @@ const isRevocation = (change) => change?.action === "remove_authorization" && ch
 /** A booking gathers its seats with a checkout, `booking/JOB/...`, which ends once they are booked. */
 const isForBooking = (checkout = "") => checkout.startsWith("booking/");
 
+const isHiddenKind = (kind) => ["refused", "undelivered"].includes(kind) || (hasOneServer.value && ["leader", "transferred", "borrowed"].includes(kind));
+
 const isWorthShowing = ({ kind, checkout = "", change }) =>
-  !["refused", "undelivered"].includes(kind) && !isLingering(checkout) && !isRevocation(change) && !(kind === "granted" && isForBooking(checkout));
+  !isHiddenKind(kind) && !isLingering(checkout) && !isRevocation(change) && !(kind === "granted" && isForBooking(checkout));
 
 function emptyActivityText() {
   if (streamLimitReached.value)

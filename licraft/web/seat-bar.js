@@ -4,7 +4,7 @@ import { formatCount, formatNumber, formatTime } from "./format.js";
 import { html } from "./library.js";
 import { formatAmount, usedSeats } from "./seat-counts.js";
 import { serverRoles } from "./server-state.js";
-import { usageHistory } from "./state.js";
+import { hasOneServer, usageHistory } from "./state.js";
 
 const MAX_LABELED_SERVERS = 4;
 
@@ -19,7 +19,7 @@ export function SeatBar({ seats }) {
   const isDown = (name) => serverRoles.value.get(name)?.role === "down";
   const servers = Object.entries(seats.servers).filter(([, share]) => share.allocated);
   const parts = servers.map(([name, share]) => `${name} ${isDown(name) ? "(down) " : ""}${share.in_use} of ${share.allocated} in use`);
-  if (seats.free) parts.push(`${seats.free} in the free pool`);
+  if (seats.free) parts.push(`${seats.free} ${hasOneServer.value ? "unallocated" : "in the free pool"}`);
   if (counts.reserved) parts.push(`${counts.reserved} reserved and idle`);
   if (counts.leveled) parts.push(`${counts.leveled} in use by leveled products`);
   if (counts.offline) parts.push(`${counts.offline} offline`);
@@ -37,7 +37,7 @@ export function SeatBar({ seats }) {
       seats.free > 0 &&
       html`<span key="/free" class="pool" style=${{ flexGrow: seats.free }}>
       <i><${ReservedPart} percent=${reserved} /></i>
-      ${named && html`<small>free pool ${seats.free}</small>`}
+      ${named && html`<small>${hasOneServer.value ? "free" : "free pool"} ${seats.free}</small>`}
     </span>`
     }
     <${UsedSegment} key="/leveled" label="leveled" count=${counts.leveled} named=${named} />

@@ -9,7 +9,7 @@ import { html, useMemo, useState } from "./library.js";
 import { ServerList } from "./overview-panels.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { updateView, view, viewUrl } from "./router.js";
-import { canGrant, pool } from "./state.js";
+import { canGrant, hasOneServer, pool } from "./state.js";
 import { Table } from "./table.js";
 
 const LOG_POLL_MS = 3000;
@@ -25,7 +25,7 @@ export function ServerDetails() {
   const reachable = isReachable(server);
   const own = (alert) => alert.about === name && alert.topic !== "seats" && !isAboutSites(alert);
   return html`<h1 class="heading">Server ${name}</h1>
-    <nav class="filters" aria-label="Servers">
+    <nav class="filters" aria-label="Servers" hidden=${hasOneServer.value}>
       <a href=${viewUrl({ page: "servers" })}>All servers</a>
       ${servers.map(
         (item) => html`<a href=${viewUrl({ page: "servers", of: item.name })} aria-current=${item === server ? "true" : undefined}>
@@ -97,7 +97,7 @@ function StopDialog({ name, order }) {
     ${
       needed
         ? html`<p class="bad">
-              Without ${name} the pool loses quorum. No seats are granted until the server is back, and clients
+              ${!hasOneServer.value && `Without ${name} the pool loses quorum. `}No seats are granted until the server is back, and clients
               lose their seats if that takes longer than ${formatDuration(pool.value.ttl)}.
             </p>
             <label class="inline"><input type="checkbox" required />I understand that no seats will be granted during this time</label>`

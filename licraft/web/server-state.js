@@ -3,13 +3,13 @@
 import { formatDuration } from "./format.js";
 import { isReachable } from "./headline.js";
 import { computed, html } from "./library.js";
-import { pool } from "./state.js";
+import { hasOneServer, pool } from "./state.js";
 
-/** One word for a server: `leader`, `follower` or `witness` while it works, and otherwise its state. */
+/** One word for a server: `leader`, `follower` or `witness` while it works with others, and otherwise its state. */
 export function roleOf(server) {
   if (server.state === "down") return "down";
   if (!isReachable(server)) return "unreachable";
-  if (server.state !== "up") return server.state;
+  if (server.state !== "up" || hasOneServer.value) return server.state;
   if (server.name === pool.value.leader) return "leader";
   return server.witness ? "witness" : "follower";
 }

@@ -10,14 +10,14 @@ import { describeAllocation } from "./overview-panels.js";
 import { view, viewUrl } from "./router.js";
 import { ServerDetails } from "./server-details.js";
 import { describeSeatReturn, isFailed, RoleBadge, roleOf } from "./server-state.js";
-import { pool } from "./state.js";
+import { hasOneServer, pool } from "./state.js";
 import { Transfers, useTransfers } from "./transfers.js";
 
 export function ServersView() {
   // A link to a log that is searched or sorted may name no server. It then means the connected one.
   const { of, text, by } = view.value;
   if (!pool.value.servers.length) return html`<h1 class="heading">The pool has no servers yet</h1>`;
-  return html`<${of || text || by ? ServerDetails : AllServers} />`;
+  return html`<${of || text || by || hasOneServer.value ? ServerDetails : AllServers} />`;
 }
 
 function AllServers() {

@@ -29,6 +29,7 @@ export function SignIn() {
   const { contact } = me.value;
   return html`<main class="signin">
     <form onSubmit=${submit}>
+      <p class="soft">licraft license server</p>
       <h1>Sign in with an access token</h1>
       <p>
         If you do not have a token, contact ${contact ? html`<${LinkedText} text=${contact} />` : "your license administrator"}.

@@ -44,7 +44,7 @@ def follow(machine, title, setup_options=""):
     """Type the commands of a section, and return their output."""
     printed = ""
     for command in SECTIONS[title]:
-        text = command.text.replace("NEW", NEW_VERSION)
+        text = command.text.replace("NEW", NEW_VERSION).replace("VERSION", __version__)
         output = machine.run(text.replace(" setup", f" setup {setup_options}"))
         assert fits(command.output or "...", output), f"`{text}` printed:\n{output}"
         printed += output
@@ -162,6 +162,10 @@ def test_a_seat_survives_a_power_cut_and_the_backup_restores(unpacked, machines,
         run_application(desktop, other, office.enter),
     ):
         assert "Healthy" in office.run("sudo licraft status")
+
+    follow(office, "Uninstall", "--yes")
+    leftovers = "sudo find /etc /opt /usr/bin /var/lib -name '*licraft*'; getent passwd licraft"
+    assert office.run(f"{leftovers}; ls /mnt/backup/licraft | head -1").startswith("office-")
 
 
 @pytest.mark.soak

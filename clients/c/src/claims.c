@@ -43,8 +43,8 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
     if (!code) {
         struct license_search search;
         begin_search(&search, client, version, NULL);
-        code = use_local(&search, &acquire);
-        if (!code && acquire.features && check_out_anywhere(client, &acquire))
+        enum source source;
+        if (use_best_source(&search, &acquire, &source, NULL))
             explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
         end_search(&search);
     }

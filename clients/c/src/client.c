@@ -27,12 +27,27 @@ struct authorization {
     char *line;
 };
 
+/* The content of a connection file. `servers` and `aliases` have normalized URLs, each followed by
+   a comma. `aliases` may be NULL. */
+struct pool_connection {
+    char *pool, *servers, *aliases, *token, *ca;
+    int is_admin;
+};
+
+static void free_pool_connection(struct pool_connection *connection) {
+    free(connection->pool), free(connection->servers), free(connection->aliases);
+    free(connection->token), free(connection->ca);
+    memset(connection, 0, sizeof *connection);
+}
+
 /* The servers that share an access token: those of the settings, or of one connection file. Neither
    that token nor a seat's token is ever sent to the servers of another route. */
 struct route {
     struct server *servers, *preferred;
     int pools;
     struct authorization *authorization; /* NULL without an access token */
+    char *withheld_token; /* a given token, until the pool has recognized its fingerprint */
+    double reload_at;     /* the earliest time to look for new addresses in the connection file */
     double slowest_s;                    /* duration of the slowest recent heartbeat */
     char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
     intptr_t record_file;
@@ -46,7 +61,9 @@ struct route {
     struct route *next;
     int secure;             /* servers that are learned must use HTTPS */
     char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
-    char *token_path;       /* the connection file, unless a setting has replaced its token */
+    char *path;             /* the connection file, or NULL */
+    int uses_file_token, uses_file_servers; /* whether no setting has replaced them */
+    struct pool_connection *origin;         /* the file as it was at the start, or NULL */
     char *ca_pem;           /* the file's CA certificates; NULL if it has none, or with `ca_file` */
     char *list_path;        /* the saved server list, or NULL */
 };

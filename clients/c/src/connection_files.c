@@ -2,24 +2,13 @@
 
 #define CONNECTION_BEGIN "BEGINLICRAFTCONNECTION"
 #define CONNECTION_END "ENDLICRAFTCONNECTION"
-
-/* The content of a connection file. `servers` has normalized URLs, each followed by a comma. */
-struct pool_connection {
-    char *pool, *servers, *token, *ca;
-    int is_admin;
-};
+#define MAX_ALIASES 64
 
 /* What the blocks of one file contain. */
 struct connection_scan {
     struct pool_connection first; /* `pool` is NULL until an intact block is found */
     int has_block, has_several;
 };
-
-static void free_pool_connection(struct pool_connection *connection) {
-    free(connection->pool), free(connection->servers);
-    free(connection->token), free(connection->ca);
-    memset(connection, 0, sizeof *connection);
-}
 
 static int is_same_connection(const struct pool_connection *one,
                               const struct pool_connection *other) {
@@ -53,12 +42,12 @@ static int has_valid_prefix(const char *url) {
 }
 
 /* Convert a JSON array to `pool_connection.servers`. Returns NULL if it is invalid. */
-static char *copy_server_urls(const char *array) {
+static char *copy_server_urls(const char *array, int limit) {
     struct text list = {0};
     char text[URL_SIZE], url[URL_SIZE];
     int count = 0;
     for (const char *one = json_first(array); one; one = json_next(one)) {
-        if (++count > MAX_LISTED || !json_string(one, text, sizeof text) ||
+        if (++count > limit || !json_string(one, text, sizeof text) ||
             !server_url(text, strlen(text), url) || !has_valid_prefix(url))
             return free(list.data), NULL;
         add(&list, url), add(&list, ",");
@@ -77,7 +66,8 @@ static int decode_connection(const char *digits, size_t length, struct pool_conn
     into->pool = copy_string_member(object, "pool");
     into->token = copy_string_member(object, "token");
     into->ca = copy_string_member(object, "ca");
-    into->servers = copy_server_urls(json_member(object, "servers"));
+    into->servers = copy_server_urls(json_member(object, "servers"), MAX_LISTED);
+    into->aliases = copy_server_urls(json_member(object, "aliases"), MAX_ALIASES);
     into->is_admin = admin && !strncmp(admin, "true", 4);
     int good = into->pool && into->token && into->ca && into->servers && is_pool_name(into->pool) &&
                is_valid_token(into->token, strlen(into->token)) &&

@@ -127,6 +127,7 @@ static struct server *next_reachable(struct session *session, struct server_walk
         }
         request_end(session, &probes[i]);
     }
+    if (!found) reload_servers(servers[0]->route);
     return found;
 }
 

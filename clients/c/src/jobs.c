@@ -37,6 +37,34 @@ static struct job *new_job(struct claim *claim, const char *names, double wait_s
     return job;
 }
 
+/* Get seats from local licenses, or else from offline seats or a pool. Offline seats are used only
+   if `failures` is given, which receives their problems. Returns a result code and sets
+   `acquire->why`. */
+static int try_sources(struct license_search *search, struct acquire_request *acquire,
+                       int allows_trials, enum source *source, char *failures) {
+    int code = use_local(search, acquire, allows_trials);
+    *source = NO_SOURCE;
+    if (failures) *failures = 0;
+    if (code || !acquire->features) return code;
+    if (failures) *source = use_offline(search->client, acquire, failures);
+    return *source == NO_SOURCE ? check_out_anywhere(search->client, acquire) : LICRAFT_OK;
+}
+
+/* Like `try_sources`, but use a trial only if nothing else grants the seats at once. */
+static int use_best_source(struct license_search *search, struct acquire_request *acquire,
+                           enum source *source, char *failures) {
+    if (needs_trial(search, acquire)) {
+        struct acquire_request attempt = *acquire;
+        attempt.wait_s = attempt.place_at = 0;
+        if (!try_sources(search, &attempt, 0, source, failures)) return LICRAFT_OK;
+        lock();
+        struct claim *claim = live_claim(attempt.claim);
+        if (claim) free_seats(claim->local_seats), claim->local_seats = NULL;
+        unlock();
+    }
+    return try_sources(search, acquire, 1, source, failures);
+}
+
 static void run_job(void *it) {
     struct job *job = it;
     struct client *client = job->client;
@@ -45,12 +73,8 @@ static void run_job(void *it) {
     char failures_text[REASONS_SIZE] = "", reason[1000];
     enum source source = NO_SOURCE;
     begin_search(&search, client, acquire->version, acquire->required);
-    int code = use_local(&search, acquire);
-    if (!code && acquire->features) {
-        if (!job->lapse && (!acquire->booking || client->booking_is_inferred))
-            source = use_offline(client, acquire, failures_text);
-        if (source == NO_SOURCE) code = check_out_anywhere(client, acquire);
-    }
+    int uses_offline = !job->lapse && (!acquire->booking || client->booking_is_inferred);
+    int code = use_best_source(&search, acquire, &source, uses_offline ? failures_text : NULL);
     if (code) {
         licraft_error why = acquire->why;
         if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;

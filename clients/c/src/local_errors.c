@@ -41,20 +41,30 @@ static void add_problem(struct text *list, const struct finding *found, size_t r
 }
 
 static void add_how_to_connect(struct text *text) {
-    struct text directory = {0};
     char path[SOURCE_SIZE];
-    add_license_directory(&directory, 0);
-    if (!directory.data) add_license_directory(&directory, 1);
     add(text, "put your administrator's connection file (.licraft) in ");
-    add(text, shorten_path(directory.data ? directory.data : "", path));
+    for (int is_machine_wide = 0; is_machine_wide < 2; is_machine_wide++) {
+        struct text directory = {0};
+        add_license_directory(&directory, is_machine_wide);
+        if (directory.data) add(text, shorten_path(directory.data, path));
+        if (directory.data && !is_machine_wide) add(text, " or ");
+        free(directory.data);
+    }
     add(text, ", or set LICRAFT_SERVERS");
-    free(directory.data);
 }
 
 static void add_where_to_put_a_license(struct text *list) {
     add(list, "no license file was found. For a license server, ");
     add_how_to_connect(list);
     add(list, ". For a license of your own, put it there, or set LICRAFT_LICENSE");
+}
+
+/* Append how to use a license server, if that fits into `room`. */
+static void suggest_server(struct text *list, size_t room) {
+    struct text advice = {0};
+    add(&advice, "; for a license server, "), add_how_to_connect(&advice);
+    if (advice.data && list->size + advice.size <= room) add(list, advice.data);
+    free(advice.data);
 }
 
 /* Append `part`, shortened to at most `room` bytes. */
@@ -99,6 +109,8 @@ static void describe_problems(const struct license_search *search, int lists_all
     room -= strlen(advice) + strlen(link);
     list_problems(search, lists_all, room > strlen(start) ? room - strlen(start) : 0, &list);
     if (!list.size) add_where_to_put_a_license(&list);
+    if (lists_all && best == TRIAL_ENDED && !*search->client->file_problems)
+        suggest_server(&list, room > strlen(start) ? room - strlen(start) : 0);
     add_shortened(&message, start,
                   (size_t)max_of((double)(room / 3), (double)room - (double)list.size));
     room -= message.size;

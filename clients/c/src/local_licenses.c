@@ -15,15 +15,32 @@ static void extend_local_seat(struct seat *seat) {
     seat->due_at = seat->sent_at + min_of(max_of(1, soon_s), REFRESH_S);
 }
 
+/* Return whether `use_local` would use a trial. This starts none. */
+static int needs_trial(struct license_search *search, const struct acquire_request *acquire) {
+    for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
+        struct seat *bought = find_local(search, &acquire->wants[i], 0);
+        int is_bought = bought != NULL;
+        free_seats(bought);
+        if (is_bought && acquire->alternatives) return 0;
+        for (struct finding *found = search->findings; found && !is_bought; found = found->next) {
+            if (!is_usable_trial(found)) continue;
+            read_trial(search->client, found, max_of(0, (double)time(NULL)));
+            if (found->trial.left_s > 0) return 1;
+        }
+    }
+    return 0;
+}
+
 /* Find local licenses for a request, and remove their features from it. If none remain, the claim
    is granted; otherwise it gets these seats together with the others. Returns a result code and
    sets `acquire->why`. */
-static int use_local(struct license_search *search, struct acquire_request *acquire) {
+static int use_local(struct license_search *search, struct acquire_request *acquire,
+                     int allows_trials) {
     struct seat *seats = NULL, **last = &seats;
     struct text others = {0};
     int missing = 0, is_first_local = 0;
     for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
-        if (!(*last = find_local(search, &acquire->wants[i], 1))) {
+        if (!(*last = find_local(search, &acquire->wants[i], allows_trials))) {
             acquire->wants[missing++] = acquire->wants[i];
             continue;
         }

@@ -16,7 +16,8 @@ static int add_user_directory(struct text *text, const char *variable, const cha
 #if defined __APPLE__
     (void)variable, usual = "/Library/Application Support";
 #else
-    if (add_variable(text, variable)) return 1;
+    const char *value = getenv(variable); /* the XDG specification ignores a relative path */
+    if (value && *value == '/') return add(text, value), 1;
 #endif
     return add_variable(text, "HOME") || add_passwd_field(text, 1) ? add(text, usual), 1 : 0;
 }

@@ -143,7 +143,8 @@ static int lists_no_request(const struct request *queue) {
     return queue->status == 200 && waiting && !json_first(waiting);
 }
 
-static int reload_token(struct route *route, const char *rejected);
+static int replace_token(struct route *route, const char *rejected, const char *problem);
+static void reload_servers(struct route *route);
 
 /* Send a request to one server, with a timeout of `timeout_s`. If `wait_s` is 0 or more, the server
    may queue the request. In that case the timeout triggers a health check, and the request is
@@ -218,7 +219,8 @@ static void call_server(struct session *session, struct server *server, const ch
     if (balancer && is_worth_repeating(response)) transport_disconnect(session->transport);
     end_ca_check(&ca_check, session->client, &request);
     request_end(session, &probe);
-    int has_new_token = request.status == 401 && reload_token(server->route, request.authorization);
+    int has_new_token = request.status == 401 &&
+                        replace_token(server->route, request.authorization, response->body);
     request_end(session, &request);
     if (!has_new_token) return;
     free(response->text);
@@ -259,7 +261,7 @@ static void set_unreachable(licraft_error *error, const struct client *client,
 
 static void set_unauthorized(licraft_error *error, int code, const struct route *route,
                              const char *detail) {
-    if (route->token_path)
+    if (route->uses_file_token)
         set_error(error, code,
                   "the pool rejects the access token in the connection file %s: " NEW_FILE_ADVICE,
                   route->file);
@@ -314,6 +316,7 @@ static enum outcome classify_response(struct client *client, struct server *serv
     spread_site_mark(server);
     unlock();
     if (done) return DONE;
+    if (elsewhere && !problem) reload_servers(server->route);
     elsewhere |= response->superseded;
     int by_proxy = *client->proxy && !is_https(server->url) && !problem &&
                    is_proxy_challenge(response->status);

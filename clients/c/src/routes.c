@@ -86,7 +86,10 @@ static void free_routes(struct route *routes) {
         if (route->ca_stream) fclose(route->ca_stream);
         for (struct authorization *one; (one = route->authorization); free(one))
             route->authorization = one->previous, free(one->line);
-        free(route->token_path);
+        if (route->origin) free_pool_connection(route->origin);
+        free(route->origin);
+        free(route->path);
+        free(route->withheld_token);
         free(route->ca_pem);
         free(route->list_path);
     }

@@ -115,7 +115,9 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (given[SERVERS] && (code = read_servers(route, given[SERVERS], error))) return code;
     if (given[ACCESS_TOKEN] && (code = read_token(route, given[ACCESS_TOKEN], error))) return code;
     if (given[PROXY] && (code = read_proxy(client, given[PROXY], proxy_source, error))) return code;
-    if (!route->servers && (code = use_connection_files(client, error))) return code;
+    if (route->servers) code = use_file_of_servers(client, error);
+    else code = use_connection_files(client, error);
+    if (code) return code;
     if (transport_init(client, &client->unreachable) || client->routes->servers) return LICRAFT_OK;
     if (*client->file_problems)
         return set_error(&client->unreachable, LICRAFT_INVALID, "%s", client->file_problems),

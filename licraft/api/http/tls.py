@@ -15,6 +15,8 @@ from collections import deque
 from contextlib import suppress
 from typing import Any, Final, cast
 
+from licraft.api.http.plain_requests import build_plain_response, is_plain_request
+
 log = logging.getLogger(__name__)
 
 _RECORD_BYTES: Final = 16 * 1024
@@ -91,6 +93,7 @@ class TlsTransport:
         "_is_open",
         "_is_scheduled",
         "_outgoing",
+        "_plain_head",
         "_protocol",
         "_tcp",
         "_tls",
@@ -107,6 +110,7 @@ class TlsTransport:
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._handshake_bytes = 0
+        self._plain_head: bytes | None = None  # What a client has sent that does not use TLS.
         self._is_scheduled = False  # Whether a handshake step is queued.
         self._has_started = False  # Whether a handshake step has run.
         self._is_open = False  # True from the end of the handshake until the connection closes.
@@ -131,6 +135,9 @@ class TlsTransport:
         """Continue the handshake, or pass the decrypted data to the protocol."""
         if self._is_open:
             self._decrypt(data)
+            return
+        if self._plain_head is not None or (not self._handshake_bytes and is_plain_request(data)):
+            self._reject_plain_request(data)
             return
         room = max(0, _MAX_HANDSHAKE_BYTES - self._handshake_bytes)
         self._handshake_bytes += len(data)
@@ -177,6 +184,19 @@ class TlsTransport:
         self._handshakes.discard(self)
         self._send_records()
         self._decrypt(b"")
+
+    def _reject_plain_request(self, data: bytes) -> None:
+        """Respond after the headers, and discard the rest until the handshake's timeout.
+
+        Closing with unread data would reset the connection, and the client could miss the response.
+        """
+        if self._handshake_bytes:
+            return
+        self._plain_head = head = ((self._plain_head or b"") + data)[:_MAX_HANDSHAKE_BYTES]
+        if b"\r\n\r\n" in head or len(head) == _MAX_HANDSHAKE_BYTES:
+            self._handshake_bytes = len(head)
+            self._tcp.write(build_plain_response(head.partition(b"\r\n\r\n")[0]))
+            self._tcp.write_eof()
 
     def _finish_handshake_now(self, rest: bytes) -> None:
         """Handle more data than a handshake has: a large request may follow its last step."""

@@ -21,7 +21,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.errors import LicenseError
 from licraft.licensing.pasted_text import find_mailed_license
 from licraft.schema.fields import Name
-from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
+from licraft.schema.license_updates import AcceptRequest, LicenseUpdateList, UpdateResult
 from licraft.schema.licenses import (
     CodeRequest,
     Installed,
@@ -83,7 +83,7 @@ def _unwrap_license(text: str) -> str:
     try:
         return find_mailed_license(text.encode()) or unwrap_json(text)
     except LicenseError:
-        return text  # The handler rejects an email with several licenses.
+        return text  # The handler rejects an email with no license, or with several.
 
 
 def _install(
@@ -206,6 +206,34 @@ ROUTES: tuple[Route, ...] = (
         problems=_INSTALL_ERRORS,
         parameters=(_VENDOR_PARAMETER, _ACCEPT_PARAMETER),
     ),
+    Route(
+        name="refresh_license_update",
+        method="POST",
+        path="/v1/license/updates/{vendor}/refresh",
+        access=AccessLevel.ADMIN,
+        summary="Have this server fetch and install a vendor's published codes now; idempotent",
+        details="The download can take a minute.",
+        handler=lambda server, _, parameters: server.admin.license_updates.refresh(
+            parameters["vendor"]
+        ),
+        responses={200: UpdateResult},
+        problems=_INSTALL_ERRORS,
+        parameters=(_VENDOR_PARAMETER,),
+    ),
+    RouteWithBody(
+        name="accept_license_update",
+        method="POST",
+        path="/v1/license/updates/{vendor}/accept",
+        access=AccessLevel.ADMIN,
+        summary="Install the vendor's codes that this server holds; idempotent",
+        handler=lambda server, body, parameters: server.admin.license_updates.accept(
+            parameters["vendor"], body
+        ),
+        request=AcceptRequest,
+        responses={200: UpdateResult},
+        problems=_INSTALL_ERRORS,
+        parameters=(_VENDOR_PARAMETER,),
+    ),
     RouteWithBody(
         name="add_code",
         method="POST",
@@ -230,5 +258,6 @@ EXAMPLES: dict[str, Any] = {
             }
         ],
     },
+    "AcceptRequest": {"codes": ["4711:2027"]},
     "UpdateResult": {"added": ["4711:2027"], "held": [], "note": "", "sequence": 8, "index": 1207},
 }

@@ -1,4 +1,4 @@
-"""Names the checkouts that a command would end, before it asks for confirmation."""
+"""Names the checkouts that a command is about to end."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def announce_ending(
     *,
     select: Callable[[AuthorizationView], bool] = lambda _: True,
     site: str | None = None,
-    fate: str = "would end",
+    fate: str = "will end",
 ) -> bool:
     """Print the selected checkouts by feature. Return False if there are certainly none."""
     try:

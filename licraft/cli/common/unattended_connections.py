@@ -32,7 +32,7 @@ _STATES_WITH_QUORUM = ("serving", "draining", "recovering", "removing", "witness
 def with_machine_token(pool_options: PoolOptions) -> PoolOptions:
     """Return the options with the machine-wide access token filled in if no token was given."""
     # On Windows, any user could create these paths.
-    if pool_options.token or pool_options.known or os.name != "posix":
+    if pool_options.given_token or pool_options.known or os.name != "posix":
         return pool_options
     for path in MACHINE_TOKEN_FILES:
         if os.access(path, os.R_OK):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import ssl
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from licraft.cli.common.terminal.next_steps import licraft_shell_command, quote_
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy.installation import PROGRAM
 from licraft.cli.deploy.managed_pool import ManagedPool
+from licraft.cli.deploy.server_log import list_log_messages
 from licraft.cli.deploy.targets import (
     DeployAction,
     DeployError,
@@ -89,6 +90,8 @@ class Deployment:
         self._reloads_before: dict[str, int | None] = {}
         self.partly_reloaded: list[str] = []
         """The servers on which at least one reload step failed."""
+        self.check_start: Callable[[ConfiguredServer], None] = lambda _: None
+        """A hook that raises DeployError if it knows why a server will not start."""
         if not names:
             for server in pool.non_members:
                 print_message(
@@ -355,6 +358,8 @@ class Deployment:
             if steps:
                 break  # The reload has finished, so waiting longer would not help.
             if not reloads and (not reason or time.monotonic() > look_s):
+                if reason:
+                    self.check_start(target.server)
                 state = target.poll_state()
                 look_s = time.monotonic() + _PROCESS_POLL_INTERVAL_S
                 if state is ProcessState.FAILED:
@@ -366,7 +371,7 @@ class Deployment:
                     reason = f"it is {state.value}"
                     time.sleep(_PROCESS_POLL_INTERVAL_S / 2)
             time.sleep(_API_POLL_INTERVAL_S)
-        for line in target.read_log_tail().splitlines():
+        for line in list_log_messages(target.read_log_tail()):
             print_message(f"{target.server.name}: {line}")
         if target.installation and self._upgrade:
             back = f"{licraft_shell_command()} deploy {target.server.name} --archive OLD_ARCHIVE"

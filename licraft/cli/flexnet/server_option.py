@@ -68,12 +68,7 @@ def _apply_license_path(pool_options: PoolOptions, given: tuple[str, ...]) -> Po
     text = ",".join(given) or ("" if explicit else os.environ.get("LM_LICENSE_FILE", ""))
     if not text.strip():
         return pool_options
-    urls = server_urls(",".join(_parse_license_path(text)))
-    # `port@host` cannot say https, but an installed connection can.
-    secure = pool_options.for_urls(*(url.replace("http:", "https:", 1) for url in urls))
-    if secure.known and secure.urls[0] in secure.known.connection.servers:
-        return secure
-    return pool_options.for_urls(*urls)
+    return pool_options.for_urls(*server_urls(",".join(_parse_license_path(text))))
 
 
 def _parse_license_path(text: str) -> list[str]:

@@ -23,7 +23,18 @@ from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.root_shell import DeployError
 from licraft.cli.init import LAST_PORT
 from licraft.cli.pool.settings import set_pool
-from licraft.cli.setup import daily, growth, handover, network, pool_contents, recovery
+from licraft.cli.setup import (
+    checks,
+    daily,
+    firewall,
+    growth,
+    handover,
+    network,
+    outbound,
+    pool_contents,
+    recovery,
+    summary,
+)
 from licraft.cli.setup.layout import (
     DEFAULT_KEEP_DAYS,
     SINGLE_SERVER_TTL_S,
@@ -33,7 +44,7 @@ from licraft.cli.setup.layout import (
     read_own_server,
     read_record,
 )
-from licraft.cli.setup.programs import capture_command, find_own_command, run_program
+from licraft.cli.setup.programs import capture_command, find_own_command
 from licraft.cli.setup.services import (
     SYSTEM_DATA_DIR,
     SystemService,
@@ -42,14 +53,19 @@ from licraft.cli.setup.services import (
     move_data_to_system,
 )
 from licraft.cli.setup.takeover import MOVING_SUFFIX, take_over_pool
-from licraft.config.addresses import is_loopback
+from licraft.cli.setup.uninstall import uninstall
+from licraft.config.settings import MAX_CLIENT_URLS
 from licraft.errors import LicenseError
 from licraft.licensing.keys import VendorPublicKey, load_public_keys, merge_keys
 from licraft.licensing.quoting import one_line
 from licraft.provisioning.archive import list_vendor_keys
+from licraft.provisioning.directory_connection import read_directory_connection
 from licraft.provisioning.pool_directory import INSTALL_DIR
 from licraft.provisioning.pool_files import DEFAULT_API_PORT, PEER_PORT_OFFSET, PlannedServer
+from licraft.replication.journal import has_stored_log
 from licraft.schema.pool import MAX_TTL_S
+from licraft.system.own_addresses import is_own_host
+from licraft.util.text_input import to_safe_line
 from licraft.util.value_parsing import NAME_PATTERN, format_duration
 
 _FIRST_UNPRIVILEGED_PORT = 1024
@@ -59,11 +75,13 @@ _FIRST_UNPRIVILEGED_PORT = 1024
 class _Options:
     """The command line. None keeps an earlier choice, or else takes the default."""
 
-    address: str | None
+    addresses: tuple[str, ...]
     port: int | None
     pool: str | None
     vendor_keys: tuple[Path, ...]
     license_updates: bool | None
+    proxy: str | None
+    ca_file: Path | None
     ttl_s: float | None
     backup_dir: Path | None
     keep_days: int | None
@@ -72,15 +90,19 @@ class _Options:
     from_user: str | None
     restore: Path | None
     now: bool
+    verbose: bool
     yes: bool
 
 
 @click.command()
 @click.option(
     "--address",
+    "addresses",
     metavar="HOST",
-    callback=lambda _context, _option, text: text if text is None else _parse_address(text),
-    help="The name or IP address at which desktops reach this machine; default: its IP address.",
+    multiple=True,
+    callback=lambda _context, _option, texts: _parse_addresses(*texts),
+    help="The name or IP address at which desktops reach this machine; default: its IP address. "
+    "Repeat it for a VPN's or a public address.",
 )
 @click.option(
     "--port",
@@ -103,12 +125,25 @@ class _Options:
     "or else no.",
 )
 @click.option(
+    "--proxy",
+    metavar="URL",
+    callback=lambda _context, _option, text: text if text is None else _parse_proxy(text),
+    help=f"The HTTP proxy for license updates and notifications, or `{outbound.NO_PROXY}`; "
+    "default: https_proxy in the environment or in /etc/environment.",
+)
+@click.option(
+    "--ca-file",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Your company's CA certificate, if its proxy inspects TLS; default: the file that "
+    "SSL_CERT_FILE, REQUESTS_CA_BUNDLE or CURL_CA_BUNDLE names.",
+)
+@click.option(
     "--ttl",
     "ttl_s",
     metavar="TIME",
     type=DurationParam(0.2, MAX_TTL_S),
     help="How long a seat stays valid without a heartbeat. Applications outlast an outage of up to "
-    f"{handover.SAFE_PART_OF_TTL:.0%} of this time; default: "
+    f"{summary.SAFE_PART_OF_TTL:.0%} of this time; default: "
     f"{format_duration(SINGLE_SERVER_TTL_S)}, or 1m once the pool has three servers.",
 )
 @click.option(
@@ -160,8 +195,18 @@ class _Options:
     help="Only run the daily job: back up, and renew certificates that expire within "
     f"{daily.RENEW_BEFORE.days} days.",
 )
+@click.option(
+    "--uninstall",
+    "is_uninstall",
+    is_flag=True,
+    help="Make a last backup, and remove everything else that setup has added.",
+)
+@click.option("--delete-backups", is_flag=True, help="With --uninstall: delete the backups too.")
+@click.option("--verbose", is_flag=True, help="Also show what has not changed since the last run.")
 @click.option("--yes", is_flag=True, help="Ask no questions, and use the defaults.")
-def setup(user: bool, is_daily: bool, **given: Any) -> None:
+def setup(
+    user: bool, is_daily: bool, is_uninstall: bool, delete_backups: bool, **given: Any
+) -> None:
     """Make this machine a license server for your desktops.
 
     This creates a pool of one server with HTTPS and access tokens, starts it now and at every boot,
@@ -170,8 +215,8 @@ def setup(user: bool, is_daily: bool, **given: Any) -> None:
     options on this machine.
 
     Repeat the command to add a vendor, change an option, upgrade from a newer archive, or finish
-    after an interruption. Earlier choices stay in effect, and applications keep their seats unless
-    you change the address or the port.
+    after an interruption. Earlier choices stay in effect, and applications keep their seats. After
+    a change of the address or the port, they need the new connection file.
 
     Without root or systemd, the command still starts the server, and lists what remains to be
     done. Without a terminal, it asks no questions.
@@ -179,12 +224,18 @@ def setup(user: bool, is_daily: bool, **given: Any) -> None:
     \b
     licraft setup
     licraft setup --address licenses.example.com --vendor-key vendor.pub --yes
+    licraft setup --license-updates --proxy http://proxy.example.com:3128
     licraft setup --restore /mnt/backups
     """
     options = _Options(**given)
     layout = Layout.in_home(Path.home()) if user or os.geteuid() else SYSTEM_LAYOUT
-    if is_daily and any(value for name, value in given.items() if name != "yes"):
+    has_choices = any(value for name, value in given.items() if name not in ("yes", "verbose"))
+    if is_daily and has_choices:
         raise click.UsageError("--daily uses the saved choices: change them without --daily")
+    if is_uninstall and (has_choices or is_daily):
+        raise click.UsageError("--uninstall takes only --user, --delete-backups and --yes")
+    if delete_backups and not is_uninstall:
+        raise click.UsageError("--delete-backups needs --uninstall")
     _validate_options(options, layout)
     if not (layout.is_system or user or layout.pool.exists()) and SYSTEM_LAYOUT.pool.exists():
         raise CommandError("this machine's server was set up as root: run this command with sudo")
@@ -196,6 +247,9 @@ def setup(user: bool, is_daily: bool, **given: Any) -> None:
         with layout.lock():
             if is_daily:
                 daily.run_daily_job(layout)
+            elif is_uninstall:
+                service = choose_service(layout)
+                uninstall(layout, service, delete_backups=delete_backups, yes=options.yes)
             else:
                 _set_up(layout, options)
     except OSError as error:
@@ -220,17 +274,23 @@ def _validate_options(options: _Options, layout: Layout) -> None:
 def _set_up(layout: Layout, options: _Options) -> None:
     bundled = [key for file in list_vendor_keys() for key in load_public_keys(file)]
     keys = [*bundled, *(key for file in options.vendor_keys for key in load_public_keys(file))]
+    ca = outbound.read_ca(options.ca_file) if options.ca_file else ""
+    checks.require_disk_space(
+        [layout.pool.parent, *([SYSTEM_DATA_DIR] if layout.is_system else [])]
+    )
     if options.backup_dir:
         options.backup_dir.mkdir(0o700, parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=options.backup_dir).close()
     service = choose_service(layout)
     if options.restore:
-        recovery.restore_files(layout, service, options.restore, options.address, yes=options.yes)
+        recovery.restore_files(layout, service, options.restore, options.addresses, yes=options.yes)
     elif not layout.pool.exists() and not _adopt_existing_pool(layout, options):
         if is_interactive() and not options.yes:
             _ask_questions(layout, options, keys)
         _create_pool(layout, options)
+    checks.require_started_certificates(layout)
     remaining = _apply_options(layout, options)
+    remaining += outbound.save_settings(read_own_server(layout.pool), options.proxy, ca)
     _add_vendors(layout, options, bundled, keys[len(bundled) :])
     if isinstance(service, SystemService):
         move_data_to_system(read_own_server(layout.pool))
@@ -244,7 +304,8 @@ def _set_up(layout: Layout, options: _Options) -> None:
     growth.shorten_default_ttl(layout.pool)
     if service.has_timer:
         daily.expect_daily_backups(layout.pool, even_if_turned_off=True)
-    remaining += _open_firewall(layout)
+    remaining += firewall.open_port(layout)
+    problems = outbound.try_downloads(read_own_server(layout.pool))
     output = handover.write_handover_files(layout, options.output)
     backups = daily.back_up(layout, quiet=True)
     if (view := ManagedPool(layout.pool, None).view) is None:
@@ -260,8 +321,14 @@ def _set_up(layout: Layout, options: _Options) -> None:
             "To make this a system service, with the same license and connection file, run:\n"
             f"sudo {shlex.join(find_own_command())} setup"
         )
-    handover.print_summary(layout, service, view, output)
-    handover.print_remaining(remaining)
+    problems += [
+        to_safe_line(f"Fix this alert: {alert.text}.")
+        for alert in view.concerns
+        if alert.code == "disk_full"
+    ]
+    summary.Summary(layout, view, verbose=options.verbose).print(
+        service, output, remaining, problems
+    )
 
 
 def _adopt_existing_pool(layout: Layout, options: _Options) -> bool:
@@ -284,28 +351,34 @@ def _adopt_existing_pool(layout: Layout, options: _Options) -> bool:
     raise CommandError(f"--from-user: {options.from_user} has not set up a server here")
 
 
-def _choose_address() -> str:
-    return next(iter(network.list_own_addresses()), "127.0.0.1")
-
-
 def _ask_questions(layout: Layout, options: _Options, keys: list[VendorPublicKey]) -> None:
-    options.address = options.address or click.prompt(
+    options.addresses = options.addresses or click.prompt(
         "Address or DNS name at which desktops reach this machine",
-        _choose_address(),
-        value_proc=_parse_address,
+        network.choose_own_host([]),
+        value_proc=_parse_addresses,
         err=True,
     )
     if not keys:
         question = "File with your vendor's public key (press Enter to add it later)"
         keys += click.prompt(question, "", value_proc=_load_keys, show_default=False, err=True)
     port = options.port or DEFAULT_API_PORT
-    if options.firewall is None and layout.is_system and network.list_firewall_commands(port):
+    if options.firewall is None and layout.is_system and firewall.find_firewall():
         options.firewall = click.confirm(f"Open port {port} in the firewall?", True, err=True)
 
 
-def _parse_address(text: str) -> str:
+def _parse_addresses(*texts: str) -> tuple[str, ...]:
     try:
-        return network.parse_own_address(text)
+        hosts = {network.parse_host(part): None for text in texts for part in text.split(",")}
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    if len(hosts) > MAX_CLIENT_URLS:
+        raise click.BadParameter(f"give at most {MAX_CLIENT_URLS} addresses")
+    return tuple(hosts)
+
+
+def _parse_proxy(text: str) -> str:
+    try:
+        return outbound.parse_proxy(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
 
@@ -321,7 +394,7 @@ def _create_pool(layout: Layout, options: _Options) -> None:
     names = (name for name in network.list_own_names() if not name.startswith("localhost"))
     name = options.pool or next(filter(NAME_PATTERN.fullmatch, names), "pool")
     port = options.port or DEFAULT_API_PORT
-    host = options.address or _choose_address()
+    host = network.choose_own_host(options.addresses)
     server = PlannedServer(SetupRecord().server, host, port, port + PEER_PORT_OFFSET, https=True)
     with layout.stage_pool() as staged:
         pool_contents.create_pool(staged, name, server, options.ttl_s or SINGLE_SERVER_TTL_S)
@@ -336,20 +409,35 @@ def _apply_options(layout: Layout, options: _Options) -> list[str]:
             f"this machine's pool is named {server.settings.pool}, and its licenses depend on "
             "that name: omit --pool. `licraft pool set --name` sets a display name"
         )
-    try:
-        host = network.parse_own_address(options.address or server.host)
-    except ValueError as error:
-        raise CommandError(f"{error}. If the address has changed, use --address") from None
-    remaining = network.advise_on_address(host)
-    if pool_contents.move_server(server, host, options.port):
-        remaining.append("The address has changed. Give every desktop the new connection file.")
     record = read_record(layout.pool)
+    is_used = has_stored_log(SYSTEM_DATA_DIR if layout.is_system else server.settings.data_dir)
+    own_url = server.settings.own_server_entry.api
+    handed_out = record.connection_servers or ([own_url] if is_used or record.restoring else [])
+    hosts = options.addresses or pool_contents.list_client_hosts(server)
+    if not options.addresses and server.host in hosts and not is_own_host(server.host):
+        problem = network.describe_foreign_host(server.host)
+        raise CommandError(f"{problem}. If the address has changed, use --address")
+    remaining = [advice for host in hosts for advice in network.advise_on_address(host)]
+    host = network.choose_own_host(hosts, server.host) if options.addresses else server.host
+    if server.host in hosts and len(server.settings.servers) > 1:
+        host = server.host  # The other servers depend on it.
+    elif not is_own_host(host):  # A cloud machine's private address has changed.
+        host = network.choose_own_host(hosts)
+    pool_contents.move_server(server, host, options.port)
+    pool_contents.set_client_hosts(read_own_server(layout.pool), hosts)
+    urls = read_directory_connection(layout.pool, admin=False).servers
+    if not set(handed_out) <= set(urls):
+        remaining.append(
+            f"The address has changed to {urls[0]}. Give every desktop the new connection file."
+        )
     if options.backup_dir:
         record.backup_dir = os.path.abspath(options.backup_dir)
+        record.backup_mount = ""
     record.keep_days = options.keep_days or record.keep_days
     if options.firewall is not None:
         record.firewall = options.firewall
-        record.opened_port = 0
+    if options.firewall:  # The administrator may have deleted the rule.
+        firewall.close_port(record)
     record.save(layout.pool)
     return remaining
 
@@ -379,19 +467,3 @@ def _add_vendors(
         pool_contents.set_license_updates(layout.pool, is_on)
     record.archive_update_urls = sorted({*seen, *(key.updates_url for key in bundled)} - {""})
     record.save(layout.pool)
-
-
-def _open_firewall(layout: Layout) -> list[str]:
-    """Open the port for desktops, or return what the administrator has to do."""
-    record = read_record(layout.pool)
-    server = read_own_server(layout.pool)
-    port = server.settings.api.listen.port
-    if record.opened_port == port or is_loopback(server.host):
-        return []
-    commands = network.list_firewall_commands(port) if layout.is_system and record.firewall else []
-    if not commands or any(run_program(*command).returncode for command in commands):
-        return [f"If a firewall protects this machine, let the desktops reach TCP port {port}."]
-    click.echo(f"opened TCP port {port} with {commands[0][0]}")
-    record.opened_port = port
-    record.save(layout.pool)
-    return []

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 
 import click
@@ -86,6 +87,8 @@ def back_up(layout: Layout, *, quiet: bool) -> Path:
     # If a chosen directory is missing, its disk is probably not mounted.
     if not record.backup_dir:
         directory.mkdir(0o700, parents=True, exist_ok=True)
+    elif problem := check_backup_disk(layout):
+        raise CommandError(problem)
     pool = read_servers(layout.pool)[0].settings.pool
     path = directory / f"{pool}-{datetime.now(UTC):{_TIME_FORMAT}}.tgz"
     (capture_command if quiet else run_command)(save, path, "--dir", layout.pool)
@@ -93,15 +96,40 @@ def back_up(layout: Layout, *, quiet: bool) -> Path:
     return directory
 
 
+def check_backup_disk(layout: Layout) -> str:
+    """Return a problem if the backups' disk is gone. Otherwise, remember its mount point."""
+    record = read_record(layout.pool)
+    directory = Path(os.path.realpath(record.backup_dir))
+    with suppress(OSError):
+        os.close(os.open(directory, os.O_DIRECTORY))  # This triggers an automount.
+    if record.backup_mount and not os.path.ismount(record.backup_mount):
+        return (
+            f"no backup was made, because no disk is mounted at {record.backup_mount}: mount it, "
+            "or choose a directory with `licraft setup --backup-dir`"
+        )
+    if not record.backup_mount and directory.exists():
+        mount = next(filter(os.path.ismount, (directory, *directory.parents)))
+        if mount != mount.parent and mount.stat().st_dev != layout.pool.stat().st_dev:
+            record.backup_mount = str(mount)
+            record.save(layout.pool)
+    return ""
+
+
+def list_backups(directory: Path, pool: str) -> dict[Path, date]:
+    """Return the backups that setup has made of a pool, with their days."""
+    days = {}
+    for path in directory.glob(f"{pool}-*.tgz"):
+        with suppress(ValueError):
+            days[path] = datetime.strptime(f"{path.stem}Z", f"{pool}-{_TIME_FORMAT}%z").date()
+    return days
+
+
 def _delete_outdated_backups(newest: Path, pool: str, keep_days: int) -> None:
     """Keep the last `keep_days` days that have a backup, so that a long outage deletes nothing.
 
     A backup also stays if it has something that the newest is missing, such as the license.
     """
-    days = {}
-    for path in newest.parent.glob(f"{pool}-*.tgz"):
-        with suppress(ValueError):
-            days[path] = datetime.strptime(f"{path.stem}Z", f"{pool}-{_TIME_FORMAT}%z").date()
+    days = list_backups(newest.parent, pool)
     kept = sorted({day for day in days.values() if day <= days[newest]})[-keep_days:]
     current = read_backup(newest)
     for path in sorted(path for path, day in days.items() if day < kept[0]):

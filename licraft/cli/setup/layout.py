@@ -29,10 +29,14 @@ class SetupRecord(msgspec.Struct):
 
     server: str = DEFAULT_SERVER_NAMES[0]
     backup_dir: str = ""
+    backup_mount: str = ""
+    """Where the disk with `backup_dir` is mounted, unless it is the server's own."""
     keep_days: int = DEFAULT_KEEP_DAYS
     firewall: bool = True
     opened_port: int = 0
     """Setup opens a port only once, because the administrator may narrow the rule afterward."""
+    firewall_zones: dict[str, bool] = {}
+    """The zones in which that port is open, and whether setup has opened it. ufw's zone is ""."""
     archive_update_urls: list[str] = []
     """The addresses that archives' vendor keys have had. Each is applied only once, so that an old
     archive does not undo a later --vendor-key."""
@@ -44,6 +48,8 @@ class SetupRecord(msgspec.Struct):
     """Whether some server may not have its renewed certificates yet."""
     connection_servers: list[str] = []
     """The servers in the last connection file that was written for the desktops."""
+    shown: list[str] = []
+    """A fingerprint of each part of the last summary, which a repeated run leaves out."""
 
     def save(self, directory: Path) -> None:
         """Write the record into a pool directory."""

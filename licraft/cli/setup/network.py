@@ -1,4 +1,4 @@
-"""This machine's names, addresses, ports and firewall. Only a DNS lookup sends any packet."""
+"""This machine's names, addresses and ports. Only a DNS lookup sends any packet."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import ipaddress
 import re
 import socket
 import struct
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -28,6 +29,25 @@ def list_own_addresses() -> list[str]:
 
     They come from the interfaces, because the host name often resolves to 127.0.1.1.
     """
+    return [*_find_interfaces_by_address()]
+
+
+def list_interfaces(hosts: Sequence[str]) -> list[str]:
+    """Return the interface of each address or name. If it has none, that is the likeliest one."""
+    interfaces = _find_interfaces_by_address()
+    for line in run_program("ip", "-o", "address", "show").stdout.splitlines():
+        _, name, _, address, *_ = line.split()  # An interface may have further IPv4 addresses.
+        interfaces.setdefault(address.partition("/")[0], name)
+    names = []
+    for host in hosts:
+        found = [
+            interfaces[ip] for ip in _resolve(host) if ip in interfaces and not is_loopback(ip)
+        ]
+        names += found or [*interfaces.values()][:1]
+    return list(dict.fromkeys(names))
+
+
+def _find_interfaces_by_address() -> dict[str, str]:
     routes = [row for row in _read_table("route") if row[1] == row[7] == "00000000"]
     metrics = {row[0]: int(row[6]) for row in reversed(routes)}
     found = []
@@ -40,11 +60,11 @@ def list_own_addresses() -> list[str]:
         if not int(flags, 16) & _UNSTABLE_IPV6_FLAGS:
             found.append((name, ipaddress.ip_address(bytes.fromhex(digits))))
     ranked = sorted(
-        (name.startswith(_VIRTUAL_INTERFACES), ip.version, metrics.get(name, 2**32), index, str(ip))
+        (name.startswith(_VIRTUAL_INTERFACES), ip.version, metrics.get(name, 2**32), index)
         for index, (name, ip) in enumerate(found)
         if not (ip.is_loopback or ip.is_link_local)
     )
-    return [each[-1] for each in ranked]
+    return {str(found[index][1]): found[index][0] for *_, index in ranked}
 
 
 def _read_table(name: str) -> list[list[str]]:
@@ -59,8 +79,8 @@ def list_own_names() -> list[str]:
     return list(filter(_HOST_NAME.fullmatch, dict.fromkeys([name.partition(".")[0], name])))
 
 
-def parse_own_address(text: str) -> str:
-    """Return a name or address in its usual form. Raise ValueError unless it is this machine's."""
+def parse_host(text: str) -> str:
+    """Return a name or an address in its usual form. Raises ValueError."""
     host = text.strip().lower().strip("[]").removesuffix(".")
     try:
         is_valid = "%" not in host and not is_wildcard(str(ipaddress.ip_address(host)))
@@ -68,13 +88,25 @@ def parse_own_address(text: str) -> str:
         is_valid = bool(_HOST_NAME.fullmatch(host)) and not host.replace(".", "").isdigit()
     if not is_valid:
         raise ValueError(f"{text!r} is not a host name or an IP address that desktops can use")
-    if not is_own_host(host):
-        raise ValueError(
-            f"{host} is not an address of this machine, which has "
-            f"{', '.join(list_own_addresses()) or 'no network'}. Behind NAT, use a DNS name, and "
-            "map it to this machine's address in its /etc/hosts"
-        )
     return host
+
+
+def choose_own_host(hosts: Sequence[str], current: str = "") -> str:
+    """Return the address on which the server is based: one of `hosts` if this machine has any.
+
+    It decides whether the server listens on loopback, on IPv4, or on all addresses.
+    """
+    own = [host for host in hosts if is_own_host(host)]
+    needs_ipv6 = any(":" in host for host in own)
+    own.sort(key=lambda host: (is_loopback(host), needs_ipv6 and ":" not in host))
+    kept = [current] if current and not is_loopback(current) and is_own_host(current) else []
+    return [*own, *kept, *list_own_addresses(), "127.0.0.1"][0]
+
+
+def describe_foreign_host(host: str) -> str:
+    """Say that an address is not this machine's, and which are."""
+    own = ", ".join(list_own_addresses()) or "no network"
+    return f"{host} is not an address of this machine, which has {own}"
 
 
 def _resolve(host: str) -> list[str]:
@@ -106,6 +138,10 @@ def require_free_ports(server: PlannedServer, ports: set[int]) -> None:
 
 def advise_on_address(host: str) -> list[str]:
     """Return what may keep desktops from reaching the server at `host`."""
+    if not is_own_host(host):
+        return [
+            f"{describe_foreign_host(host)}. Check that your router forwards the port from there."
+        ]
     if is_loopback(host):
         return [f"Only this machine can reach {host}. For desktops, repeat setup with --address."]
     if all(map(is_loopback, _resolve(host))):
@@ -115,15 +151,4 @@ def advise_on_address(host: str) -> list[str]:
         ]
     if f" {host}/" in run_program("ip", "-o", "address", "show", "dynamic").stdout:
         return [f"{host} was assigned automatically. Reserve it in your router or DHCP server."]
-    return []
-
-
-def list_firewall_commands(port: int) -> list[list[str]]:
-    """Return the commands that open a TCP port in firewalld or ufw, if one of them is active."""
-    if not run_program("firewall-cmd", "--state").returncode:
-        # Reloading the permanent rules instead would drop other programs' temporary ones.
-        command = ["firewall-cmd", f"--add-port={port}/tcp"]
-        return [command, [*command, "--permanent"]]
-    if "Status: active" in run_program("ufw", "status").stdout:
-        return [["ufw", "allow", f"{port}/tcp"]]
     return []

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import cast
 
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.setup.layout import read_own_server
@@ -15,7 +17,7 @@ from licraft.config.addresses import parse_address
 from licraft.config.loading import parse_settings
 from licraft.licensing.keys import VendorPublicKey, load_trusted_keys, merge_keys, public_text
 from licraft.provisioning.certificate_authority import issue_certificate, make_subject_alt_name
-from licraft.provisioning.external_certificates import has_external_certificate
+from licraft.provisioning.external_certificates import has_external_certificate, read_certificates
 from licraft.provisioning.pool_directory import ConfiguredServer, read_servers
 from licraft.provisioning.pool_files import (
     PEER_PORT_OFFSET,
@@ -27,7 +29,10 @@ from licraft.provisioning.pool_files import (
     rewrite_config_for_new_pool,
     write_new_pool_files,
 )
+from licraft.system.certificate_names import read_certificate_names
+from licraft.util.strict_yaml import read_yaml
 from licraft.util.text_input import read_text
+from licraft.util.value_parsing import parse_server_url
 
 
 def create_pool(directory: Path, name: str, planned: PlannedServer, ttl_s: float) -> None:
@@ -39,8 +44,8 @@ def create_pool(directory: Path, name: str, planned: PlannedServer, ttl_s: float
     _issue_certificate(server, "api.tls", planned.host)
 
 
-def move_server(server: ConfiguredServer, host: str | None, port: int | None) -> bool:
-    """Give a single server another address or port. Return whether that changes anything."""
+def move_server(server: ConfiguredServer, host: str | None, port: int | None) -> None:
+    """Give a single server another address or port."""
     settings = server.settings
     peer_port = parse_address(settings.own_server_entry.peer).port
     old = PlannedServer(
@@ -50,7 +55,7 @@ def move_server(server: ConfiguredServer, host: str | None, port: int | None) ->
     if port and port != old.api_port:
         new = replace(new, api_port=port, peer_port=port + PEER_PORT_OFFSET)
     if new == old:
-        return False
+        return
     if len(settings.servers) > 1:
         raise CommandError(
             f"the pool has several servers: change the address in {server.config.parent}/*.yaml, "
@@ -63,7 +68,6 @@ def move_server(server: ConfiguredServer, host: str | None, port: int | None) ->
     for setting in ("peer_tls", "api.tls"):
         _issue_certificate(server, setting, new.host)
     _write_config(server, text)
-    return True
 
 
 def _write_config(server: ConfiguredServer, text: str) -> None:
@@ -71,13 +75,22 @@ def _write_config(server: ConfiguredServer, text: str) -> None:
     replace_file(server.config, text)
 
 
-def _issue_certificate(server: ConfiguredServer, setting: str, host: str) -> None:
+def _issue_certificate(
+    server: ConfiguredServer, setting: str, host: str, others: Sequence[str] = ()
+) -> None:
     """Replace a certificate of the pool's CA. One for HTTPS covers all names and addresses."""
     files = server.referenced_files()
     if f"{setting}.key" not in files or has_external_certificate(server, setting):
         return
     https = setting == "api.tls"
-    names = [server.host, *list_own_names(), *list_own_addresses(), "localhost", "127.0.0.1"]
+    names = [
+        server.host,
+        *others,
+        *list_own_names(),
+        *list_own_addresses(),
+        "localhost",
+        "127.0.0.1",
+    ]
     extra = [*map(make_subject_alt_name, names)] if https else []
     with load_pool_ca(server.config.parent) as ca:
         now = datetime.now(UTC)
@@ -109,9 +122,39 @@ def add_vendor_keys(server: ConfiguredServer, keys: Sequence[VendorPublicKey]) -
 
 def set_license_updates(directory: Path, is_on: bool) -> None:
     """Set `license_updates` for all of the pool's servers."""
-    line = f"license_updates: {str(is_on).lower()}"
+    comment = "Whether to fetch the codes that vendors publish."
     for server in read_servers(directory):
         if server.settings.license_updates != is_on:
-            text, found = re.subn(r"(?m)^license_updates *:.*", line, read_text(server.config))
-            added = f"\n\n# Whether to fetch the codes that vendors publish.\n{line}\n"
-            _write_config(server, text if found else text.rstrip() + added)
+            set_config_key(server, "license_updates", is_on, comment)
+
+
+def list_client_hosts(server: ConfiguredServer) -> list[str]:
+    """Return the addresses at which desktops reach a server."""
+    return [parse_server_url(url).host for url in server.settings.client_urls] or [server.host]
+
+
+def set_client_hosts(server: ConfiguredServer, hosts: Sequence[str]) -> None:
+    """Put a server's addresses into its certificate, and with its port into `client_urls`."""
+    own = parse_server_url(server.settings.own_server_entry.api)
+    urls = [] if list(hosts) == [server.host] else [str(own._replace(host=host)) for host in hosts]
+    path = server.referenced_files().get("api.tls.cert")
+    for certificate in read_certificates(path)[:1] if path and urls else ():
+        if not all(map(read_certificate_names(certificate).matches_host, hosts)):
+            _issue_certificate(server, "api.tls", server.host, hosts)
+    if urls != server.settings.client_urls:
+        set_config_key(server, "client_urls", urls, "The URLs that connection files list.")
+
+
+def read_config_key(server: ConfiguredServer, key: str) -> object:
+    """Return a top-level value as the server's configuration file has it, or None."""
+    return cast("dict[str, object]", read_yaml(read_text(server.config))).get(key)
+
+
+def set_config_key(server: ConfiguredServer, key: str, value: object, comment: str) -> None:
+    """Change a top-level value in a server's configuration file, and keep all other lines."""
+    if read_config_key(server, key) == value:
+        return  # A newer file would restart the server.
+    line = f"{key}: {json.dumps(value)}\n"
+    before = read_text(server.config).rstrip() + "\n"
+    text, found = re.subn(rf"(?m)^{key} *:.*\n(?:\n*[ \t-].*\n)*", lambda _: line, before)
+    _write_config(server, text if found else f"{text}\n# {comment}\n{line}")

@@ -8,7 +8,8 @@ import pwd
 import shlex
 import subprocess
 import sys
-from contextlib import redirect_stderr, redirect_stdout
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
 
 import click
 
@@ -44,6 +45,23 @@ def run_program(
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return subprocess.CompletedProcess(words, _NOT_RUN, "", str(error))
+
+
+@contextmanager
+def acting_as(user: pwd.struct_passwd | None) -> Iterator[None]:
+    """Access files as `user`, whose links root must not follow, and whose file server may not
+    trust root.
+    """
+    uid = os.geteuid()
+    gid = os.getegid()
+    try:
+        if user:
+            os.setegid(user.pw_gid)
+            os.seteuid(user.pw_uid)
+        yield
+    finally:
+        os.seteuid(uid)
+        os.setegid(gid)
 
 
 def require_success(*words: str) -> None:

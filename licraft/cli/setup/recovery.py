@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -14,13 +15,15 @@ from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.pool.backup_contents import Backup, read_backup
 from licraft.cli.pool.restore import restore
 from licraft.cli.setup.layout import Layout, read_own_server, read_record
-from licraft.cli.setup.network import parse_own_address
+from licraft.cli.setup.network import describe_foreign_host
 from licraft.cli.setup.programs import capture_command, run_command
 from licraft.cli.setup.services import SYSTEM_DATA_DIR, Service
+from licraft.cli.setup.takeover import distrust_pool_directory
 from licraft.config.addresses import parse_address
 from licraft.errors import SettingsError
 from licraft.provisioning.directory_backup import POOL_SECRET_FILE
 from licraft.provisioning.pool_directory import INSTALL_DIR, read_servers
+from licraft.system.own_addresses import is_own_host
 
 _SEVERAL_SERVERS = "the pool has several servers: recover it as in docs/operate/backup.rst"
 
@@ -43,7 +46,7 @@ def _choose_backup(source: Path) -> tuple[Path, Backup]:
 
 
 def restore_files(
-    layout: Layout, service: Service, source: Path, address: str | None, *, yes: bool
+    layout: Layout, service: Service, source: Path, addresses: Sequence[str], *, yes: bool
 ) -> None:
     """Recreate the pool directory from a backup, and set the earlier files and data aside."""
     file, backup = _choose_backup(source.absolute())
@@ -61,19 +64,23 @@ def restore_files(
             host = read_own_server(layout.pool).host
     for directory in (layout.pool, INSTALL_DIR) if layout.is_system else (layout.pool,):
         _require_replaceable(directory)
-    try:
-        parse_own_address(address or host)
-    except ValueError as error:
-        raise CommandError(f"{error}. Give it the old server's address, or use --address") from None
+    if not (addresses or is_own_host(host)):
+        raise CommandError(
+            f"{describe_foreign_host(host)}. Give it the old server's address, or use --address"
+        )
     print_message(f"restoring {file}, from {backup.saved.time}")
     if not yes:
         require_confirmation("Later changes will be lost. Is the old server off for good?")
     with layout.stage_pool() as staged:
         capture_command(restore, file, "--into", staged, *arguments)
+        if layout.is_system and file.stat().st_uid and not arguments:
+            distrust_pool_directory(staged, f"{file} (or make root the file's owner)")
         record = read_record(staged)
         record.server = member.name
         record.restoring = str(file)
-        record.opened_port = 0
+        record.opened_port = record.opened_port if arguments else 0
+        record.backup_mount = ""
+        record.shown = []
         if record.backup_dir and not os.path.isdir(record.backup_dir):
             print_message(f"{record.backup_dir} does not exist: backups go to {layout.backups}")
             record.backup_dir = ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import shlex
 import shutil
@@ -22,9 +23,11 @@ from licraft.cli.deploy.installation import PREFIX, PROGRAM
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.targets import DeployError, LocalTarget, ProcessState
 from licraft.cli.setup import units
+from licraft.cli.setup.checks import raise_logged_problem
 from licraft.cli.setup.layout import Layout, read_own_server, read_record, sync_tree
 from licraft.cli.setup.programs import find_own_command, require_success, run_program
 from licraft.config.addresses import is_loopback
+from licraft.daemon.data_guard import DataGuard
 from licraft.provisioning.archive import find_own_archive
 from licraft.provisioning.formed_marker import build_marker, format_marker_name
 from licraft.provisioning.pool_directory import INSTALL_DIR, ConfiguredServer
@@ -35,11 +38,12 @@ from licraft.replication.journal import has_stored_log
 from licraft.util.atomic_files import fsync_directory, write_atomically
 
 SYSTEM_DATA_DIR = Path("/var/lib/licraft")
+LOG_SUFFIX = ".log"
 USER_UNIT_DIR = ".config/systemd/user"
-_SYSTEM_UNIT_DIR = Path("/etc/systemd/system")
+SYSTEM_UNIT_DIR = Path("/etc/systemd/system")
 _PROGRAM = Path(PROGRAM)
 _PROGRAM_LINK = Path("/usr/bin/licraft")
-_WRAPPER_HEADER = "#!/bin/sh\n# Written by `licraft setup`.\n"
+WRAPPER_HEADER = "#!/bin/sh\n# Written by `licraft setup`.\n"
 _TIMEOUT_S = 120.0
 _POLL_S = 0.2
 
@@ -54,6 +58,7 @@ class Service(ABC):
         self._layout = layout
         self.remaining: list[str] = []
         """What the administrator still has to do."""
+        self._started_s = time.time()
 
     @abstractmethod
     def start(self) -> None:
@@ -63,8 +68,16 @@ class Service(ABC):
         """Stop the server if it is running."""
         stop_local_server(self._layout.pool)
 
+    def _read_log(self) -> str:
+        """Return what the server has logged since setup started it."""
+        scope = "--system" if self._layout.is_system else "--user"
+        since = f"--since=@{self._started_s:.6f}"
+        return run_program("journalctl", scope, "-u", units.SERVER_UNIT, since, "-o", "cat").stdout
+
     def _deploy(self, *, restart: bool = False, upgrade: bool = False) -> None:
         deployment = Deployment(ManagedPool(self._layout.pool, None), upgrade=upgrade)
+        deployment.check_start = lambda _: raise_logged_problem(self._layout, self._read_log())
+        self._started_s = time.time()
         deployment.run(start=True, restart=restart)
         if deployment.partly_reloaded:
             raise DeployError("some files were not loaded: fix them, and repeat setup")
@@ -95,11 +108,11 @@ class SystemService(Service):
         # `licraft run` with the pool directory's configuration must not form the pool again.
         marker = build_marker(server.settings, self._layout.pool, server.settings.pool_secret)
         write_atomically(self._layout.pool / format_marker_name(server.settings), marker.encode())
-        _write_units(_SYSTEM_UNIT_DIR, units.render_daily_units([PROGRAM, "setup", "--daily"]))
+        _write_units(SYSTEM_UNIT_DIR, units.render_daily_units([PROGRAM, "setup", "--daily"]))
         require_success("systemctl", "daemon-reload")
         require_success("systemctl", "enable", units.SERVER_UNIT)
         require_success("systemctl", "enable", "--now", units.DAILY_TIMER)
-        run_program("sync", "-f", str(_SYSTEM_UNIT_DIR), PROGRAM)
+        run_program("sync", "-f", str(SYSTEM_UNIT_DIR), PROGRAM)
 
     def stop(self) -> None:
         """Stop the service, and a server that runs from the pool directory."""
@@ -111,15 +124,15 @@ class SystemService(Service):
         """Make the service use an installation by pip. Return whether that is a change."""
         before = _PROGRAM.read_text("utf-8", "replace") if _PROGRAM.exists() else ""
         wrapper = before
-        if not before or before.startswith(_WRAPPER_HEADER):
+        if not before or before.startswith(WRAPPER_HEADER):
             launcher = Path(sys.executable).with_name("licraft")
             is_usable = launcher.exists() and launcher.resolve() != _PROGRAM.resolve()
             command = [str(launcher)] if is_usable else find_own_command()
-            wrapper = f'{_WRAPPER_HEADER}exec {shlex.join(command)} "$@"\n'
+            wrapper = f'{WRAPPER_HEADER}exec {shlex.join(command)} "$@"\n'
             source = Path(licraft.__file__).parents[1]
             paths = sorted({Path(sys.prefix), Path(sys.base_prefix), source} - {Path("/usr")})
-            drop_in = {"setup.conf": units.render_visible_paths(paths)}
-            _write_units(_SYSTEM_UNIT_DIR / f"{units.SERVER_UNIT}.d", drop_in)
+            drop_in = {units.DROP_IN: units.render_visible_paths(paths)}
+            _write_units(SYSTEM_UNIT_DIR / f"{units.SERVER_UNIT}.d", drop_in)
             _PROGRAM.parent.mkdir(parents=True, exist_ok=True)
             write_atomically(_PROGRAM, wrapper.encode(), 0o755)
             self.remaining.append(
@@ -136,6 +149,7 @@ class DetachedProcess(Service):
 
     description = "background process, does not start at boot"
     has_timer = False
+    _log_start: int | None = None
 
     def start(self) -> None:
         """Start the server, and restart it if it runs an older or a deleted installation."""
@@ -152,6 +166,8 @@ class DetachedProcess(Service):
         record.program = record.program if is_kept else own
         record.save(directory)
         was_running = _is_running(server)
+        # A detached server that waits for its data could not be found and stopped later.
+        raise_logged_problem(self._layout, DataGuard(server.config, server.settings).explain_wait())
         self._launch(server, record.program)
         if was_running:
             self._deploy()
@@ -166,10 +182,11 @@ class DetachedProcess(Service):
             f"its certificates. Add these lines with `crontab -e`:\n@reboot {again} --yes\n"
             f"@daily {again} --daily"
         )
+        log = self._layout.pool.with_suffix(LOG_SUFFIX)
+        log.touch(0o600)
+        self._log_start = log.stat().st_size
         if _is_running(server):
             return
-        log = self._layout.pool.with_suffix(".log")
-        log.touch(0o600)
         with log.open("ab") as output:
             process = subprocess.Popen(
                 [*program, "run", "--config", str(server.config)],
@@ -181,6 +198,13 @@ class DetachedProcess(Service):
             )
         self._wait_until_serving(server, lambda: process.poll() is not None, str(log))
 
+    def _read_log(self) -> str:
+        if self._log_start is None:
+            return super()._read_log()
+        with self._layout.pool.with_suffix(LOG_SUFFIX).open("rb") as log:
+            log.seek(self._log_start)
+            return log.read().decode(errors="replace")
+
     def _wait_until_serving(
         self, server: ConfiguredServer, has_exited: Callable[[], bool], log: str
     ) -> None:
@@ -190,7 +214,9 @@ class DetachedProcess(Service):
             view = pool.fetch_pool_status(server)
             if view and view.pool_key and view.state not in ("starting", "no_quorum"):
                 return
+            raise_logged_problem(self._layout, self._read_log())
             time.sleep(_POLL_S)  # A starting server can only be polled.
+        raise_logged_problem(self._layout, self._read_log())
         raise DeployError(f"the server did not start: see {log}")
 
 
@@ -214,7 +240,9 @@ class UserService(DetachedProcess):
         require_success(*systemctl, "daemon-reload")
         if run_program(*systemctl, "is-active", units.SERVER_UNIT).returncode:
             self.stop()
-        require_success(*systemctl, "enable", "--now", units.SERVER_UNIT, units.DAILY_TIMER)
+        self._started_s = time.time()
+        names = units.SERVER_UNIT, units.DAILY_TIMER
+        require_success(*systemctl, "enable", "--now", "--no-block", *names)
         self._wait_until_serving(server, lambda: False, "`journalctl --user -u licraft`")
         user = str(os.geteuid())
         run_program("loginctl", "--no-ask-password", "enable-linger", user)
@@ -286,6 +314,14 @@ def stop_local_server(directory: Path) -> None:
         if time.monotonic() > deadline_s:
             raise DeployError(f"the server does not stop: end process {pid}, and repeat setup")
         time.sleep(_POLL_S)  # It is not a child of this process.
+
+
+def remove_user_units(home: Path, user: pwd.struct_passwd | None = None) -> None:
+    """Stop and delete the units of a user, who is by default the current one."""
+    names = units.SERVER_UNIT, units.DAILY_TIMER
+    run_program("systemctl", "--user", "disable", "--now", *names, user=user)
+    for name in (*names, units.DAILY_UNIT):
+        (home / USER_UNIT_DIR / name).unlink(missing_ok=True)
 
 
 def move_data_to_system(server: ConfiguredServer) -> None:

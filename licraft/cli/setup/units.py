@@ -8,6 +8,7 @@ from pathlib import Path
 SERVER_UNIT = "licraft.service"
 DAILY_UNIT = "licraft-daily.service"
 DAILY_TIMER = "licraft-daily.timer"
+DROP_IN = "setup.conf"
 
 _HEADER = "# Written by `licraft setup`. Make your own changes with `systemctl edit`.\n"
 _DAILY = """
@@ -64,19 +65,26 @@ BindReadOnlyPaths={optional}
 
 def render_daily_units(command: Iterable[str]) -> dict[str, str]:
     """Return the service and the timer that run `command` every day, by file name."""
-    service = _DAILY.format(command=_quote_words(command))
+    service = _DAILY.format(command=_quote_command(command))
     return {DAILY_UNIT: _HEADER + service, DAILY_TIMER: _HEADER + _TIMER}
 
 
 def render_user_server(command: Iterable[str]) -> str:
     """Return the server's unit for a user's service manager, which cannot sandbox it."""
-    return _HEADER + _USER_SERVER.format(command=_quote_words(command))
+    return _HEADER + _USER_SERVER.format(command=_quote_command(command))
 
 
 def render_visible_paths(paths: Sequence[Path]) -> str:
     """Return a drop-in that lets the sandboxed server read `paths`."""
     optional = _quote_words(f"-{path}" for path in paths)  # An archive may replace them later.
     return _HEADER + _VISIBLE_PATHS.format(optional=optional, paths=_quote_words(map(str, paths)))
+
+
+def _quote_command(command: Iterable[str]) -> str:
+    """systemd rejects a program whose path has quotes or a backslash, but not such an argument."""
+    program, *arguments = command
+    prefix = [] if set(program).isdisjoint("'\"\\") else ["/usr/bin/env"]
+    return _quote_words([*prefix, program, *arguments])
 
 
 def _quote_words(words: Iterable[str]) -> str:

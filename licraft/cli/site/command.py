@@ -12,8 +12,8 @@ from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import (
     after_change,
-    confirm_if_interactive,
     require_confirmation,
+    unannounced_option,
     yes_option,
 )
 from licraft.cli.common.terminal.errors import CommandError
@@ -56,7 +56,7 @@ class _SiteGroup(click.Group):
             ) from None
 
 
-_ENDS_WITH_LEASE = "would end with the site's lease"
+_ENDS_WITH_LEASE = "will end with the site's lease"
 
 
 @click.group(cls=_SiteGroup, commands=[join, leave, list_, show])
@@ -165,14 +165,14 @@ def set_(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
 
 @site.command()
 @_name_argument
-@yes_option
+@unannounced_option
 @with_pool_options
 def revoke(pool_options: PoolOptions, name: str, yes: bool) -> None:
     """Revoke a site's credential (administrator).
 
     The site gets no more seats and no renewals. It can use the seats that it has until their lease
     ends. They come back then, or with a write-off. `licraft site add` gives the site a new
-    credential. Without --yes, the command first names the site's checkouts, and asks on a terminal.
+    credential. Without --yes, the command first names the site's checkouts.
 
     JSON fields: `site`, `index`, `freed` and `protected`.
 
@@ -182,9 +182,6 @@ def revoke(pool_options: PoolOptions, name: str, yes: bool) -> None:
     with pool_options.create_client() as client:
         if not yes:
             announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
-            confirm_if_interactive(
-                f"Revoke the site {name}? It grants no seats after its lease ends."
-            )
         change = client.revoke_site(name)
         with after_change(f"the site {name} is revoked"):
             found = client.site(name, change.index)
@@ -268,7 +265,7 @@ def _describe_risk(site_view: SiteView, earlier: bool) -> str:
 
 @site.command()
 @_name_argument
-@yes_option
+@unannounced_option
 @with_pool_options
 def remove(pool_options: PoolOptions, name: str, yes: bool) -> None:
     """Remove a site that holds no seats, with its limits and credential (administrator).
@@ -283,11 +280,7 @@ def remove(pool_options: PoolOptions, name: str, yes: bool) -> None:
     """
     with pool_options.create_client() as client:
         # Holders of uncounted features need no leased seats, so they do not prevent the removal.
-        if (
-            not yes
-            and client.site(name).state == "connected"
-            and announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
-        ):
-            confirm_if_interactive(f"Remove the site {name}?")
+        if not yes and client.site(name).state == "connected":
+            announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
         change = client.remove_site(name)
     pool_options.print_result(change, f"removed the site {name}")

@@ -15,7 +15,6 @@ from msgspec import UNSET
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
-from licraft.offline.checkout_records import LONG_TTL_S
 from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequest, FeatureCount
 from licraft.schema.problems import PRODUCT_CAP, TIME_LIMIT, Problem
 from licraft.schema.public_client_ids import with_public_id
@@ -32,7 +31,6 @@ from licraft.server.checkout.model.acquire_request import (
     Denied,
 )
 from licraft.server.checkout.model.denial_helpers import (
-    add_crash_hint,
     build_feature_denial,
     is_worth_waiting,
 )
@@ -94,6 +92,8 @@ class CheckoutHandler:
         self._alternative_acquirer = AlternativeAcquirer(grants, admission, acquirer)
         self.describe_holders: Callable[[SeatRequest], Awaitable[str]] | None = None
         """A hook that says who holds the units that a request was denied, or returns ""."""
+        self.name_holders: Callable[[SeatRequest, Problem], Awaitable[str]] | None = None
+        """A hook that says who uses the feature that an application was denied, or returns ""."""
         self._replicated = replicated
         self._admission = admission
         self._grants = grants
@@ -386,7 +386,10 @@ class CheckoutHandler:
             acquired = await self._acquirer.acquire_all(acquire_request)
         if isinstance(acquired, Denied):
             problem = await self._add_holders(acquired)
-            return self._deny(acquired.request, problem, acquired.demand_s)
+            holders = (
+                await self.name_holders(acquired.request, problem) if self.name_holders else ""
+            )
+            return self._deny(acquired.request, problem, acquired.demand_s, holders)
         checkouts = acquired.checkouts
         status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in checkouts) else 201
         return status, [self._acquirer.build_response(each) for each in checkouts]
@@ -406,11 +409,16 @@ class CheckoutHandler:
         )
 
     def _deny(
-        self, request: SeatRequest, problem: Problem, demand_s: float | None = math.inf
+        self,
+        request: SeatRequest,
+        problem: Problem,
+        demand_s: float | None = math.inf,
+        holders: str = "",
     ) -> tuple[int, Problem]:
         """Record a denial, and return its HTTP status and body.
 
-        The message is extended with a hint about seat sharing and with whom to contact.
+        The message is extended with a hint about seat sharing and with whom to contact. The text
+        about the `holders` is not recorded.
         """
         if problem.code == DenialCode.SUPERSEDED:  # The client is still waiting elsewhere.
             return problem.status, problem
@@ -434,9 +442,8 @@ class CheckoutHandler:
         self._denials.record_refusal(
             strip_generated_id(request.client_request), problem, paid, demand_s
         )
-        # Only licraft's own clients record their tokens, and they all send a process ID.
-        if self._replicated.state.ttl_s > LONG_TTL_S and request.client and request.client.pid:
-            problem = add_crash_hint(problem, request.client_request.feature)
+        if holders:
+            problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; {holders}")
         contact = self._replicated.state.contact_for(request.client_request.feature)
         if contact and problem.status in (403, 404, 409):
             problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; ask: {contact}")

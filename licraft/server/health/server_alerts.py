@@ -17,6 +17,8 @@ from licraft.server.context import ServerContext
 from licraft.server.health.gossip import HealthGossip
 from licraft.server.license.expiry import format_truncated_list
 
+_PLANNED_UPGRADE_S = 86400.0
+"""For how long after this server's start an unfinished upgrade counts as planned work."""
 _DRAINING = "is being drained: it grants no new seats and is moving its clients to other servers"
 _JOINING = "has been added to the pool but has not caught up yet; if it is not running, start it"
 
@@ -28,6 +30,7 @@ class ServerAlerts:
         self._context = context
         self._lease = lease
         self._gossip = gossip
+        self._started_s = context.now()
 
     def all_alerts(self) -> Iterator[Concern]:
         """Yield an alert for each server that is not serving normally, this server first."""
@@ -45,7 +48,9 @@ class ServerAlerts:
         if state.version < latest and self._lease.is_valid():
             steps = describe_upgrade_steps(state, latest)
             text = f"the pool still runs under the rules of an older release: {steps}"
-            yield make_alert("upgrade_incomplete", text, detail=steps)
+            alert = make_alert("upgrade_incomplete", text, detail=steps)
+            is_overdue = self._context.now() - self._started_s > _PLANNED_UPGRADE_S
+            yield replace(alert, severity="warning") if is_overdue else alert
 
     def local_alert(self) -> Concern | None:
         """Return an alert about this server's state, or None if it is serving normally."""

@@ -159,7 +159,8 @@ def renumber_earlier_file(
 def explain_unusable_file(file: LicenseFile, merged: LicenseFile, state: PoolState) -> str:
     """Return why a vendor's `file` has nothing that this pool can use, or else "".
 
-    Codes that start later are usable, unless the pool gives up valid ones for them.
+    Codes that start later are usable, unless the pool gives up valid ones for them. A single
+    expired code is how a vendor withdraws the codes that the pool has from it.
     """
     if merged.sequence <= state.license.sequence or state.is_restore_pending:
         return ""
@@ -170,9 +171,13 @@ def explain_unusable_file(file: LicenseFile, merged: LicenseFile, state: PoolSta
         day = max(state.pool_day, min(wall_day, code.starts or date.min))
         return code.status(state.pool, day, state.pool_key)
 
+    installed = state.license.codes
     statuses = Counter(map(find_status, file.codes))
+    is_known = any(code.vendor == new.vendor for new in file.codes[:1] for code in installed)
+    if is_known and statuses == {CodeStatus.EXPIRED: 1}:
+        return ""
     kept = {code.code for code in merged.codes}
-    removed = {find_status(code) for code in state.license.codes if code.code not in kept}
+    removed = {find_status(code) for code in installed if code.code not in kept}
     if CodeStatus.VALID in statuses or (
         CodeStatus.NOT_STARTED in statuses and CodeStatus.VALID not in removed
     ):

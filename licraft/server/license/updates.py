@@ -10,6 +10,7 @@ import asyncio
 import dataclasses
 import logging
 import random
+from collections.abc import Collection
 from datetime import date
 
 import msgspec
@@ -93,11 +94,50 @@ class LicenseUpdater:
             if vendor.codes and may_plan and not is_planned:
                 context.tasks.start(self._install_unattended(key), planning)
 
+    async def download(self, fingerprint: str) -> str | None:
+        """Fetch a vendor's file now. Return None if there is none. Raises LicenseError."""
+        key = self._require_key(fingerprint)
+        vendor = self._get_vendor(key)
+        config = self._context.config
+        if (source := config.update_source or config.manual_update_source) is None:
+            raise LicenseError(f"{self._context.name} cannot download files")
+        try:
+            text = await source(vendor.status.url)
+        except LicenseError as error:
+            if config.update_source:
+                await self._record_failure(vendor, error)
+            raise
+        if text is None and not vendor.codes:
+            await self._receive_file(key, None)
+        return text
+
     async def apply_file(self, fingerprint: str, text: str, *, accept: bool) -> UpdatePlan:
         """Install the codes in a file that an administrator has fetched.
 
         Raises LicenseError, or a ProposalError if the change could not be committed.
         """
+        key = self._require_key(fingerprint)
+        await self._receive_file(key, text)
+        return await self._install(key, accept=accept)
+
+    async def accept_held(self, fingerprint: str, reviewed: Collection[str]) -> UpdatePlan:
+        """Install the held codes of the last file, if they are the `reviewed` ones.
+
+        Raises the same errors as `apply_file`.
+        """
+        key = self._require_key(fingerprint)
+        await self._plan_only(key)
+        groups = [each for each in self._get_vendor(key).status.held if not each.rejected]
+        held = {id for each in groups for id in each.codes}
+        installed = {code.id for code in self._context.state.license.codes}
+        if held != set(reviewed) - installed:
+            raise LicenseError(
+                f"{self._context.name} holds other codes than those that you have accepted: check "
+                "for updates, and review them again"
+            )
+        return await self._install(key, accept=True)
+
+    def _require_key(self, fingerprint: str) -> VendorPublicKey:
         state = self._context.state
         self._manager.reject_if_site()
         if state.version < past_licenses.SINCE:
@@ -106,8 +146,7 @@ class LicenseUpdater:
         key = next((k for k in self._list_publishing_keys() if k.fingerprint == fingerprint), None)
         if key is None:
             raise LicenseError(f"{self._context.name} has no such vendor key with an address")
-        await self._receive_file(key, text)
-        return await self._install(key, accept=accept)
+        return key
 
     def _list_publishing_keys(self) -> list[VendorPublicKey]:
         state = self._context.state

@@ -15,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 from licraft import __version__
 from licraft.errors import TextError
 from licraft.system.notifications.messages import DeliveryError, describe_error
+from licraft.system.outbound import advise_on_failure
 from licraft.util.outgoing_tls import create_outgoing_context
 from licraft.util.text_input import read_pem, read_text, to_safe_line
 
@@ -65,7 +66,8 @@ class WebhookEndpoint:
 
     def connection_error(self, reason: str) -> DeliveryError:
         """Return the error for a request that got no response, with secrets redacted."""
-        return DeliveryError(f"{self.host}: {self._redact(reason)}")
+        advice = advise_on_failure(self.url, reason)
+        return DeliveryError(f"{self.host}: {self._redact(reason)}{advice}")
 
     def response_error(
         self, status: int, body: str, retry_after: str, *secrets: str
@@ -119,7 +121,7 @@ def tls_context(ca_file: Path | None) -> ssl.SSLContext:
     try:
         return create_outgoing_context(read_pem(ca_file) if ca_file else None, system_cas=True)
     except (TextError, ValueError, ssl.SSLError) as error:
-        raise DeliveryError(f"`notify.ca_file`: {describe_error(error)}") from None
+        raise DeliveryError(f"`ca_file`: {describe_error(error)}") from None
 
 
 def _parse_retry_after(header: str) -> float:

@@ -12,8 +12,9 @@ import time
 from base64 import b64decode, b64encode
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from http.client import HTTPException
+from http.client import HTTPException, HTTPResponse
 from pathlib import Path
+from typing import cast
 from urllib.error import HTTPError
 from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
 
@@ -26,6 +27,7 @@ from licraft.system.notifications.network_helpers import (
     read_secret,
     tls_context,
 )
+from licraft.system.outbound import read_at_most
 
 _MAX_CHAT_TEXT = 4000
 
@@ -58,7 +60,9 @@ class WebhookChannel:
         except HTTPError as response:
             text = ""
             with response, suppress(OSError, HTTPException):
-                text = response.read(MAX_RESPONSE_BYTES).decode(errors="replace")
+                text = read_at_most(cast("HTTPResponse", response), MAX_RESPONSE_BYTES).decode(
+                    errors="replace"
+                )
             retry_after = response.headers.get("Retry-After", "")
             raise endpoint.response_error(response.code, text, retry_after) from None
         except (OSError, HTTPException, ValueError) as error:

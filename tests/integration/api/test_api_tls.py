@@ -4,6 +4,7 @@ import asyncio
 import gc
 import itertools
 import logging
+import re
 import socket
 import ssl
 from contextlib import ExitStack, suppress
@@ -166,6 +167,26 @@ async def test_a_corrupt_record_gets_an_alert_and_is_not_processed(tls, caplog):
     assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
 
 
+@pytest.mark.parametrize(
+    ("head", "expected"),
+    [
+        ("GET /?a=1 HTTP/1.1\r\nAccept: text/html", "307 .*location: https://office:7700/\\?a=1\r"),
+        ("GET /v1/pool HTTP/1.1\r\nAccept: */*", "421 .*expects HTTPS: use https://office:7700,"),
+        ("POST / HTTP/1.1\r\nAccept: text/html\r\nContent-Length: 2", "421 "),
+    ],
+)
+async def test_plain_http_is_redirected_or_explained(tls, head, expected, caplog):
+    service = FakeLicenseServer()
+    async with serving(service, tls=tls.files) as server:
+        wire = await RawConnection.to(server.port)
+        for part in (head[:1], head[1:], "\r\nHost: office:7700\r\n\r\n", "{}"):
+            await wire.send(part.encode())
+            await asyncio.sleep(0)
+        assert re.match(f"(?s)HTTP/1.1 {expected}", (await wire.closed()).decode())
+    assert service.calls == 0
+    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
+
+
 async def test_a_failed_handshake_gets_an_alert(tls):
     tls.trust.maximum_version = ssl.TLSVersion.TLSv1_2
     tls.trust.set_ciphers("ECDHE-RSA-AES128-GCM-SHA256")  # The server's key is not an RSA key.
@@ -173,15 +194,6 @@ async def test_a_failed_handshake_gets_an_alert(tls):
         wire = await RawConnection.to(server.port)
         await wire.send(Client(tls.trust).hello())
         assert (await wire.closed()).startswith(ALERT)
-
-
-async def test_plain_http_is_closed_and_logged_only_for_debugging(tls, caplog):
-    caplog.set_level(logging.DEBUG, "licraft.api.http.tls")
-    async with serving(FakeLicenseServer(), tls=tls.files) as server:
-        wire = await RawConnection.to(server.port)
-        await wire.send(checkout())
-        assert b"HTTP" not in await wire.closed()
-    assert [r.levelname for r in caplog.records if "HTTP_REQUEST" in r.message] == ["DEBUG"]
 
 
 async def test_only_an_unfinished_handshake_times_out(tls):

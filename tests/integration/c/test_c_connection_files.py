@@ -216,6 +216,42 @@ def test_a_running_client_uses_the_new_token_of_the_same_pool(make_pool, fake, i
     assert take(program).held
 
 
+@linux_only
+def test_a_token_without_a_pool_is_sent_only_to_a_pool_that_has_it(make_pool, install, claims):
+    pool = make_pool({"cad": 1}, servers=1)
+    install("a", pool.urls.values(), "stale")
+    assert "so it was not sent" in take(claims([], token="of-another-pool")).text
+    assert take(claims([], token=pool.client)).held
+
+
+def test_a_named_server_gets_the_ca_of_its_file(https, install, claims):
+    pool, authority = https
+    install("a", ["https://office.invalid:7700"], ca=authority.ca.cert, aliases=tuple(pool.urls))
+    assert take(claims(pool.urls)).held
+    assert take(claims([f"{pool.urls[0].rpartition(':')[2]}@127.0.0.1"])).held
+
+
+@linux_only
+def test_a_running_client_follows_its_file_to_a_new_address(fake, install, claims):
+    old, new, other = fake(), fake(), fake()
+    old.members[0].stop()
+    install("a", old.urls)
+    program = claims([])
+    assert program.take().code == UNAVAILABLE
+    install("a", other.urls, "of-another-pool")
+    assert program.take(wait_ms=1500).code == UNAVAILABLE
+    install("a", new.urls)
+    assert take(program).held
+    assert other.members[0].requests == []
+
+
+@linux_only
+def test_a_misplaced_file_is_named(fake, install, claims):
+    right = install("pool", fake().urls)
+    right.rename(right.parents[1] / "office.txt")
+    assert "office.txt is not used: save it as" in claims([]).take().text
+
+
 def test_later_programs_start_without_the_first_server(fake, install, claims):
     pool = fake(3)
     install("a", pool.urls[:1])

@@ -238,6 +238,18 @@ def test_the_pool_grants_what_no_local_license_covers(customer):
     assert refused.text.endswith(f"cad.lic expired on {day(-5)}{ADVICE} (license ID: order-1)")
 
 
+def test_a_bought_seat_comes_before_the_trial_which_remains_the_fallback(customer):
+    signer = customer.signer
+    signer.code = signer.make_code()
+    customer.save(customer.trial())
+    program = customer.start(signer.pool.urls)
+    assert (program.take().held, program.text("model")) == (1, "pool")
+    assert not customer.records[0].exists(), "an unused trial does not start"
+    signer.server.always[GRANT] = problem(409, "no_seats")
+    assert program.take("cad", 1, wait_ms=-1).held
+    assert program.text("model", seat=1) == "trial"
+
+
 def test_a_trial_is_shared_with_python_and_survives_a_clock_change(customer):
     customer.save(f"{customer.trial()}\n{customer.trial(feature='sim')}")
     with Client(vendor_key=customer.public) as client:

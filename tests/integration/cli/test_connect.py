@@ -15,6 +15,8 @@ from licraft.cli.main import cli
 from licraft.offline.connection_file import format_connection, parse_connection
 from licraft.provisioning.directory_connection import read_directory_connection
 
+pytest_plugins = ["support.real.pool_fixtures"]
+
 
 @pytest.fixture(scope="module")
 def pools(tmp_path_factory):
@@ -92,6 +94,29 @@ def test_a_token_goes_only_to_the_servers_in_its_file(run, pools, licenses):
     write_file(licenses / "b.licraft", sim)
     port = sim.urls["alpha"].rpartition(":")[2]
     assert "Users of sim:" in run("lmstat", "-a", "-c", f"{port}@127.0.0.1")
+
+
+def test_a_token_without_a_server_stays_away_from_an_installed_pool(
+    run, pools, licenses, make_pool, monkeypatch
+):
+    cad, sim = pools.values()
+    write_file(licenses / "a.licraft", cad)
+    assert "so it was not sent" in run("status", status=5, LICRAFT_TOKEN=sim.admin)
+    run("admin", "list", LICRAFT_TOKEN=cad.admin)
+    local = make_pool({"mesh": 2}, servers=1)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(licenses.parents[1]))
+    monkeypatch.setattr(connection_settings, "DEFAULT_URL", local.urls["alpha"])
+    for feature, token, free in (("mesh", local.admin, "2\n"), ("cad", cad.admin, "3\n")):
+        assert CliRunner().invoke(cli, ["free", feature, "--token", token]).stdout == free
+
+
+def test_the_file_for_a_new_address_and_token_replaces_the_old_one(run, pools, tmp_path, licenses):
+    cad, sim = pools.values()
+    write_file(licenses / "acme.licraft", cad, servers=("https://old.invalid:7700",), token="old")
+    run("connect", "--user", write_file(tmp_path / "new.licraft", cad))
+    assert [path.name for path in licenses.iterdir()] == ["acme.licraft"]
+    run("connect", "--user", write_file(tmp_path / "other.licraft", sim))
+    assert len(list(licenses.iterdir())) == 2
 
 
 def test_bad_files_are_named_and_stop_no_good_one(run, pools, tmp_path, licenses):

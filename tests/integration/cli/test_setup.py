@@ -13,12 +13,13 @@ from support.network.loopback import free_ports, is_free
 from support.polling import wait_for
 from support.real.desktop import Vendor, environment_with_home, run_application
 
-from licraft.cli.setup.layout import Layout
+from licraft.cli.setup.layout import Layout, read_own_server
 from licraft.cli.setup.services import stop_local_server
 from licraft.daemon.child_processes import build_run_command
 from licraft.offline.connection_file import read_connection
 from licraft.provisioning.external_certificates import read_certificates
 from licraft.provisioning.pool_files import PEER_PORT_OFFSET, write_https_certificate
+from licraft.system.certificate_names import read_certificate_names
 
 
 class Office:
@@ -95,6 +96,35 @@ def test_setup_can_be_repeated_while_a_seat_is_held(office, vendor, tmp_path):
         assert read_certificates(path)[0].not_valid_after_utc > now + timedelta(days=800)
         with run_application(tmp_path, other):
             assert "2 of 2 seats" in office.run("status")
+
+
+@pytest.mark.gate
+def test_lost_data_is_reported_and_an_uninstalled_server_can_be_restored(office, vendor, tmp_path):
+    assert "office-request.txt to your vendor" in office.create(vendor, tmp_path)
+    printed = office.setup("--address", "127.0.77.1", "--address", "203.0.113.5")
+    assert "router forwards the port" in printed
+    assert "Vendor keys" not in printed
+    connection = read_connection(str(office.home / "office.licraft"))
+    assert [url.rpartition(":")[0][8:] for url in connection.servers] == [
+        "127.0.77.1",
+        "203.0.113.5",
+    ]
+    (certificate, *_) = read_certificates(office.layout.pool / "alpha-https.crt")
+    assert read_certificate_names(certificate).matches_host("203.0.113.5")
+    assert len(office.setup("--address", "127.0.77.1").splitlines()) < 20
+
+    stop_local_server(office.layout.pool)
+    shutil.rmtree(read_own_server(office.layout.pool).settings.data_dir)
+    assert "--restore" in office.setup(status=3)
+    assert "nothing was changed" in office.setup("--uninstall", status=1)
+    assert "are kept" in office.setup("--uninstall", "--yes")
+    left = {path.parent for path in office.home.glob(".*/**/*") if not path.is_dir()}
+    assert {each for each in left if ".local/state" not in str(each)} == {office.layout.backups}
+    office.setup("--restore", office.layout.backups, "--now", "--yes")
+    with run_application(tmp_path, vendor):
+        office.setup("--uninstall", "--delete-backups", "--yes")
+    assert not office.layout.backups.exists()
+    assert is_free(office.port)
 
 
 @pytest.mark.soak

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 from msgspec.structs import replace
+from support.network.loopback import free_ports
 from support.real.processes import ServerPool
 from support.runner.connection_files import install
 
@@ -54,8 +55,8 @@ def connections(pools):
     ]
 
 
-def works(client, feature="cad"):
-    with client, client.checkout(feature, wait=WAIT_S) as seat:
+def works(client, feature="cad", wait=WAIT_S):
+    with client, client.checkout(feature, wait=wait) as seat:
         return seat.valid
 
 
@@ -109,6 +110,47 @@ def test_arguments_and_variables_win(connections, monkeypatch):
     monkeypatch.setenv("LICRAFT_SERVERS", "http://127.0.0.1:9/#/servers")
     assert repr(Client()) == "<Client http://127.0.0.1:9>"
     assert works(Client(connection=other), "sim")
+
+
+def test_a_token_without_a_pool_is_sent_only_to_a_pool_that_has_it(pools, connections):
+    cad, sim = connections
+    install(cad)
+    with pytest.raises(NotAuthorized, match="so it was not sent"):
+        works(Client(token=sim.token, **PATIENT))
+    with Client(token=pools["cad"].admin, **PATIENT) as client:
+        assert client.administrators() is not None
+
+
+def test_a_named_server_gets_the_token_and_the_ca_of_its_file(connections, monkeypatch):
+    cad, sim = connections
+    install(replace(cad, servers=("https://office.invalid:7700",), aliases=cad.servers))
+    install(sim)
+    assert works(Client(cad.servers, **PATIENT))
+    monkeypatch.setenv("LICRAFT_SERVERS", f"{sim.servers[0].rpartition(':')[2]}@127.0.0.1")
+    assert works(Client(**PATIENT), "sim")
+    with pytest.raises(PoolUnavailable, match=r"not signed|untrusted"):
+        works(Client([*cad.servers, *sim.servers], **PATIENT), wait=0)
+
+
+def test_a_running_client_follows_its_file_to_a_new_address_but_not_to_another_pool(connections):
+    cad, sim = connections
+    install(replace(cad, servers=(f"https://127.0.0.1:{free_ports(1)[0]}",)))
+    with Client(**PATIENT) as client:
+        install(replace(sim, pool="cad"))
+        with pytest.raises(PoolUnavailable, match="refused"):
+            client.checkout("sim", wait=1.5)
+        install(cad)
+        assert works(client)
+
+
+@pytest.mark.parametrize("place", ["licenses/cad.txt", "cad.licraft", "license/cad.licraft"])
+def test_a_misplaced_file_is_named(connections, place):
+    right = install(connections[0])
+    wrong = right.parents[1] / place
+    wrong.parent.mkdir(exist_ok=True)
+    right.rename(wrong)
+    with pytest.raises(InvalidRequest, match=f"{wrong} is not used: save it as {right}"):
+        Client()
 
 
 def test_errors_without_a_usable_file_say_what_to_do(pools, connections):

@@ -65,7 +65,7 @@ def test_restarted_application_gets_its_seat_back_before_the_queue(make_pool, co
                 if waiter is None:
                     waiter = threads.submit(pool.checkout, "alpha", wait=50)
                     wait_for(lambda: client.queue("cad").waiting, 20, "a request waits")
-                with pytest.raises(NoSeatsAvailable, match="crashed, run `licraft release cad`"):
+                with pytest.raises(NoSeatsAvailable, match=r"in use by .+@"):
                     client.checkout("cad")
                 kill(*session_pids(process.pid))
         assert not waiter.done()

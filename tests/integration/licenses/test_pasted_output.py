@@ -76,6 +76,12 @@ FORMS = (
 both_outputs = pytest.mark.parametrize("flag", ["", "--json"])
 
 
+def test_an_email_without_a_license_is_called_that(run, save):
+    for attachment, text in ((b"Terms: see page 2", "ask your vendor"), (b"%PDF-1.7\n", "a PDF")):
+        with pytest.raises(LicenseError, match=f"an email without a license.*{text}"):
+            read_license(save(write_email("Here it is.", attachment)))
+
+
 @both_outputs
 def test_license_request(run, save, flag):
     expected, text = json.loads(run("license request --json")), run(f"license request {flag}")

@@ -182,7 +182,10 @@ def test_b11_b12_b25_b26_a_code_is_added_at_any_server_and_deployed_by_its_crite
     # A new feature, evenly.
     cam = old_code(pool.vendor, feature="cam", count=6, id="cam-1")
     said = pool.licraft("license", "add-code", cam, at=second)
-    assert said.stdout == "the code is in license file number 3 of the pool\n", said.stderr
+    assert said.stdout.splitlines() == [
+        "the code is in license file number 3 of the pool",
+        "  6 seats of cam with no expiry date",
+    ], said.stderr
     pool.wait_everywhere(lambda at: pool.get(at, "/v1/license")["sequence"] == 3, 20, "three")
     assert pool.allocated(first, "cam") == dict.fromkeys(pool.names, 2)
     shown = pool.licraft("license", "show", "--feature", "cam", at=first).stdout.splitlines()

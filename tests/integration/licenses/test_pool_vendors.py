@@ -58,7 +58,11 @@ def test_vendor_file_replaces_only_its_own_seats_and_warns_of_reductions(make_po
         return {f["feature"]: f["entitled"] for f in pool.get("alpha", "/v1/features")["features"]}
 
     said = install("flow.lic", pool.license_text({"flow": 5}, sequence=7, key=other))
-    assert (said.stdout, said.stderr) == ("license file number 7 is installed on the pool\n", "")
+    assert said.stderr == ""
+    assert said.stdout.splitlines() == [
+        "license file number 7 is installed on the pool",
+        "  5 seats of flow with no expiry date",
+    ]
     assert seats() == {"cad": 170, "flow": 5}
     assert pool.licraft("exec", "cad", "--", "true", token=pool.client).returncode == 0
     # The first vendor continues with its number 2. In a script, the file is installed with a
@@ -67,7 +71,7 @@ def test_vendor_file_replaces_only_its_own_seats_and_warns_of_reductions(make_po
     assert said.returncode == 0
     assert said.stdout == (
         "license file number 2 is installed; merged with the codes of other vendors, the pool's "
-        "file has number 8\n"
+        "file has number 8\n  100 seats of cad with no expiry date\n"
     )
     assert said.stderr == "licraft: cad: 170 seats now, 100 with this file\n"
     said = install("old.lic", pool.license_text({"cad": 170}, sequence=1))
@@ -100,10 +104,10 @@ def test_install_reports_no_merge_without_codes_of_other_vendors(make_pool):
 
     install(pool.license_text({"flow": 5}, sequence=7, key=other))
     said = install(pool.license_text({"cad": 170}, sequence=2), "--alone")
-    assert said == "license file number 2 is installed; the pool's file has number 8\n"
+    assert said.startswith("license file number 2 is installed; the pool's file has number 8\n")
     # The pool's number stays ahead of the only remaining vendor's.
     said = install(pool.license_text({"cad": 180}, sequence=3))
-    assert said == "license file number 3 is installed; the pool's file has number 9\n"
+    assert said.startswith("license file number 3 is installed; the pool's file has number 9\n")
 
 
 def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(make_pool):
@@ -135,7 +139,9 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
 
 
 @pytest.mark.gate
-def test_commands_name_the_checkouts_that_they_would_end_and_ask(make_pool, monkeypatch):
+def test_commands_name_the_checkouts_that_they_end_and_ask_only_about_a_side_effect(
+    make_pool, monkeypatch
+):
     pool = make_pool({"sim": 5}, servers=1)
     monkeypatch.setenv("LICRAFT_OFFLINE", str(pool.directory / "offline"))
     policy = "number: 1\nrules:\n- {max_time: cad, for: everyone, time: 1s}\n"
@@ -146,16 +152,17 @@ def test_commands_name_the_checkouts_that_they_would_end_and_ask(make_pool, monk
         seat = client.checkout("cad")
         offline = client.take_offline("sim")
         time.sleep(1.0)  # The checkout must be older than the policy's limit.
+        status, said = at_a_terminal(pool, "n\n", "policy", "install", "policy.yaml", "--anyway")
+        assert (status, "ann@ws1" in said, "[y/N]" in said) == (1, True, True), said
+        assert len(client.authorizations().authorizations) == 1
         for words in (
             ("revoke", seat.id),
             ("revoke", "--host", "ws1"),
             ("named-users", "remove", "cad", "ANN"),
             ("offline", "write-off", offline.id),
-            ("policy", "install", "policy.yaml", "--anyway"),
         ):
+            client.checkout("cad" if words[0] == "named-users" else "sim")
             status, said = at_a_terminal(pool, "n\n", *words)
-            assert (status, "ann@ws1" in said, "[y/N]" in said) == (1, True, True), said
-        assert at_a_terminal(pool, "n\n", "site", "revoke", "lyon")[0] == 1
-        assert len(client.authorizations().authorizations) == 1
-        assert not client.offline()[0].written_off
-        assert pool.licraft("revoke", seat.id).returncode == 0
+            assert (status, "ann@ws1" in said, "[y/N]" in said) == (0, True, False), said
+        assert at_a_terminal(pool, "n\n", "site", "revoke", "lyon")[0] == 0
+        assert client.offline()[0].written_off

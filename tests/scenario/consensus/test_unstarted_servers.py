@@ -12,6 +12,7 @@ from licraft.schema.checkouts import Authorization
 from licraft.schema.features import BorrowingRequest, DistributionRequest
 from licraft.schema.licenses import Installed
 from licraft.schema.sites import SiteLimitsBody
+from licraft.server.health import server_alerts
 from licraft.testing import InProcessPool, SiteLink
 
 PRO = {"feature": "cad", "count": 2, "options": {"edition": "pro"}}
@@ -125,6 +126,16 @@ async def test_removing_the_last_old_server_completes_an_upgrade(monkeypatch):
         assert pool.server("alpha").state.version == LATEST_STATE_VERSION
         assert (await ask(pool)).grace == 10
         assert await take_all(pool, options=["edition=pro"]) == 2
+
+
+async def test_an_unfinished_upgrade_is_a_warning_only_after_a_day(monkeypatch):
+    async with older_pool(monkeypatch) as pool:
+        await restart(pool, "alpha")
+        monkeypatch.setattr(server_alerts, "_PLANNED_UPGRADE_S", 30.0)
+        for severity in ("info", "warning"):
+            alerts = admin_of(pool).views.pool_status().concerns
+            assert [a.severity for a in alerts if a.code == "upgrade_incomplete"] == [severity]
+            await pool.advance(35.0)
 
 
 async def test_a_pool_that_an_older_release_left_behind_advances_with_its_upgrade(monkeypatch):

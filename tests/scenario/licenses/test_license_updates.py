@@ -11,6 +11,7 @@ from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate
 from licraft.schema.features import DistributionRequest
+from licraft.schema.license_updates import AcceptRequest
 from licraft.schema.licenses import CodeRequest, RollbackRequest
 from licraft.server.license import updates
 from licraft.testing import InProcessPool
@@ -140,6 +141,27 @@ async def test_reduction_waits_for_the_administrator_but_a_smaller_renewal_does_
         assert (await acme.refresh()).added == []
         assert (await acme.refresh(accept=True)).added == ["fewer"]
         assert (acme.seats(), acme.alerts()) == (6, {})
+
+
+async def test_the_server_fetches_on_request_and_accepts_only_what_was_reviewed():
+    async with a_customer() as acme:
+        handlers = acme.server.admin.license_updates
+        vendor = acme.vendor.public.fingerprint
+        assert "has published nothing" in (await handlers.refresh(vendor)).note
+        acme.vendor.sell("first")
+        acme.files[acme.vendor.url] = acme.vendor.write_file()
+        assert (await handlers.refresh(vendor)).added == ["first"]
+        acme.vendor.sell("fewer", count=6, replaces="first")
+        acme.files[acme.vendor.url] = acme.vendor.write_file()
+        assert [held.codes for held in (await handlers.refresh(vendor)).held] == [("fewer",)]
+
+        acme.files[acme.vendor.url] = LicenseError("the web server does not respond")
+        assert "does not respond" in (await handlers.refresh(vendor)).detail
+        assert "other codes" in (await handlers.accept(vendor, AcceptRequest(["other"]))).detail
+        assert acme.seats() == 10
+        for added in (["fewer"], []):
+            assert (await handlers.accept(vendor, AcceptRequest(["fewer"]))).added == added
+        assert acme.seats() == 6
 
 
 async def test_partial_upgrade_is_installed_whole_or_not_at_all():

@@ -5,7 +5,7 @@ from datetime import date, timedelta
 
 import pytest
 from support.virtual.license_installation import a_pool, add, file_of, install
-from support.virtual.scenario_helpers import must_checkout, send_one_heartbeat
+from support.virtual.scenario_helpers import expect_denial, must_checkout, send_one_heartbeat
 from support.virtual.sites import Company
 
 from licraft.licensing.codes import make_code, read_code
@@ -116,12 +116,28 @@ async def test_another_signer_is_reported_and_its_rollback_restores_the_first():
         assert server.state.license.codes == codes
 
 
-@pytest.mark.parametrize("terms", [EXPIRED, {"pool": "other"}, {"starts": TODAY + 40 * DAY}])
-async def test_an_unusable_file_needs_force_and_stays_away_after_a_rollback(terms):
+async def test_a_withdrawal_file_needs_no_force():
+    async with a_pool() as pool:
+        assert (await admin(pool).install_license(file_of(pool, CAD | EXPIRED))).cause == "unusable"
+        await install(pool, CAD)
+        token = await must_checkout(pool, "alpha")
+        assert isinstance(
+            await admin(pool).install_license(file_of(pool, CAD | EXPIRED)), Installed
+        )
+        await pool.advance(2.0)
+        assert (await expect_denial(pool, "alpha")).code == "not_licensed"
+        assert (await send_one_heartbeat(pool, "alpha", token)).status == "ok"
+
+
+@pytest.mark.parametrize(
+    "codes",
+    [[EXPIRED, EXPIRED | {"feature": "sim"}], [{"pool": "other"}], [{"starts": TODAY + 40 * DAY}]],
+)
+async def test_an_unusable_file_needs_force_and_stays_away_after_a_rollback(codes):
     async with a_pool() as pool:
         await install(pool, CAD)
         server = pool.server("alpha")
-        text = file_of(pool, CAD | terms)
+        text = file_of(pool, *(CAD | terms for terms in codes))
         assert (await admin(pool).install_license(text)).cause == "unusable"
         pool.given_license("alpha").write_text(text)
         server.license_manager.reload()

@@ -71,6 +71,8 @@ def test_minimal_configuration_has_the_documented_defaults():
         "license_file": None,
         "vendor_keys": [],
         "public_url": None,
+        "client_urls": [],
+        "outbound": {"proxy": None, "no_proxy": "", "ca_file": None},
         "ldap": None,
         "tokens": None,
         "lease_s": 3.0,
@@ -123,6 +125,8 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         usage_keep="400d",
         usage_names=False,
         license_updates=True,
+        client_urls=["https://203.0.113.5:7701/"],
+        outbound={"proxy": "http://ann:s@proxy:3128", "no_proxy": "chat", "ca_file": "office.crt"},
         notify={
             "after": "5m",
             "mail": {"to": ["ann@example.com"], "from": "pool@example.com", "server": "mx:587"},
@@ -133,6 +137,12 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
     )
     assert found.model_dump() == {
         "public_url": None,
+        "client_urls": ["https://203.0.113.5:7701"],
+        "outbound": {
+            "proxy": "http://ann:s@proxy:3128",
+            "no_proxy": "chat",
+            "ca_file": FOLDER / "office.crt",
+        },
         "ldap": None,
         "pool": "acme",
         "server": "beta",

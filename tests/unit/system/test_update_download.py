@@ -2,7 +2,8 @@
 
 import socket
 import threading
-from contextlib import contextmanager, suppress
+import tracemalloc
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 
 import pytest
@@ -12,6 +13,7 @@ from hypothesis import strategies as st
 from licraft.errors import LicenseError
 from licraft.licensing.keys import generate, load_public_keys, public_text
 from licraft.licensing.update_files import name_update_file, read_update_file, write_update_file
+from licraft.system.outbound import advise_on_failure
 from licraft.system.update_download import check_update_url, download_update
 
 VENDOR = generate().public
@@ -51,6 +53,8 @@ def web_server(*responses, repeated=b"", pause_s=0.0):
 
 @pytest.fixture(autouse=True)
 def _no_proxy(monkeypatch):
+    for name in ("http_proxy", "HTTP_PROXY"):
+        monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("no_proxy", "*")
 
 
@@ -111,6 +115,37 @@ def test_endless_response_is_cut_off(start, repeated, pause_s, message):
         pytest.raises(LicenseError, match=message),
     ):
         fetch(url, deadline_s=0.5 if pause_s else 30.0)
+
+
+@pytest.mark.parametrize(
+    ("start", "repeated"),
+    [
+        (respond(body="-1\r\n", Transfer_Encoding="chunked"), b"x" * 65536),
+        (respond(Transfer_Encoding="chunked"), b"2\r\nxx\r\n" * 10_000),
+        (b"HTTP/1.1 200 OK\r\n", b"X: " + b"x" * 60_000 + b"\r\n"),
+    ],
+    ids=["negative chunk", "tiny chunks", "headers"],
+)
+def test_no_response_fills_the_memory(start, repeated):
+    with web_server(start + repeated * 50) as url, ExitStack() as stack:
+        tracemalloc.start()
+        stack.callback(tracemalloc.stop)
+        with pytest.raises(LicenseError):
+            fetch(url)
+        peak = tracemalloc.get_traced_memory()[1]
+    assert peak < 500_000
+
+
+def test_a_failure_names_the_setting_to_change(monkeypatch):
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        proxy = f"127.0.0.1:{unused.getsockname()[1]}"
+        monkeypatch.setenv("https_proxy", f"http://ann:secret@{proxy}")
+        monkeypatch.setenv("no_proxy", "localhost")
+        with pytest.raises(LicenseError, match=f"the proxy {proxy}: check `outbound.proxy`"):
+            fetch("https://vendor.invalid/file")
+    assert "needs a proxy" in advise_on_failure("http://vendor.invalid", "no route")
+    assert "outbound.ca_file" in advise_on_failure("https://a", "the certificate is not trusted")
 
 
 def test_server_that_is_down():

@@ -11,6 +11,9 @@ import sys
 from contextlib import suppress
 from functools import cached_property
 
+from licraft.util.conventions import DEFAULT_API_PORT
+from licraft.util.conventions import DEFAULT_URL as DEFAULT_URL
+
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
     import ssl
@@ -20,8 +23,6 @@ if TYPE_CHECKING:
     from licraft.client import Client
     from licraft.schema.pool import PoolView
 
-_DEFAULT_PORT = 7700
-DEFAULT_URL = f"http://127.0.0.1:{_DEFAULT_PORT}"
 CA_FILE_NAMES = ("ca.crt", "ca-both.crt")
 DEPLOYED_CONFIG = "/etc/licraft/server.yaml"
 _MAX_FAST_PARSED_URLS = 10
@@ -72,15 +73,18 @@ class PoolOptions:
             self.as_json,
             lambda known: self.for_pool(known).create_client(),
             DEPLOYED_CONFIG,
+            DEFAULT_URL,
         )
 
     @cached_property
     def urls(self) -> tuple[str, ...]:
         """The servers to try, in order."""
-        if self.given_urls or self.known is None:
+        if self.known is None:
             return self.given_urls or self._list_default_urls()
-        from licraft.offline.saved_servers import list_server_urls
+        from licraft.offline.saved_servers import list_server_urls, match_server_urls
 
+        if self.given_urls:
+            return match_server_urls(self.known.connection, self.given_urls) or self.given_urls
         urls = list_server_urls(self.known.connection)
         if self.directory and not self.source and urls[0].startswith("http:"):
             # Earlier releases used only this address, which may be a tunnel.
@@ -95,13 +99,25 @@ class PoolOptions:
         from licraft.util.portable.demo_ports import is_demo_port
 
         urls: list[str] = []
-        while not self.given_token and is_demo_port(port := _DEFAULT_PORT + len(urls)):
+        while not self.given_token and is_demo_port(port := DEFAULT_API_PORT + len(urls)):
             urls.append(f"http://127.0.0.1:{port}")
         return tuple(urls) or (DEFAULT_URL,)
 
+    @cached_property
+    def is_token_unverified(self) -> bool:
+        """Whether a token was given without a pool, and so may not be for the installed one."""
+        is_named = self.given_urls or self.source or self.directory
+        if not self.given_token or is_named or os.environ.get("LICRAFT_CONNECTION"):
+            return False
+        return self.known is not None and self.known.connection.token != self.given_token
+
     @property
     def token(self) -> str | None:
-        """The access token, if there is one."""
+        """The access token, if there is one. Raises ClientError if it cannot be verified."""
+        if self.is_token_unverified:
+            with self.create_client() as client:
+                client.pool()
+            self.is_token_unverified = False
         return self.given_token or (self.known and self.known.connection.token) or None
 
     @property
@@ -127,7 +143,7 @@ class PoolOptions:
 
     def with_urls(self, *urls: str) -> PoolOptions:
         """Return a copy of these options with other URLs of the same pool."""
-        other = PoolOptions(urls, self.as_json, self.ca, self.given_token)
+        other = PoolOptions(urls, self.as_json, self.ca, self.token)
         other.urls = urls
         other.known = self.known
         other.verify = self.verify
@@ -203,6 +219,13 @@ class PoolOptions:
         from licraft.client import Client
 
         known = self.known
+        if known is not None and self.is_token_unverified:
+            from licraft.client._configured_pools import ConfiguredPools
+            from licraft.offline.connection_file import LoadedConnection
+
+            file = LoadedConnection(str(known.source), known.connection)
+            pools = ConfiguredPools((), self.given_token, (file,), is_token_unverified=True)
+            return Client(verify=self.ca, connection=pools)
         if self.given_urls or known is None or not known.source.is_file():
             return Client(self.urls, self.token, verify=self.verify)
         # With the path, the client names the file in errors, and follows its replacement.
@@ -234,7 +257,8 @@ class PoolOptions:
 
 def _may_have_connections() -> bool:
     """Rule out installed connections on Linux, without the imports that reading them takes."""
-    user = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    user = os.environ.get("XDG_CONFIG_HOME", "")
+    user = user if os.path.isabs(user) else os.path.expanduser("~/.config")
     places = ("/etc/licraft/licenses", f"{user}/licraft")
     return (
         sys.platform != "linux"

@@ -75,7 +75,7 @@ def send_request(
     """
     url = pool_options.urls[0]
     scheme, _, rest = url.partition("://")
-    if scheme != "http" or os.environ.get("LICRAFT_PROXY"):
+    if scheme != "http" or os.environ.get("LICRAFT_PROXY") or pool_options.is_token_unverified:
         return None
     netloc, slash, prefix = rest.partition("/")
     body = b"" if content is None else json.dumps(content).encode()

@@ -14,6 +14,7 @@ from licraft.offline.connection_file import (
     SUFFIX,
     PoolConnection,
     format_connection,
+    is_same_pool,
     list_connection_files,
     read_connection,
 )
@@ -28,11 +29,6 @@ _LINK_FILE_SUFFIX = ".pool-directory"
 def admin_directory() -> Path:
     """Return where this user keeps administrator's connection files and links to directories."""
     return Path(license_directories()[0]).with_name("admin")
-
-
-def is_same_pool(one: PoolConnection, other: PoolConnection) -> bool:
-    """Return whether two connections share a server. Pool names are not unique."""
-    return not set(one.servers).isdisjoint(other.servers)
 
 
 def read_source(path: Path) -> PoolConnection:
@@ -110,6 +106,12 @@ def remember_pool_directory(directory: Path) -> Path:
             link = _choose_path(admin_directory(), connection.pool, "", [])
             link.symlink_to(directory.resolve(), target_is_directory=True)
     return link
+
+
+def list_installed_paths(connection: PoolConnection, *, all_users: bool) -> list[Path]:
+    """Return this user's links to a pool's directory, and its files for the user or all users."""
+    files = map(Path, list_connection_files(license_directories()[all_users]))
+    return [path for path in (*_list_links(), *files) if _is_replaced_by(path, connection)]
 
 
 def _is_replaced_by(path: Path, connection: PoolConnection) -> bool:

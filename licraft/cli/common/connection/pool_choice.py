@@ -13,7 +13,6 @@ from msgspec import structs
 
 from licraft.cli.common.connection.installed import (
     admin_directory,
-    is_same_pool,
     list_admin_sources,
     read_source,
 )
@@ -23,12 +22,16 @@ from licraft.offline.connection_file import (
     VARIABLE,
     PoolConnection,
     find_connections,
+    is_same_pool,
     select_for_token,
 )
+from licraft.offline.saved_servers import match_server_urls
 
 if TYPE_CHECKING:
     from licraft.client import Client
 
+_PROBE_TIMEOUT_S = 5.0
+_MAX_PROBE_BYTES = 4096
 _NO_FEATURE, _REJECTED, _NOT_LICENSED, _UNREACHABLE, _LICENSED = range(5)
 """How well a pool suits a command, worst first."""
 
@@ -55,14 +58,17 @@ class PoolFinder:
     create_client: Callable[[KnownPool], Client]
     deployed_config: str
     """Where a server on this machine would have its configuration."""
+    default_url: str
 
     def find(self) -> KnownPool | None:
         """Return the connection to use, if any. Raises InvalidRequest if that is ambiguous."""
         if self.source is not None:
             return _find_named_pool(self.source, admin_first=not self.takes_seats)
-        if urls := set(self.urls):
+        if self.urls:
             known, _ = _list_known_pools(admin_first=not self.takes_seats)
-            return next((each for each in known if urls <= set(each.connection.servers)), None)
+            return next(
+                (each for each in known if match_server_urls(each.connection, self.urls)), None
+            )
         if self.directory is not None:
             with suppress(LicraftError):  # A container's files may need its variables.
                 return KnownPool(self.directory, read_source(self.directory))
@@ -75,6 +81,8 @@ class PoolFinder:
     def list_candidates(self) -> list[KnownPool]:
         """Return the installed connections that the command may use, and report damaged ones."""
         known, problems = _list_known_pools(admin_first=not self.takes_seats)
+        if (known or problems) and self._is_token_for_default_server(known):
+            return []
         if problems and not known:
             raise InvalidRequest("; ".join(problems))
         for problem in () if self.as_json else problems:
@@ -82,6 +90,15 @@ class PoolFinder:
         by_path = {str(each.source): each.connection for each in known}
         allowed = select_for_token(by_path, self.token)
         return [each for each in known if str(each.source) in allowed]
+
+    def _is_token_for_default_server(self, known: Sequence[KnownPool]) -> bool:
+        """Return whether the given token is for the default server instead of a connection."""
+        if not self.token or os.environ.get(VARIABLE):
+            return False
+        for each in known:
+            if each.connection.token == self.token or self.default_url in each.connection.servers:
+                return False
+        return _expects_token(self.default_url, self.token)
 
     def _rate(self, known: KnownPool) -> int:
         if not self.features:
@@ -95,6 +112,23 @@ class PoolFinder:
             rating = _UNREACHABLE
         # An outage must not redirect a change to another pool.
         return _LICENSED if known.connection.admin and not self.takes_seats else rating
+
+
+def _expects_token(url: str, token: str) -> bool:
+    """Return whether a server responds at a plain HTTP URL, and may have this token."""
+    from http.client import HTTPException
+    from ssl import create_default_context
+
+    from licraft.cli.common.connection.plain_http import PlainHttp
+    from licraft.client._token_fingerprint import format_fingerprint, is_token_expected
+
+    http = PlainHttp(create_default_context, _PROBE_TIMEOUT_S, _PROBE_TIMEOUT_S)
+    with (
+        suppress(OSError, HTTPException),
+        http.open("GET", url, "/v1/pool", format_fingerprint(token)) as response,
+    ):
+        return is_token_expected(response.read(_MAX_PROBE_BYTES))
+    return False
 
 
 def _rate_feature(client: Client, feature: str) -> int:

@@ -27,6 +27,7 @@ from licraft.errors import (
     TextError,
     UnknownFeature,
 )
+from licraft.util.conventions import DEFAULT_URL
 from licraft.util.exit_statuses import BAD_LICENSE, INTERRUPTED, NOT_AUTHORIZED
 from licraft.util.exit_statuses import DENIED as DENIED
 from licraft.util.exit_statuses import OK as OK
@@ -152,7 +153,24 @@ def print_error(error: BaseException) -> None:
             step = f"after `licraft setup`, put sudo before the command. Otherwise, {step}"
         elif "the connection file" in str(error) and re.search("--server|--token-file", step):
             step = ""  # The client has said what to do about the file.
+        elif "`vendor_keys`" in step and "`vendor_keys`" in str(error):
+            step = ""  # Only older servers give no advice.
+        elif "--server" in step and f"{DEFAULT_URL}:" in str(error):
+            step = _explain_default_server() or step
         print_message(f"{error}; {step}" if step else str(error))
+
+
+def _explain_default_server() -> str:
+    """Return the remedy if a command has tried the default URL for lack of a connection file."""
+    from licraft.offline import connection_file
+    from licraft.offline.license_files import license_directories
+
+    if os.environ.get("LICRAFT_SERVERS") or connection_file.find_connections()[0]:
+        return ""
+    return connection_file.describe_stray_connection() or (
+        "this account has no connection file. Unless the server should run on this machine, "
+        f"{connection_file.describe_installation(license_directories()[0])}"
+    )
 
 
 def _find_usage_example(error: click.UsageError) -> str:

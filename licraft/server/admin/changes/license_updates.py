@@ -2,7 +2,16 @@
 
 from __future__ import annotations
 
-from licraft.schema.license_updates import LicenseUpdateList, UpdateResult
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from licraft.errors import LicenseError
+from licraft.schema.license_updates import (
+    NOTHING_PUBLISHED,
+    AcceptRequest,
+    LicenseUpdateList,
+    UpdateResult,
+)
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.context import ServerContext
@@ -31,13 +40,31 @@ class LicenseUpdateHandlers:
         is_automatic = self._context.config.update_source is not None
         return LicenseUpdateList(is_automatic, self._health_checks.list_license_updates())
 
+    async def refresh(self, vendor: str) -> UpdateResult | Problem:
+        """Download a vendor's published file, and install the codes that take nothing away."""
+        try:
+            text = await self._updater.download(vendor)
+        except LicenseError as error:
+            return Problem(422, error.code, str(error))
+        if text is None:
+            state = self._context.state
+            return UpdateResult([], [], NOTHING_PUBLISHED, state.license.sequence, state.index)
+        return await self.apply_file(vendor, text, accept=False)
+
+    async def accept(self, vendor: str, request: AcceptRequest) -> UpdateResult | Problem:
+        """Install the codes that this server holds, without a download."""
+        return await self._install(partial(self._updater.accept_held, vendor, request.codes))
+
     async def apply_file(self, vendor: str, text: str, accept: bool) -> UpdateResult | Problem:
         """Install the codes in a vendor's published file. Harmful ones need `accept`."""
+        return await self._install(partial(self._updater.apply_file, vendor, text, accept=accept))
+
+    async def _install(self, apply: Callable[[], Awaitable[UpdatePlan]]) -> UpdateResult | Problem:
         plan = UpdatePlan()
 
         async def install() -> int:
             nonlocal plan
-            plan = await self._updater.apply_file(vendor, text, accept=accept)
+            plan = await apply()
             return self._context.state.license.sequence
 
         installed = await self._changes.run_license_install(install)

@@ -27,7 +27,7 @@ from licraft.schema.checkouts import AuthorizationList, CheckoutRequest, ClientI
 from licraft.schema.fields import MAX_COUNT
 from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.admin.queue.pool_queue import PoolQueue
-from licraft.server.admin.views.largest_holders import LargestHolders
+from licraft.server.admin.views.denial_holders import DenialHolders
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
@@ -77,7 +77,7 @@ class CheckoutDryRun:
         quota_claimer: QuotaClaimer,
         admission: AdmissionController,
         acquirer: SeatAcquirer,
-        holders: LargestHolders,
+        holders: DenialHolders,
         other_pools: RemoteSeatEstimator,
         health_checks: HealthChecks,
     ) -> None:
@@ -191,7 +191,7 @@ class CheckoutDryRun:
             quotes.append(quote)
         chosen = min(checks, key=_rank_outcome)
         if chosen.paid and chosen.reason == DenialCode.NO_SEATS:
-            holder = await self._holders.describe(alternatives[checks.index(chosen)])
+            holder = await self._holders.describe_largest(alternatives[checks.index(chosen)])
             chosen.detail += f"; {holder}" if holder else ""
         unused = max(check.unused for check in checks)
         return replace(

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec.structs import replace
-
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.seat_counts import SEAT
 from licraft.schema.checkouts import CheckoutRequest
@@ -43,15 +41,6 @@ _REMEDY_BY_CAUSE: dict[str | None, str] = {
 def is_worth_waiting(denial: Problem) -> bool:
     """Return whether a request that is not admitted now may wait in the queue until it is."""
     return bool(denial.opens) or denial.cause == SITE_EXCESS
-
-
-def add_crash_hint(denial: Problem, feature: str) -> Problem:
-    """Say how to recover a crashed application's seats, if such seats could cause the denial."""
-    is_full = denial.code in (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
-    if not is_full or denial.in_use == 0 or denial.cause not in (None, PRODUCT_CAP, RESERVED):
-        return denial
-    hint = f"if your application crashed, run `licraft release {feature}` on its machine"
-    return replace(denial, detail=f"{denial.detail}; {hint}")
 
 
 def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:

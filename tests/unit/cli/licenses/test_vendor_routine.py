@@ -84,6 +84,43 @@ def test_a_table_is_signed_like_the_same_order_in_json(table):
     assert sign(table).stdout == sign(json.dumps({**order, "expires": "2090-12-31"})).stdout
 
 
+SHOP = (
+    "Name,Email,Financial Status,Lineitem quantity,Lineitem sku,Version\n"
+    "#1001,ann@example.com,paid,5,cad,3\n"
+    "#1001,ann@example.com,,2,sim,3\n"
+)
+COLUMNS = (
+    "--column id=Name --column 'id=Lineitem sku' --column customer=Email "
+    "--column 'feature=Lineitem sku' --column 'count=Lineitem quantity'"
+)
+
+
+def test_a_shops_export_is_signed_with_a_mapping():
+    done = sign(SHOP, f"{COLUMNS} --default expires=2090-12-31")
+    assert [(c.id, c.feature, c.count, str(c.expires)) for c in codes_in(done.stdout)] == [
+        ("1001:cad", "cad", 5, "2090-12-31"),
+        ("1001:sim", "sim", 2, "2090-12-31"),
+    ]
+    assert "the column `version` is ignored" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("table", "words", "reason"),
+    [
+        (SHOP, "", "--column FIELD=HEADING"),
+        (SHOP.replace("Lineitem sku", "feature"), "", "'name', 'financial_status', 'lineitem_qu"),
+        (SHOP, f"{COLUMNS} --column expires=Until", "until"),
+        (SHOP, f"{COLUMNS} --column expirse=Name", "not a field of an order"),
+        (SHOP, f"{COLUMNS} --column count=Name", "two columns give `count`"),
+        (SHOP.replace("ann@", "Ann, ann@"), COLUMNS, "which has no heading"),
+    ],
+)
+def test_an_export_is_not_signed_by_guessing(table, words, reason):
+    done = CliRunner().invoke(cli, shlex.split(f"vendor sign --key vendor.key {words}"), table)
+    assert (done.exit_code != 0, codes_in(done.stdout)) == (True, [])
+    assert reason in done.stderr
+
+
 def test_cells_hold_options_switches_requests_and_renewals():
     Path("request.txt").write_text(f"  pool key  {KEY_A}\n  instance  0123456789ab\n")
     head = "id,customer,feature,uncounted,pool key,options,expires,phone\n"

@@ -21,7 +21,7 @@ async def two_pools():
         lines = {"a": first.line, "b": second.line}
         install(PoolConnection("a", tuple(first.urls)))
         install(PoolConnection("b", tuple(second.urls)))
-        with patch("licraft.client.async_client.Transport", lambda *a: lines[a[-1].content.pool]):
+        with patch("licraft.client.async_client.Transport", lambda *a: lines[a[-2].content.pool]):
             client = AsyncClient(clock=first.now)
         with new_machine():
             async with client:

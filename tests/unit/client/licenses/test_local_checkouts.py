@@ -384,12 +384,26 @@ async def test_the_pool_grants_what_no_local_license_covers(machine):
         assert (await program.checkout("cam", alternatives=["cad"])).feature == "cad"
 
 
+async def test_a_bought_seat_comes_before_the_trial_which_remains_the_fallback(machine):
+    machine.save(f"{trial()}\n{trial(feature='sim')}")
+    async with WholePool() as pool, await install_for_proofs(pool, "cad") as program:
+        assert (await program.checkout("cad", 2)).license_model == "pool"
+        assert not list(machine.root.glob("shared/*")), "the trial has not started"
+        async with asyncio.timeout(5):
+            for feature in ("cad", "sim"):  # One is full, and the pool does not have the other.
+                assert (await program.checkout(feature, wait=600)).license_model == "trial"
+        assert list(machine.root.glob("shared/*"))
+        assert len(pool.in_use()) == 1
+
+
 async def test_a_program_whose_trial_ends_continues_with_a_seat_from_the_pool(machine):
     machine.save(trial())
     await check_out()
     machine.wait(14 - 10 / DAY_S)
     async with WholePool() as pool, await install_for_proofs(pool, "cad") as program:
+        pool.line.cut = True
         seat = await program.checkout("cad")
+        pool.line.cut = False
         assert (seat.license_model, pool.in_use()) == ("trial", set())
         machine.wait(1)
         await pool.advance(15.0)

@@ -1,0 +1,94 @@
+"""Opening and closing the server's port in firewalld or ufw."""
+
+from __future__ import annotations
+
+import click
+
+from licraft.cli.setup.layout import Layout, SetupRecord, read_own_server, read_record
+from licraft.cli.setup.network import list_interfaces
+from licraft.cli.setup.pool_contents import list_client_hosts
+from licraft.cli.setup.programs import run_program
+from licraft.config.addresses import is_loopback
+
+_FIREWALLD = "firewall-cmd"
+_UFW = "ufw"
+_EXISTING_RULE = ("ALREADY_ENABLED", "Skipping adding existing rule")
+
+
+def find_firewall() -> str:
+    """Return the command of the active firewall, or ""."""
+    if not run_program(_FIREWALLD, "--state").returncode:
+        return _FIREWALLD
+    return _UFW if "Status: active" in run_program(_UFW, "status").stdout else ""
+
+
+def open_port(layout: Layout) -> list[str]:
+    """Open the port where the desktops' traffic arrives, or return what remains to be done."""
+    record = read_record(layout.pool)
+    server = read_own_server(layout.pool)
+    port = server.settings.api.listen.port
+    if is_loopback(server.host):
+        return []
+    if record.opened_port != port:
+        close_port(record)
+        record.save(layout.pool)
+    firewall = find_firewall() if layout.is_system and record.firewall else ""
+    if not firewall:
+        return [f"If a firewall protects this machine, let the desktops reach TCP port {port}."]
+    remaining = []
+    zones = _recall_zones(firewall, record)
+    for zone in _list_zones(firewall, [server.host, *list_client_hosts(server)]):
+        if zone in zones:
+            continue
+        where = f" in the zone {zone}" if zone else ""
+        results = [run_program(*command) for command in _list_commands(zone, port, opens=True)]
+        if any(result.returncode for result in results):
+            remaining.append(f"Open TCP port {port}{where} of the firewall. {firewall} has failed.")
+            continue
+        output = results[-1].stdout + results[-1].stderr
+        zones[zone] = not any(text in output for text in _EXISTING_RULE)
+        click.echo(f"opened TCP port {port}{where} with {firewall}")
+        record.opened_port = port
+        record.firewall_zones = zones
+        record.save(layout.pool)
+    return remaining
+
+
+def close_port(record: SetupRecord) -> None:
+    """Remove the rules that setup has added, and forget them in `record`."""
+    port = record.opened_port
+    firewall = find_firewall() if port else ""
+    for zone, is_own in _recall_zones(firewall, record).items() if firewall else ():
+        commands = _list_commands(zone, port, opens=False)
+        if is_own and not sum(run_program(*command).returncode for command in commands):
+            click.echo(f"closed TCP port {port}{zone and ' in the zone '}{zone} with {firewall}")
+    record.opened_port = 0
+    record.firewall_zones = {}
+
+
+def _recall_zones(firewall: str, record: SetupRecord) -> dict[str, bool]:
+    """0.6 recorded only the port, which it opened in the default zone."""
+    if not record.opened_port:
+        return {}
+    return dict(record.firewall_zones) or dict.fromkeys(_list_zones(firewall, []), True)
+
+
+def _list_zones(firewall: str, hosts: list[str]) -> list[str]:
+    """Return the zones of the interfaces that have these addresses, or else the default zone."""
+    if firewall == _UFW:
+        return [""]
+    default = run_program(_FIREWALLD, "--get-default-zone").stdout.strip()
+    results = [
+        run_program(_FIREWALLD, f"--get-zone-of-interface={name}")
+        for name in list_interfaces(hosts)
+    ]
+    zones = [default if result.returncode else result.stdout.strip() for result in results]
+    return list(dict.fromkeys(zones or [default]))
+
+
+def _list_commands(zone: str, port: int, *, opens: bool) -> list[list[str]]:
+    if not zone:
+        return [[_UFW, *([] if opens else ["delete"]), "allow", f"{port}/tcp"]]
+    # Reloading the permanent rules instead would drop other programs' temporary ones.
+    command = [_FIREWALLD, f"--zone={zone}", f"--{'add' if opens else 'remove'}-port={port}/tcp"]
+    return [command, [*command, "--permanent"]]

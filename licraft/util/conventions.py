@@ -1,0 +1,7 @@
+"""Values that servers, clients and commands all assume. This module imports nothing."""
+
+DEFAULT_API_PORT = 7700
+DEFAULT_URL = f"http://127.0.0.1:{DEFAULT_API_PORT}"
+"""Where commands look for a server if nothing else names one."""
+POOL_CA_PREFIX = "licraft pool "
+"""How the common name of every CA that licraft creates begins."""

@@ -1,0 +1,159 @@
+"""What `licraft setup` does with a machine's proxy, firewall, disks, clock and other users."""
+
+import os
+import shutil
+from datetime import UTC, datetime, timedelta
+from subprocess import CompletedProcess
+from types import SimpleNamespace
+
+import pytest
+from support.external.notifications import self_signed
+
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.deploy.root_shell import DeployError
+from licraft.cli.setup import checks, daily, firewall, outbound, units
+from licraft.cli.setup.layout import Layout, read_own_server, read_record
+from licraft.cli.setup.pool_contents import create_pool, set_config_key
+from licraft.cli.setup.takeover import distrust_pool_directory
+from licraft.provisioning.pool_files import PlannedServer, write_https_certificate
+
+
+@pytest.fixture
+def layout(tmp_path):
+    created = Layout.in_home(tmp_path)
+    created.pool.mkdir(parents=True)
+    server = PlannedServer("alpha", "10.0.0.11", 7700, 7800, https=True)
+    create_pool(created.pool, "office", server, 600)
+    return created
+
+
+def change_record(layout, **fields):
+    record = read_record(layout.pool)
+    for name, value in fields.items():
+        setattr(record, name, value)
+    record.save(layout.pool)
+
+
+def test_the_machines_proxy_is_saved_once_and_an_option_wins(layout, tmp_path, monkeypatch):
+    def save(proxy=None):
+        assert outbound.save_settings(read_own_server(layout.pool), proxy, "") == []
+        return read_own_server(layout.pool).settings.outbound
+
+    variables = tmp_path / "environment"
+    variables.write_text('export https_proxy="ann:p#w@proxy:3128"\nno_proxy=a.example, b.example\n')
+    monkeypatch.setattr(outbound, "_MACHINE_VARIABLES", variables)
+    ca, _ = self_signed(tmp_path)
+    monkeypatch.setattr(os, "environ", {"REQUESTS_CA_BUNDLE": str(ca)})
+    saved = save()
+    assert (saved.proxy, saved.no_proxy) == ("http://ann:p#w@proxy:3128", "a.example,b.example")
+    assert saved.ca_file.read_text() == ca.read_text()
+    assert outbound.describe_proxy(saved) == "http://proxy:3128, with the CAs in outbound-ca.crt"
+    assert not read_own_server(layout.pool).config.stat().st_mode & 0o077
+    assert save(outbound.parse_proxy("none")).proxy == ""
+    assert save().proxy == ""
+
+
+class Firewalld:
+    """eth0 is in the zone `internal`, and the default zone is `public`."""
+
+    def __init__(self):
+        self.rules = set()
+
+    def run(self, *words):
+        options = dict(word.partition("=")[::2] for word in words[1:])
+        rule = options.get("--zone", "public"), "--permanent" in options
+        printed = "internal" if options.get("--get-zone-of-interface") == "eth0" else "public"
+        if port := options.get("--add-port"):
+            printed = "Warning: ALREADY_ENABLED" if (*rule, port) in self.rules else "success"
+            self.rules.add((*rule, port))
+        self.rules.discard((*rule, options.get("--remove-port")))
+        return CompletedProcess(words, 0, printed, "")
+
+
+@pytest.mark.parametrize("before", ["nothing", "the administrator's rule", "0.6"])
+def test_the_port_opens_in_the_zone_of_the_interface(layout, monkeypatch, capsys, before):
+    def rules(zone):
+        return {(zone, is_permanent, "7700/tcp") for is_permanent in (False, True)}
+
+    firewalld = Firewalld()
+    monkeypatch.setattr(firewall, "run_program", firewalld.run)
+    monkeypatch.setattr(firewall, "list_interfaces", lambda hosts: ["eth0"] if hosts else [])
+    monkeypatch.setattr(Layout, "is_system", True)
+    own = rules("internal") if before == "the administrator's rule" else set()
+    firewalld.rules |= own
+    if before == "0.6":
+        firewalld.rules |= rules("public")
+        change_record(layout, opened_port=7700)
+    for _ in range(2):
+        assert firewall.open_port(layout) == []
+    assert rules("internal") <= firewalld.rules
+    assert capsys.readouterr().out.count("opened TCP port 7700 in the zone internal") == 1
+    firewall.close_port(read_record(layout.pool))
+    assert firewalld.rules == own
+
+
+def test_a_backup_needs_the_disk_that_it_had(layout, tmp_path):
+    change_record(layout, backup_dir="/dev/shm")
+    assert daily.check_backup_disk(layout) == ""
+    assert read_record(layout.pool).backup_mount == "/dev/shm"
+    change_record(layout, backup_dir=str(tmp_path), backup_mount=str(tmp_path))
+    with pytest.raises(CommandError, match=f"no disk is mounted at {tmp_path}"):
+        daily.back_up(layout, quiet=True)
+
+
+def test_a_full_disk_and_a_future_certificate_are_named(layout, monkeypatch):
+    checks.require_disk_space([layout.pool])
+    checks.require_started_certificates(layout)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    with pytest.raises(CommandError, match="is full"):
+        checks.require_disk_space([layout.pool])
+    write_https_certificate(layout.pool, "alpha", datetime.now(UTC) + timedelta(days=30))
+    with pytest.raises(CommandError, match=r"alpha-https.crt is not valid until .*licraft renew"):
+        checks.require_started_certificates(layout)
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ('{"message": "alpha is waiting for its data: x has none"}', "--user --restore"),
+        (
+            '{"message": "port 7700 is taken; retrying until this is fixed"}',
+            ": port 7700 is taken.",
+        ),
+        ("licraft: alpha.yaml: unknown key", "does not start: alpha.yaml: unknown key"),
+    ],
+)
+def test_a_logged_problem_ends_the_wait(layout, line, message):
+    started = '{"message": "starting"}\n'
+    checks.raise_logged_problem(layout, started)
+    with pytest.raises(DeployError, match=message):
+        checks.raise_logged_problem(layout, started + line)
+
+
+def test_root_takes_no_unit_or_program_from_a_user(layout):
+    planted = [layout.pool / name for name in ("alpha.service", "licraft.service", "ssh.txt")]
+    for path in planted:
+        path.touch()
+    change_record(layout, program=["/home/bob/program"])
+    distrust_pool_directory(layout.pool, "bob's directory")
+    assert not any(path.exists() for path in planted)
+    assert read_record(layout.pool).program == []
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("notify", {"command": "/home/bob/program"}),
+        ("data_dir", "/etc/cron.d"),
+        ("tokens", {"admin": "admin.token", "client": "/etc/shadow"}),
+    ],
+)
+def test_root_refuses_a_users_dangerous_setting(layout, key, value):
+    set_config_key(read_own_server(layout.pool), key, value, "")
+    with pytest.raises(CommandError, match=f"root does not take `{key}"):
+        distrust_pool_directory(layout.pool, "bob's directory")
+
+
+def test_a_program_with_a_quote_in_its_path_can_be_a_unit():
+    unit = units.render_user_server(["/home/o'brien/licraft", "run"])
+    assert 'ExecStart="/usr/bin/env" "/home/o\'brien/licraft" "run"' in unit
