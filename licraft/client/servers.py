@@ -152,7 +152,7 @@ class ServerSelector:
         self.configured_urls = normalize_server_urls(urls) if urls else ()
         self.on_new_list: Callable[[tuple[str, ...]], None] | None = None
         self.reload_urls: Callable[[], tuple[str, ...]] | None = None
-        """Returns new URLs for `configured_urls`, if there are any. It is called after failures."""
+        """Returns new URLs for `configured_urls`, if there are any, before a failover."""
         self._reload_due_s = -math.inf
         self._newest_list = KnownServerList()
         self._list_by_url: dict[str, KnownServerList] = {}  # by the URL of each server
@@ -286,6 +286,8 @@ class ServerSelector:
         self._failed_at[url] = now
         if len(self._failed_at) > MAX_FAILED:
             del self._failed_at[next(iter(self._failed_at))]
+
+    def _reload_if_due(self, now: float) -> None:
         if self.reload_urls is not None and now >= self._reload_due_s:
             self._reload_due_s = now + _RELOAD_S
             new = self.reload_urls()
@@ -350,6 +352,8 @@ class ServerSelector:
         """
         tried = set(exclude)
         while len(tried) < 2 * MAX_SERVERS:
+            if tried:
+                self._reload_if_due(clock())
             order = self.failover_order(
                 clock(), owner_url, trust_home=trust_home, suspect_s=suspect_s
             )

@@ -121,8 +121,8 @@ const isQueueTooLong = () => features.peek().reduce((sum, seats) => sum + estima
 /** Whether this pool is a site whose lease of a feature has ended. */
 export const hasLeaseEnded = (seats) => "leasable" in seats && seats.status === "expired";
 
-/** Whether the pool is a single server, for which leaders, draining and borrowing mean nothing. */
-export const hasOneServer = computed(() => pool.value?.servers.length === 1);
+/** Whether the pool is a single server without sites or a parent, so that seats never move. */
+export const hasOneServer = computed(() => pool.value?.servers.length === 1 && !pool.value.site && !pool.value.sites);
 
 /** Whether the connected server can grant seats, which requires a quorum. */
 export const canGrant = computed(

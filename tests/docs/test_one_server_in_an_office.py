@@ -12,7 +12,10 @@ from support.polling import wait_for
 
 from licraft import __version__
 
-PACKAGES = "systemd-sysv dbus sudo iproute2 firewalld tinyproxy-bin nginx-light openssl curl procps"
+PACKAGES = """
+    systemd-sysv dbus libpam-systemd sudo iproute2 firewalld tinyproxy-bin nginx-light openssl curl
+    procps netbase
+"""
 OFFICE = r"""
 systemctl disable --now nginx
 ip netns add lan

@@ -54,7 +54,7 @@ def test_held_and_failed_license_updates_are_shown_as_text(open_ui, pool):
     for text in (
         "cad.example/up: checked",
         "Held for cad: <b>10</b> seats now.",
-        "licraft license refresh --accept",
+        "Accept the held update",
         "cad.example/up: never fetched",
         "The last attempt failed: HTTP status 500.",
     ):

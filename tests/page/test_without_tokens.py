@@ -11,6 +11,7 @@ import pytest
 from support.real.processes import ServerPool
 
 from page.browser import chromium, missing
+from page.helpers import click_buttons
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
@@ -95,9 +96,10 @@ def test_dns_rebinding_is_rejected(browser: Browser, pool: ServerPool, website: 
 def test_the_pools_own_web_ui_can_make_changes(browser: Browser, pool: ServerPool):
     page = browser.new_page()
     page.goto(pool.urls["alpha"].replace("127.0.0.1", "localhost"))
-    page.get_by_role("button", name="Drain alpha").click()
-    page.get_by_role("dialog").get_by_role("button", name="Drain").click()
-    expect(page.get_by_role("button", name="Undrain alpha")).to_be_visible()
+    click_buttons(page, "Install license")
+    page.get_by_role("dialog").locator("textarea").fill(pool.license_text({"cad": 13}, sequence=2))
+    click_buttons(page, "Install file 2")
+    expect(page.get_by_role("link", name="License file 2")).to_be_visible()
     expect(page.locator(".live")).to_have_text("live")
     page.close()
 

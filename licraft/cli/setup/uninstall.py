@@ -10,7 +10,11 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.connection.installed import list_installed_paths, read_source
+from licraft.cli.common.connection.installed import (
+    admin_directory,
+    list_installed_paths,
+    read_source,
+)
 from licraft.cli.common.terminal.confirmation import require_confirmation
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import print_message
@@ -73,7 +77,8 @@ def uninstall(layout: Layout, service: Service, *, delete_backups: bool, yes: bo
     paths += [layout.pool.with_suffix(suffix) for suffix in (LOG_SUFFIX, "", ".lock")]
     removed += [path for path in paths if _remove(path)]
     shared = [INSTALL_DIR / "licenses", INSTALL_DIR] if layout.is_system else []
-    for empty in (*shared, layout.backups):
+    config = admin_directory().parent
+    for empty in (*shared, layout.backups, admin_directory(), config / "licenses", config):
         with suppress(OSError):
             empty.rmdir()
     click.echo("".join(f"removed {path}\n" for path in removed), nl=False)

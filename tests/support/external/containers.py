@@ -100,5 +100,5 @@ def booted_machine(
         wait_for(lambda: "running" in inside(*state, fails=None), 60, "the host has started")
         yield inside
     finally:
-        print(inside("journalctl", "--no-pager", "--unit=licraft*"))
+        print(inside("journalctl", "--no-pager", "--unit=licraft*", fails=None))
         podman("rm", "--force", host)

@@ -268,3 +268,10 @@ def test_a_walk_ends_whatever_lists_arrive():
         seen.append(url)
         routes.update_server_list(servers(version, f"http://s{version}:1"), A)
     assert len(seen) == 2 * MAX_SERVERS
+
+
+def test_new_addresses_are_tried_before_a_silent_server_has_failed():
+    selector = ServerSelector(["https://old:7700"])
+    selector.reload_urls = lambda: ("https://new:7700",)
+    walk = selector.iter_servers(lambda: 0.0, "https://old:7700", trust_home=True)
+    assert list(walk) == ["https://old:7700", "https://new:7700"]
