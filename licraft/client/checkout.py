@@ -741,12 +741,13 @@ class CheckoutRequester:
                 if self._server_selector.is_direct(url) and await self._is_server_hung(
                     url, asking, 0.0, self._read_timeout_s
                 ):
-                    return NoResponse(
-                        url,
-                        0.0,
-                        "stopped responding while the request was waiting",
-                        may_have_arrived=True,
-                    )
+                    if has_others:
+                        # The server may only be busy, and a grant that nobody received would keep
+                        # the client's own seat from it for a `ttl`.
+                        self._handle_silent_server(url, attempt)
+                        break
+                    detail = "stopped responding while the request was waiting"
+                    return NoResponse(url, 0.0, detail, may_have_arrived=True)
             return await asking
         finally:
             if url in pending.hung_servers:

@@ -112,12 +112,16 @@ func (w *wait) ask(url string, isSent *bool) {
 			*isSent, w.unsure[url] = true, true
 		}
 		patienceS := hangS * float64(int(1)<<len(w.hung))
-		if !w.hung[url] && !w.isPatient() && w.isHung(url, done, patienceS, patienceS) {
+		isSilent := !w.hung[url] && !w.isPatient() && w.isHung(url, done, patienceS, patienceS)
+		for !isSilent && !*done && !config.Released {
+			isSilent = w.isHung(url, done, watchS, readS)
+		}
+		if isSilent {
 			w.hung[url] = true
 			w.changed.Broadcast()
 			record(func(r *Report) { r.Hedges++ })
 		}
-		for !*done && !w.isHung(url, done, watchS, readS) {
+		for !*done && !(w.isHung(url, done, watchS, readS) && config.Released) {
 		}
 		isDone := *done
 		if cancel(); !isDone || got.status == 0 || w.granted {

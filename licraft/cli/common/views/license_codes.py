@@ -50,7 +50,7 @@ def print_installed_codes(client: Client, index: int, ids: Collection[str]) -> N
 def _describe_code(code: CodeView) -> str:
     amount = format_code_amount(code)
     if code.paid_with:
-        what = f"{code.feature} at the {amount}"
+        what = f"{code.feature}, priced at {code.price} {code.paid_with},"
     else:
         what = f"{'uncounted seats' if amount == 'uncounted' else amount} of {code.feature}"
     version = f" up to version {code.version}," if code.version else ""

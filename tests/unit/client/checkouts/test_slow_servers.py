@@ -1,9 +1,12 @@
 """A client gets the last free seats however slow the first server or the network is."""
 
+import asyncio
+
 import pytest
 from unit.client.whole_pool import CAD, WholePool
 
 from licraft.client import NoSeatsAvailable
+from licraft.client.checkout import WATCH_S
 from licraft.testing import run_virtual
 
 
@@ -107,3 +110,20 @@ def test_hanging_first_server_delays_neither_checkout_nor_checkin(has_asked):
             assert not pool.server("beta").grants.ledger.in_use["cad"]
 
     run_virtual(run())
+
+
+async def test_a_grant_that_arrives_after_a_failed_health_check_is_used():
+    """Otherwise the client would wait at the next server until its own seats have expired."""
+    async with WholePool(ttl_s=60.0) as pool, pool.client() as holder, pool.client() as client:
+        held = await holder.checkout("cad", CAD)
+        waiting = asyncio.create_task(client.checkout("cad", CAD, wait=300))
+        await asyncio.sleep(WATCH_S - 1)
+        pool.line.takes_s = 9.0
+        checkin = asyncio.create_task(held.checkin())
+        await asyncio.sleep(5.0)
+        pool.line.takes_s = 0.0
+        async with asyncio.timeout(10):
+            seat = await waiting
+        await checkin
+        await pool.advance(5)
+        assert pool.in_use() == {seat.id}
