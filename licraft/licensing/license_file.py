@@ -49,8 +49,8 @@ from licraft.util.text_input import decode_text
 from licraft.util.value_parsing import NAME_DESCRIPTION, NAME_PATTERN
 
 ADD_VENDOR_KEY_HINT = (
-    "To trust a vendor, run `sudo licraft setup --vendor-key FILE` on the server with its "
-    "vendor.pub, or list that file in `vendor_keys` and reload the server"
+    "To trust a vendor, run `licraft setup --vendor-key FILE` on the server with its vendor.pub, "
+    "or list that file in `vendor_keys` and reload the server"
 )
 MAX_CODES = 5_000
 MAX_DISTRIBUTION_SERVERS = 64

@@ -54,6 +54,10 @@ TRIED: dict[str, list[str]] = {
     "borrowing.threshold": [
         f"borrowing: {{threshold: {value}}}" for value in ("0.8", "0.001", "0", "1", "1.001")
     ],
+    "client_urls": ["client_urls: ['http://203.0.113.5:7700']"],
+    "outbound.proxy": ["outbound: {proxy: 'http://proxy:3128'}", "outbound: {proxy: ''}"],
+    "outbound.no_proxy": ["outbound: {no_proxy: 'a.example,b.example'}"],
+    "outbound.ca_file": ["outbound: {ca_file: company-ca.crt}"],
     "data_dir": ["data_dir: /var/lib/licraft/alpha", "data_dir: ../alpha"],
     "drift": [f"drift: {value}" for value in ("0.01", "0", "0.2", "0.201", "-0.001")],
     "expiry_grace": [f"expiry_grace: {value}" for value in ("0s", "36h", "90d", "90.1d")],
