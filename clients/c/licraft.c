@@ -4615,6 +4615,7 @@ struct session {
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
+    struct session *owner; /* if not NULL, cancel when that session is canceled */
     int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
     const char *header; /* an additional header line for POST requests, or NULL */
     struct sigpipe_guard sigpipe_guard;
@@ -4718,6 +4719,7 @@ static double seconds_until_due(struct client *client, int cleanups) {
 static struct claim *live_claim(uintptr_t handle);
 
 static int is_canceled(struct session *session) {
+    if (session->owner) return is_canceled(session->owner);
     if (session->until > 0) return clock_s() > session->until;
     lock();
     int over = session->client->closing || (session->claim && !live_claim(session->claim));
@@ -8087,6 +8089,13 @@ static int is_for_feature(const struct saved_seat *saved, const char *feature) {
            !strcmp(found, feature);
 }
 
+/* Return whether a vendor's activation service issued the ticket. Its `pool` is then a URL. */
+static int is_activation(const struct saved_seat *saved) {
+    char pool[URL_SIZE];
+    json_string(json_member(saved->ticket, "pool"), pool, sizeof pool);
+    return strstr(pool, "://") != NULL;
+}
+
 /* Create a directory and its parents. A failure shows when a file is written there. */
 static void make_directories(const char *directory) {
     char path[PATH_SIZE];
@@ -8507,26 +8516,67 @@ static int may_have_issued(struct session *session, const struct saved_seat *sav
     return is_issuer;
 }
 
-/* Renew and save offline seats, if a server of their pool is reachable. */
-static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
-                        const struct traits *traits) {
+static int post_to_service(struct session *owner, const char *url, const char *path,
+                           const char *body, char **ticket, licraft_error *why);
+
+/* Like `request_renewal`, at the service of an activation. */
+static char *request_activation_renewal(struct session *session, const struct saved_seat *saved,
+                                        const struct traits *traits) {
+    struct text body = {0};
+    char url[URL_SIZE], path[ID_SIZE + 30], *ticket = NULL;
+    json_string(json_member(saved->ticket, "pool"), url, sizeof url);
+    build_renewal(saved, traits, read_period(saved).requested_s, path, &body);
+    if (post_to_service(session, url, path, body.data, &ticket, NULL) == LICRAFT_LOST)
+        mark_returned(session->client, saved->id);
+    free(body.data);
+    return ticket;
+}
+
+/* Renew and save offline seats, if a server of their pool is reachable. Returns whether it did. */
+static int renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
+                       const struct traits *traits) {
     struct client *client = seat->client;
     struct saved_seat renewed;
-    struct session session;
-    if (client->unreachable.code) return;
+    struct session session = {.client = client, .claim = claim};
     begin_saved(&renewed, saved->id);
-    if (session_open(&session, client)) {
+    if (is_activation(saved)) {
+        renewed.signed_text = request_activation_renewal(&session, saved, traits);
+    } else if (!client->unreachable.code) {
+        int is_open = session_open(&session, client);
         session.claim = claim;
-        for (struct route *route = client->routes; route && !renewed.signed_text;
+        for (struct route *route = client->routes; is_open && route && !renewed.signed_text;
              route = route->next) {
             session.route = route;
             if (may_have_issued(&session, saved))
                 renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
         }
+        session_close(&session);
     }
-    session_close(&session);
-    if (!read_ticket(&renewed, seat, traits, NULL)) save_grant(client, &renewed, saved);
+    int is_renewed = renewed.signed_text && !read_ticket(&renewed, seat, traits, NULL) &&
+                     !save_grant(client, &renewed, saved);
     free_saved(&renewed);
+    return is_renewed;
+}
+
+/* Renew the activations for a request whose tickets have expired. Returns whether any was. */
+static int renew_lapsed_activations(struct client *client, const struct acquire_request *acquire) {
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    struct traits traits = {0};
+    int is_renewed = 0;
+    while (client->directory && next_saved(&walk, &saved)) {
+        if (!is_activation(&saved) || !(saved.moment.unsure || offline_time_left(&saved) <= 0))
+            continue;
+        for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
+            struct seat seat = {.client = client, .count = 1};
+            if (!is_for_feature(&saved, acquire->wants[i].feature)) continue;
+            if (!traits.count) find_traits(&traits, "");
+            snprintf(seat.feature, sizeof seat.feature, "%s", acquire->wants[i].feature);
+            is_renewed |= renew_saved(acquire->claim, &saved, &seat, &traits);
+            free(seat.options);
+        }
+    }
+    return is_renewed;
 }
 
 /* Reread and validate the file of an offline seat. Returns a result code and sets `why`. */
@@ -8554,7 +8604,9 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     int code = validate_saved(saved, seat, traits, why);
     if (!code) code = check_saved_terms(saved, seat, acquire->version, acquire->required, why);
     if (code) return code;
-    if (!is_confirmed(seat->client, saved)) renew_saved(acquire->claim, saved, seat, traits);
+    /* No checkout waits for an activation service, which is asked in the background instead. */
+    if (!is_activation(saved) && !is_confirmed(seat->client, saved))
+        renew_saved(acquire->claim, saved, seat, traits);
     int taken = lock_slots(saved, seat);
     if (taken < 0)
         return set_error(why, LICRAFT_FAILED,
@@ -9965,19 +10017,34 @@ static int try_sources(struct license_search *search, struct acquire_request *ac
     return *source == NO_SOURCE ? check_out_anywhere(search->client, acquire) : LICRAFT_OK;
 }
 
-/* Like `try_sources`, but use a trial only if nothing else grants the seats at once. */
+static void drop_local_seats(uintptr_t handle) {
+    lock();
+    struct claim *claim = live_claim(handle);
+    if (claim) free_seats(claim->local_seats), claim->local_seats = NULL;
+    unlock();
+}
+
+/* Like `try_sources`. If that fails, renew an activation whose ticket has expired. */
+static int try_and_renew(struct license_search *search, struct acquire_request *acquire,
+                         int allows_trials, enum source *source, char *failures) {
+    struct acquire_request original = *acquire;
+    int code = try_sources(search, acquire, allows_trials, source, failures);
+    if (!code || !failures || !renew_lapsed_activations(search->client, &original)) return code;
+    drop_local_seats(original.claim);
+    *acquire = original;
+    return try_sources(search, acquire, allows_trials, source, failures);
+}
+
+/* Like `try_and_renew`, but use a trial only if nothing else grants the seats at once. */
 static int use_best_source(struct license_search *search, struct acquire_request *acquire,
                            enum source *source, char *failures) {
     if (needs_trial(search, acquire)) {
         struct acquire_request attempt = *acquire;
         attempt.wait_s = attempt.place_at = 0;
-        if (!try_sources(search, &attempt, 0, source, failures)) return LICRAFT_OK;
-        lock();
-        struct claim *claim = live_claim(attempt.claim);
-        if (claim) free_seats(claim->local_seats), claim->local_seats = NULL;
-        unlock();
+        if (!try_and_renew(search, &attempt, 0, source, failures)) return LICRAFT_OK;
+        drop_local_seats(attempt.claim);
     }
-    return try_sources(search, acquire, 1, source, failures);
+    return try_and_renew(search, acquire, 1, source, failures);
 }
 
 static void run_job(void *it) {
@@ -11971,7 +12038,8 @@ static int return_offline(struct offline_call *call, const char *name) {
         struct saved_walk walk = {call->client, again ? ".returning" : ".seat", {0}, 0};
         struct saved_seat saved = {0};
         while (next_saved(&walk, &saved)) {
-            if (failed || (strcmp(saved.id, name) && !is_for_feature(&saved, name)) ||
+            if (failed || is_activation(&saved) ||
+                (strcmp(saved.id, name) && !is_for_feature(&saved, name)) ||
                 (!again && !is_own_seat(call, &saved)))
                 continue;
             code = again ? finish_operation(call, &saved, walk.ending)
@@ -12267,4 +12335,199 @@ int32_t licraft_offline_return(licraft_client *handle, const char *feature, licr
     int code = begin_offline_call(&call, handle, feature);
     empty_report(&report, LICRAFT_ENDED);
     return end_offline_call(&call, code ? code : return_offline(&call, feature), &report, into);
+}
+
+
+/* ---- Activation keys. An activation is an offline seat whose ticket names the vendor's service.
+   licraft/client/_activation_service.py implements the same requests. ---- */
+
+#define SERVICE_TIMEOUT_S 20.0
+#define MAX_PASTED_KEY 4096
+
+/* Add the proxy of Internet Options: `host:port`, or one such entry for each scheme. */
+static void add_windows_proxy(struct text *proxy, const char *url) {
+#if defined _WIN32
+    wchar_t value[URL_SIZE] = {0};
+    DWORD is_enabled = 0, size = sizeof is_enabled, length = sizeof value - sizeof *value;
+    struct text all = {0};
+    HKEY key;
+    if (RegOpenKeyExW(HKEY_CURRENT_USER,
+                      L"Software\\Microsoft\\Windows\\CurrentVersion\\Internet Settings", 0,
+                      KEY_READ, &key))
+        return;
+    if (!RegQueryValueExW(key, L"ProxyEnable", NULL, NULL, (BYTE *)&is_enabled, &size) &&
+        is_enabled && !RegQueryValueExW(key, L"ProxyServer", NULL, NULL, (BYTE *)value, &length))
+        add_wide(&all, value);
+    RegCloseKey(key);
+    const char *entry = all.data;
+    if (entry && strchr(entry, '=') && (entry = strstr(entry, is_https(url) ? "https=" : "http=")))
+        entry = strchr(entry, '=') + 1;
+    if (entry) add_bytes(proxy, entry, strcspn(entry, ";"));
+    free(all.data);
+#else
+    (void)proxy, (void)url;
+#endif
+}
+
+/* Return whether a list like that of `no_proxy` has the host of a URL, or one of its domains. */
+static int lists_host(const char *list, const char *url) {
+    const char *host = strstr(url, "://") + 3;
+    size_t size = *host == '[' ? strcspn(host, "]") + 1 : strcspn(host, ":/");
+    for (size_t length; list && *(list += strspn(list, ", .")); list += length) {
+        length = strcspn(list, ", ");
+        const char *end = host + size - (length < size ? length : size);
+        if (length == 1 && *list == '*') return 1;
+        if (length <= size && !strncmp(end, list, length) && (end == host || end[-1] == '.'))
+            return 1;
+    }
+    return 0;
+}
+
+/* Give a client the system's proxy for a normalized URL. Returns a result code and sets `why`. */
+static int use_system_proxy(struct client *client, const char *url, licraft_error *why) {
+    struct text proxy = {0}, exceptions = {0}, whole = {0};
+    if (!add_variable(&proxy, is_https(url) ? "https_proxy" : "http_proxy") &&
+        !(is_https(url) && add_variable(&proxy, "HTTPS_PROXY")))
+        add_windows_proxy(&proxy, url);
+    add(&exceptions, "localhost,127.0.0.1,[::1],");
+    if (!add_variable(&exceptions, "no_proxy")) add_variable(&exceptions, "NO_PROXY");
+    if (proxy.data && *proxy.data && !lists_host(exceptions.data, url))
+        add(&whole, strstr(proxy.data, "://") ? "" : "http://"), add(&whole, proxy.data);
+    int code = whole.data ? read_proxy(client, whole.data, "the system's proxy", why) : LICRAFT_OK;
+    free(proxy.data), free(exceptions.data), free(whole.data);
+    return code;
+}
+
+/* Prepare a client that has none of the settings for the customer's pool. Returns a result code and
+   sets `why`. */
+static int prepare_service_client(struct client *client, const char *url, licraft_error *why) {
+    struct text ca_file = {0};
+    int code;
+    if (!(client->routes = calloc(1, sizeof *client->routes)))
+        return set_error(why, LICRAFT_FAILED, "no memory for a request");
+    if ((code = read_servers(client->routes, url, why))) return code;
+    if (!client->routes->servers)
+        return set_error(why, LICRAFT_INVALID, "no activation service was specified");
+    add_variable(&ca_file, "SSL_CERT_FILE");
+    if ((client->given[CA_FILE] = ca_file.data) && !transport_check_ca(client))
+        return set_error(why, LICRAFT_INVALID, "SSL_CERT_FILE cannot be read");
+    code = use_system_proxy(client, client->routes->servers->url, why);
+    return code ? code : transport_init(client, why);
+}
+
+/* Send an idempotent request, which ends when `owner` is canceled. Unless `ticket` is NULL, it gets
+   the response's ticket, which the caller frees. Returns a result code, which is LICRAFT_LOST if
+   the activation has ended, and sets `why`. */
+static int post_to_service(struct session *owner, const char *url, const char *path,
+                           const char *body, char **ticket, licraft_error *why) {
+    struct client *client = body ? calloc(1, sizeof *client) : NULL;
+    struct session session;
+    struct response response;
+    licraft_error error;
+    if (!client || !cond_create(&client->changed))
+        return free(client), set_error(why, LICRAFT_FAILED, "no memory for a request");
+    int code = prepare_service_client(client, url, why);
+    if (code) return destroy_client(client), code;
+    if (session_open(&session, client)) {
+        struct server *server = client->routes->servers;
+        session.owner = owner;
+        call_server(&session, server, path, body, SERVICE_TIMEOUT_S, -1, &response);
+        enum outcome outcome =
+            classify_response(client, server, &response, ticket ? "ticket" : NULL, &error);
+        int has_ended = json_equals(json_member(response.body, "code"), "removed");
+        if (outcome == TRY_NEXT)
+            code = set_error(why, LICRAFT_UNAVAILABLE,
+                             "the activation service is not available (%s)", error.text);
+        else if (outcome != DONE)
+            code = set_error(why, has_ended ? LICRAFT_LOST : error.code, "%s", error.text);
+        else if (ticket) *ticket = copy_value(json_member(response.body, "ticket"));
+        free(response.text);
+    } else {
+        code = set_error(why, LICRAFT_FAILED, "no memory for connections");
+    }
+    session_close(&session);
+    destroy_client(client);
+    return code;
+}
+
+/* Verify and save the ticket in `fresh->signed_text`. Returns a result code. */
+static int save_activation(struct offline_call *call, struct saved_seat *fresh, struct seat *seat) {
+    char *content = decode_signed(fresh->signed_text, NULL, 0);
+    licraft_error why = {LICRAFT_NOT_PROVED, "it is not an activation"};
+    json_string(json_member(json_validate(content), "id"), fresh->id, sizeof fresh->id);
+    free(content);
+    int is_named = *fresh->id && !fresh->id[strspn(fresh->id, "abcdefghijklmnopqrstuvwxyz234567")];
+    if (!is_named || read_ticket(fresh, seat, &call->traits, &why) || !is_activation(fresh))
+        return set_error(&call->why, why.code, "the activation of %.128s cannot be used: %s",
+                         seat->feature, why.text);
+    make_directories(call->client->directory);
+    if (save_grant(call->client, fresh, fresh))
+        return directory_error(call, "save", OR_ANOTHER_DIRECTORY);
+    set_offline_expiry(fresh, seat);
+    return set_error(&call->why, LICRAFT_OK, "%.128s is activated", seat->feature);
+}
+
+int32_t licraft_activate(licraft_client *handle, const char *feature, const char *key,
+                         const char *url, licraft_report *into) {
+    struct offline_call call = {0};
+    struct saved_seat fresh = {0};
+    struct seat seat = {0};
+    struct text body = {0};
+    licraft_report report;
+    int code = key && strlen(key) <= MAX_PASTED_KEY
+                   ? begin_offline_call(&call, handle, feature)
+                   : set_error(&call.why, LICRAFT_INVALID, "this is not an activation key");
+    if (!code) {
+        struct session owner = {.client = call.client};
+        seat.client = call.client, seat.count = 1;
+        strcpy(seat.feature, feature);
+        begin_saved(&fresh, "");
+        add_json(&body, "{'key':?,'feature':?,'host':^,", key, feature, call.client->given[HOST]);
+        add_machine(&body, &call.traits), add(&body, "}");
+        code = post_to_service(&owner, url ? url : "", "/v1/activations", body.data,
+                               &fresh.signed_text, &call.why);
+    }
+    if (!code) code = save_activation(&call, &fresh, &seat);
+    empty_report(&report, LICRAFT_GRANTED);
+    report.left_ms = report.ttl_ms = (int64_t)(seat.ttl * 1000);
+    free(body.data), free(seat.options);
+    free_saved(&fresh);
+    return end_offline_call(&call, code, &report, into);
+}
+
+/* Release this machine at the service of an activation. Returns a result code. */
+static int deactivate_saved(struct offline_call *call, const struct saved_seat *saved) {
+    struct session owner = {.client = call->client};
+    struct text body = {0};
+    char key[KEY_SIZE + 1], url[URL_SIZE], path[ID_SIZE + 30];
+    json_string(json_member(saved->ticket, "key"), key, sizeof key);
+    json_string(json_member(saved->ticket, "pool"), url, sizeof url);
+    add_json(&body, "{'key':?}", key);
+    snprintf(path, sizeof path, "/v1/offline/%s/return", saved->id);
+    int code = post_to_service(&owner, url, path, body.data, NULL, &call->why);
+    free(body.data);
+    if (!code) mark_returned(call->client, saved->id);
+    return code;
+}
+
+/* Release all of this machine's activations of a feature. Returns a result code. */
+static int deactivate(struct offline_call *call, const char *feature) {
+    struct saved_walk walk = {call->client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    int code = LICRAFT_OK, count = 0;
+    while (next_saved(&walk, &saved))
+        if (!code && is_activation(&saved) && is_for_feature(&saved, feature) &&
+            is_own_seat(call, &saved))
+            count++, code = deactivate_saved(call, &saved);
+    if (code) return code;
+    return set_error(&call->why, count ? LICRAFT_OK : LICRAFT_INVALID, "%.128s is %s", feature,
+                     count ? "deactivated" : "not activated on this machine");
+}
+
+int32_t licraft_deactivate(licraft_client *handle, const char *feature, licraft_report *into) {
+    struct offline_call call = {0};
+    licraft_report report;
+    int code = begin_offline_call(&call, handle, feature);
+    empty_report(&report, LICRAFT_ENDED);
+    return end_offline_call(&call, code ? code : deactivate(&call, feature), &report, into);
 }

@@ -62,7 +62,7 @@ typedef struct licraft_seat licraft_seat;
 
 /* The API version of this header, which increases with every addition. licraft_version() returns
    the API version of the loaded library. */
-#define LICRAFT_VERSION 7
+#define LICRAFT_VERSION 8
 
 /* The size of a buffer that has room for any feature name. */
 #define LICRAFT_FEATURE_SIZE 513
@@ -263,6 +263,23 @@ LICRAFT_API int32_t licraft_offline_take(licraft_client *client, const char *fea
    received the request. */
 LICRAFT_API int32_t licraft_offline_return(licraft_client *client, const char *feature,
                                            licraft_report *report);
+
+
+/* ---- Activation keys. Added in API version 8. ----
+   Both functions block while they contact the vendor's service, through the system's proxy. They
+   return a result code, and `report`, which may be NULL, has a `text` for the user. */
+
+/* Activate this machine with a `key` that the user has pasted, at the service at `url`. From then
+   on, licraft_request needs no server for `feature`, and renews the activation in the background.
+   Errors: LICRAFT_INVALID for a typo, LICRAFT_NOT_LICENSED for a key that is unknown, expired or
+   canceled, LICRAFT_NO_SEATS if it is in use on other machines, and LICRAFT_UNAVAILABLE. */
+LICRAFT_API int32_t licraft_activate(licraft_client *client, const char *feature, const char *key,
+                                     const char *url, licraft_report *report);
+
+/* Release this machine, so that its key works on another one. This fails with LICRAFT_INVALID if it
+   is not activated, and with LICRAFT_DENIED if the key has been moved too often. */
+LICRAFT_API int32_t licraft_deactivate(licraft_client *client, const char *feature,
+                                       licraft_report *report);
 
 
 /* ---- Blocking API, with a callback for lost seats. It uses the same handles as above. ---- */

@@ -153,6 +153,24 @@ LICRAFT_LOCAL inline void return_offline(const std::string &feature,
         throw error(result);
 }
 
+// Activates this machine with a key that the user has pasted, at the vendor's service at `url`. A
+// `seat` then needs no server. Throws licraft::error, whose text is for the user.
+LICRAFT_LOCAL inline void activate(const std::string &feature, const std::string &key,
+                                   const std::string &activation_key, const std::string &url,
+                                   const options &with = options()) {
+    licraft_report result = detail::empty_report();
+    if (licraft_activate(detail::open(key, with).get(), feature.c_str(), activation_key.c_str(),
+                         url.c_str(), &result))
+        throw error(result);
+}
+
+// Releases this machine, so that its activation key works on another one. Throws licraft::error.
+LICRAFT_LOCAL inline void deactivate(const std::string &feature, const options &with = options()) {
+    licraft_report result = detail::empty_report();
+    if (licraft_deactivate(detail::open(trust_any_server, with).get(), feature.c_str(), &result))
+        throw error(result);
+}
+
 // Checked-out seats of one feature, or of several ("cad,sim=2"). The destructor checks them in.
 class seat {
   public:

@@ -122,6 +122,28 @@ public static class Licenses
         CallWithClient(TrustAnyServer, settings, (client, report) =>
             licraft_offline_return(client, Utf8(feature), report));
 
+    /// <summary>
+    /// Activates this machine. Checkout then needs no server. This blocks while it contacts the service.
+    /// </summary>
+    /// <param name="feature">The feature's name in the license.</param>
+    /// <param name="key">The contents of vendor.pub.</param>
+    /// <param name="activationKey">The activation key, as the user has pasted it.</param>
+    /// <param name="url">The address of the vendor's activation service.</param>
+    /// <param name="settings">Client settings, as for Checkout.</param>
+    /// <exception cref="LicraftException">The request failed. The message is for the user.</exception>
+    public static void Activate(
+        string feature, string key, string activationKey, string url, IDictionary<string, string>? settings = null) =>
+        CallWithClient(key, settings, (client, report) =>
+            licraft_activate(client, Utf8(feature), Utf8(activationKey), Utf8(url), report));
+
+    /// <summary>Releases this machine, so that its activation key works on another one.</summary>
+    /// <param name="feature">The feature's name in the license.</param>
+    /// <param name="settings">Client settings, as for Checkout.</param>
+    /// <exception cref="LicraftException">The request failed.</exception>
+    public static void Deactivate(string feature, IDictionary<string, string>? settings = null) =>
+        CallWithClient(TrustAnyServer, settings, (client, report) =>
+            licraft_deactivate(client, Utf8(feature), report));
+
     /// <summary>Returns this machine's ID, which the vendor needs to issue a node-locked license.</summary>
     public static string MachineId()
     {

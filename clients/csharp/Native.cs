@@ -70,6 +70,12 @@ static class Native
     internal static extern int licraft_offline_return(
         IntPtr client, byte[]? feature, [In, Out] Report report);
     [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_activate(
+        IntPtr client, byte[]? feature, byte[]? key, byte[]? url, [In, Out] Report report);
+    [DllImport(Library, CallingConvention = Cdecl)]
+    internal static extern int licraft_deactivate(
+        IntPtr client, byte[]? feature, [In, Out] Report report);
+    [DllImport(Library, CallingConvention = Cdecl)]
     internal static extern void licraft_release(IntPtr seat);
     [DllImport(Library, CallingConvention = Cdecl)]
     internal static extern void licraft_close(IntPtr client);

@@ -29,6 +29,14 @@ static licraft_report return_offline(uintptr_t client, char *feature) {
 	licraft_report result = {sizeof result};
 	return licraft_offline_return(H(client), feature, &result), result;
 }
+static licraft_report activate(uintptr_t client, char *feature, char *key, char *url) {
+	licraft_report result = {sizeof result};
+	return licraft_activate(H(client), feature, key, url, &result), result;
+}
+static licraft_report deactivate(uintptr_t client, char *feature) {
+	licraft_report result = {sizeof result};
+	return licraft_deactivate(H(client), feature, &result), result;
+}
 static licraft_report next(uintptr_t client, int64_t wait_ms) {
 	licraft_report news = {sizeof news};
 	return licraft_next(H(client), wait_ms, &news), news;
@@ -209,6 +217,27 @@ func ReturnOffline(feature string, with *Options) error {
 	client := with.withDefaults().open(TrustAnyServer)
 	defer C.finish(client, 0)
 	if result := C.return_offline(client, text(feature)); result.code != 0 {
+		return failure(result)
+	}
+	return nil
+}
+
+// Activate activates this machine with a key that the user has pasted, at the vendor's service at
+// url. Checkout then needs no server. Of the options, only Settings applies.
+func Activate(feature, key, activationKey, url string, with *Options) error {
+	client := with.withDefaults().open(key)
+	defer C.finish(client, 0)
+	if result := C.activate(client, text(feature), text(activationKey), text(url)); result.code != 0 {
+		return failure(result)
+	}
+	return nil
+}
+
+// Deactivate releases this machine, so that its activation key works on another one.
+func Deactivate(feature string, with *Options) error {
+	client := with.withDefaults().open(TrustAnyServer)
+	defer C.finish(client, 0)
+	if result := C.deactivate(client, text(feature)); result.code != 0 {
 		return failure(result)
 	}
 	return nil

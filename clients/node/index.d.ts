@@ -24,6 +24,12 @@ export function takeOffline(feature: string, key: string, options?: OfflineOptio
 /** Returns this machine's offline seats of a feature to the pool. Close the seats that use them first. */
 export function returnOffline(feature: string, settings?: Settings): Promise<void>;
 
+/** Activates this machine with a pasted key, at the vendor's service at `url`. `checkout` then needs no server. */
+export function activate(feature: string, key: string, activationKey: string, url: string, settings?: Settings): Promise<void>;
+
+/** Releases this machine, so that its activation key works on another one. */
+export function deactivate(feature: string, settings?: Settings): Promise<void>;
+
 /** Returns this machine's ID, which the vendor needs to issue a node-locked license. */
 export function machineId(): string;
 

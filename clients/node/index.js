@@ -187,9 +187,17 @@ async function returnOffline(feature, settings = {}) {
   await callWithClient(TRUST_ANY_SERVER, settings, c.offlineReturn, text(feature));
 }
 
+async function activate(feature, key, activationKey, url, settings = {}) {
+  await callWithClient(key, settings, c.activate, text(feature), text(activationKey), text(url));
+}
+
+async function deactivate(feature, settings = {}) {
+  await callWithClient(TRUST_ANY_SERVER, settings, c.deactivate, text(feature));
+}
+
 function machineId() {
   const id = Buffer.alloc(MACHINE_ID_SIZE);
   return id.toString('utf8', 0, c.machineId(id, id.length));
 }
 
-module.exports = { checkout, takeOffline, returnOffline, machineId, LicraftError, TRUST_ANY_SERVER };
+module.exports = { checkout, takeOffline, returnOffline, activate, deactivate, machineId, LicraftError, TRUST_ANY_SERVER };

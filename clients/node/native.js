@@ -40,6 +40,8 @@ const c = {
   machineId: library.func('licraft_machine_id', 'int32', ['void *', 'int32']),
   idle: library.func('licraft_idle', 'int64', ['void *', 'int32']),
   offlineTake: library.func('licraft_offline_take', 'int32', ['void *', 'str', 'int32', 'str', 'str', 'int64', 'void *']),
+  activate: library.func('licraft_activate', 'int32', ['void *', 'str', 'str', 'str', 'void *']),
+  deactivate: library.func('licraft_deactivate', 'int32', ['void *', 'str', 'void *']),
   offlineReturn: library.func('licraft_offline_return', 'int32', ['void *', 'str', 'void *']),
   release: library.func('licraft_release', 'void', ['void *']),
   close: library.func('licraft_close', 'void', ['void *']),

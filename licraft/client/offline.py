@@ -20,6 +20,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from licraft.client._activation_service import post_to_service
 from licraft.client._callbacks import log
 from licraft.client._checkout_requests import rejects_field
 from licraft.client._offline_errors import (
@@ -67,7 +68,13 @@ from licraft.offline.text_exchange import (
 from licraft.offline.ticket import Ticket, parse_ticket, read_period
 from licraft.offline.trusted_time import TrustedTime
 from licraft.schema.checkouts import Authorization
-from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn, OfflineSeat
+from licraft.schema.offline import (
+    ActivationRequest,
+    OfflineRenewal,
+    OfflineRequest,
+    OfflineReturn,
+    OfflineSeat,
+)
 from licraft.schema.servers import ServerList
 from licraft.util.plurals import format_count
 
@@ -338,6 +345,55 @@ class OfflineSeatManager:
             saved_seat.moment = saved_seat.moment.advance(self.files.clock)
         return saved_seat
 
+    # -- activations ------------------------------------------------------------------------
+
+    async def activate(self, feature: str, key: str, url: str) -> OfflineSeat:
+        """Get this machine's ticket from an activation service, and save it."""
+        self.files.create_directory()
+        fields = {"key": key, "feature": feature, "machine": self.files.machine}
+        try:
+            request = msgspec.convert({**fields, "host": self._pool.info.host}, ActivationRequest)
+        except msgspec.ValidationError as error:
+            raise InvalidRequest(f"activation: {error}", "invalid_request") from None
+        moment = TrustedTime.from_wall_clock(self.files.clock)
+        response = await post_to_service(url, "/v1/activations", request, OfflineSeat)
+        ticket = parse_ticket(response.ticket)[0]
+        if not (ticket.is_activation and ticket.feature == feature and ticket.id.isalnum()):
+            raise NotProved(f"{url} did not send an activation of {feature}", NOT_PROVED)
+        pending = SavedSeat(ticket, moment.seen_s, moment)
+        return to_offline_seat(self._verify_and_save_grant(pending, response))
+
+    async def deactivate(self, feature: str) -> None:
+        """Release this machine at the services that have activated a feature on it."""
+        activations = [seat.saved for seat in self._list_activations([feature]) if seat.saved]
+        if not activations:
+            raise InvalidRequest(f"{feature} is not activated on this machine")
+        for saved in activations:
+            ticket = saved.ticket
+            path = f"/v1/offline/{ticket.id}/return"
+            await post_to_service(ticket.pool, path, OfflineReturn(ticket.key), type(None))
+            self.files.give_up(saved)
+
+    async def renew_lapsed_activations(self, features: Collection[str]) -> bool:
+        """Renew the activations that have become unusable, and return whether any is usable now."""
+        is_renewed = False
+        for seat in self._list_activations(features):
+            if seat.fault and seat.saved:
+                try:
+                    await self._renew_with_pool(seat.saved, seat.saved.requested_s)
+                    is_renewed = True
+                except LicraftError as error:
+                    log.warning("the activation %s is not renewed: %s", seat.id, error)
+        return is_renewed
+
+    def _list_activations(self, features: Collection[str]) -> list[SeatFileStatus]:
+        return [
+            seat
+            for seat in self.files.all()
+            if seat.ours and seat.saved and seat.saved.ticket.is_activation
+            if seat.saved.ticket.feature in features
+        ]
+
     # -- the pool ---------------------------------------------------------------------------
 
     async def check_out_from_pool(
@@ -540,7 +596,11 @@ class OfflineSeatManager:
         body = OfflineRenewal(ticket.key, self.files.fingerprint_for(ticket), seconds)
         path = f"/v1/offline/{ticket.id}/renewal"
         try:
-            response = await self._at_issuer(saved_seat, partial(self._request_ticket, path, body))
+            if ticket.is_activation:
+                response = await post_to_service(ticket.pool, path, body, OfflineSeat)
+            else:
+                request = partial(self._request_ticket, path, body)
+                response = await self._at_issuer(saved_seat, request)
         except LicraftError as error:
             if is_checkout_ended(error):
                 # The checkout has ended even if that cannot be saved.
@@ -560,9 +620,14 @@ class OfflineSeatManager:
         result is a text that the user must take to the pool. Otherwise a server is contacted; if
         none is reachable, the seats stay on this machine and PoolUnavailable is raised.
         """
-        again = [each for each in self.files.returned() if name in _id_and_feature(each)]
+        returned = (each for each in self.files.returned() if not each.ticket.is_activation)
+        again = [each for each in returned if name in _id_and_feature(each)]
         is_repeated = bool(again) and not self._find_seats_by_id_or_feature(name)
         saved = again[-1] if is_repeated else await self.find_seat(name)
+        if saved.ticket.is_activation:
+            raise InvalidRequest(
+                f"{name} is activated with a key: deactivate it in its application"
+            )
         if self.files.has_file(saved.ticket.id, RETURNED):
             return await self._return_online_or_by_text(saved)
         seat_locks = self.files.places(saved, saved.places)

@@ -17,7 +17,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.client._blocking import make_blocking
-from licraft.client._checkout_requests import list_choices, required_terms
+from licraft.client._checkout_requests import acceptable_seat_counts, list_choices, required_terms
 from licraft.client._configured_pools import ConfiguredPools
 from licraft.client._pool_router import PoolRouter
 from licraft.client._typing import OfflineSeat
@@ -30,7 +30,7 @@ from licraft.client.proof import LicenseProofVerifier
 from licraft.client.seats import HeldCheckout
 from licraft.client.servers import ServerSelector
 from licraft.client.tasks import end
-from licraft.errors import Denied, NotProved, PoolUnavailable
+from licraft.errors import ClientError, Denied, NotProved, PoolUnavailable
 from licraft.offline.storage_directory import has_interrupted_operations, has_offline_seats
 from licraft.schema.checkouts import CheckoutRequest
 
@@ -104,6 +104,26 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         async with self._pause_offline_recovery() as seats:
             return await seats.return_to_pool(name)
 
+    async def activate(self, feature: str, key: str, url: str) -> OfflineSeat:
+        """Activate this machine with a `key` that the user has pasted, at the service at `url`.
+
+        From then on, this user's checkouts of `feature` need no server, and renew the activation
+        in the background. Idempotent. Each error has a message for the user: InvalidRequest for a
+        typo, NotLicensed for a key that is unknown, expired or canceled, NoSeatsAvailable if it is
+        in use on other machines, and PoolUnavailable if the service cannot be reached.
+        """
+        async with self._pause_offline_recovery() as seats:
+            return await seats.activate(feature, key, url)
+
+    async def deactivate(self, feature: str) -> None:
+        """Release this machine, so that its activation key works on another one.
+
+        Raises InvalidRequest if it is not activated, and LimitReached if the key has been moved too
+        often. After PoolUnavailable, try again.
+        """
+        async with self._pause_offline_recovery() as seats:
+            await seats.deactivate(feature)
+
     async def answer_offline(self, text: str, *, proof: bool = False) -> str:
         """Check out offline seats for an air-gapped machine, and return the response text.
 
@@ -170,7 +190,20 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         return self._offline_seats
 
     async def _check_out_offline_or_online(self, request: Wish) -> list[HeldCheckout]:
-        """Check out this machine's offline seats where possible, and the rest from a server."""
+        """Check out this machine's offline seats where possible, and the rest from a server.
+
+        If that fails, an activation whose ticket has expired is renewed.
+        """
+        try:
+            return await self._check_out_saved_or_online(request)
+        except ClientError:
+            features = acceptable_seat_counts(request)
+            manager = self._get_offline_seat_manager() if has_offline_seats() else None
+            if not (manager and await manager.renew_lapsed_activations(features)):
+                raise
+        return await self._check_out_saved_or_online(request)
+
+    async def _check_out_saved_or_online(self, request: Wish) -> list[HeldCheckout]:
         here: list[HeldCheckout] = []
         reason = ""
         # A booking that is only inferred from Slurm's variables may not exist.
@@ -243,6 +276,8 @@ class OfflineMethods(AdminMethods):
     take_offline = make_blocking(AsyncOfflineMethods.take_offline)
     renew_offline = make_blocking(AsyncOfflineMethods.renew_offline)
     return_offline = make_blocking(AsyncOfflineMethods.return_offline)
+    activate = make_blocking(AsyncOfflineMethods.activate)
+    deactivate = make_blocking(AsyncOfflineMethods.deactivate)
     answer_offline = make_blocking(AsyncOfflineMethods.answer_offline)
     hand_in_offline = make_blocking(AsyncOfflineMethods.hand_in_offline)
 

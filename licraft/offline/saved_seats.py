@@ -217,15 +217,16 @@ class OfflineSeatStore:
     def all(self) -> list[SeatFileStatus]:
         """List all offline seats, including unusable ones.
 
-        Seats that expired long ago are deleted.
+        Seats that expired long ago are deleted. An activation stays, because it can be renewed.
         """
-        found = [self.look(id) for id in self._list_checkout_ids(SEAT_SUFFIX)]
-        for seat in found:
-            if seat.ours and seat.saved and seat.saved.left_s < -_EXPIRED_RETENTION_S:
+        found = []
+        for seat in map(self.look, self._list_checkout_ids(SEAT_SUFFIX)):
+            saved = seat.saved
+            if not saved or saved.ticket.is_activation or saved.left_s >= -_EXPIRED_RETENTION_S:
+                found.append(seat)
+            elif seat.ours:
                 self.forget_if_expired(seat.id)
-        return [
-            seat for seat in found if not seat.saved or seat.saved.left_s >= -_EXPIRED_RETENTION_S
-        ]
+        return found
 
     def look(self, id: str) -> SeatFileStatus:
         """Read and validate the offline checkout with this ID, and return its current status."""
@@ -257,7 +258,9 @@ class OfflineSeatStore:
             return SeatFileStatus(id, saved, f"it expired on {saved.until}")
         behind = saved.moment.ahead_s > _CLOCK_SETBACK_WARNING_S
         hint = "the clock was set back, but that does not extend the seat" if behind else ""
-        return SeatFileStatus(id, saved, hint=hint, old=not self.is_held(saved))
+        # No checkout waits for an activation service, which is asked in the background instead.
+        is_old = not (ticket.is_activation or self.is_held(saved))
+        return SeatFileStatus(id, saved, hint=hint, old=is_old)
 
     def read(self, id: str, state: str = SEAT_SUFFIX) -> SavedSeat:
         """Read a seat file. Raises TextError if it is corrupt or missing."""

@@ -48,6 +48,11 @@ class Ticket(Struct, omit_defaults=True, frozen=True):
     options: dict[str, str] = {}
     code: str = ""
 
+    @property
+    def is_activation(self) -> bool:
+        """Whether a vendor's activation service issued the ticket. `pool` is then its URL."""
+        return "://" in self.pool
+
 
 class TicketRenewal(Struct, frozen=True):
     """A license code that continues the code before it in a ticket."""

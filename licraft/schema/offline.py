@@ -67,6 +67,16 @@ class OfflineRenewal(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """
 
 
+class ActivationRequest(Struct):
+    """`POST /v1/activations` at a vendor's activation service."""
+
+    key: Annotated[str, Meta(max_length=4096)]
+    """The activation key, as the user has pasted it."""
+    feature: Name
+    machine: Traits
+    host: Annotated[str, Meta(max_length=1024)] = ""
+
+
 class OfflineReturn(Struct, forbid_unknown_fields=True):
     """`POST /v1/offline/{id}/return`: return offline seats before they expire. Idempotent."""
 

@@ -57,6 +57,10 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "server": _SERVER,
     "api": (*_SERVER, "server"),
     "daemon": (*_SERVER, "api", "client.clock", "client.transport", "server"),
+    "activation": (
+        *(*_BASE, "api.http.response", "core.licenses.license", "licensing", "offline", "schema"),
+        *("server.consensus.pool_key", "server.license.terms"),
+    ),
     "testing": (*_SERVER, "api", "client", "server"),
     "vendor": ("core.licenses.license", "errors", "licensing"),
     "pytest_fixtures": ("testing",),

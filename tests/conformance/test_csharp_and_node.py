@@ -9,6 +9,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from support.real.activation import ActivationVendor
 from support.real.processes import SHORT_LEASE_S, wait_for
 
 from conformance.projects import ROOT, environment, key_line, missing_tools, new_project, shell
@@ -143,6 +144,21 @@ def test_options_and_offline_seats(language, command, request, pool, environ):
     output = shell(command, request.getfixturevalue(language), environ)
     assert output.lower().replace("_", "").split() == TERMS
     assert pool.feature(pool.names[0])["commuters"] == 0
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("language", "command"),
+    [("csharp", "dotnet App.dll activation"), ("node", "node activation.mjs")],
+)
+def test_an_activation_key(language, command, request, place, tmp_path):
+    vendor = ActivationVendor(tmp_path)
+    vendor.init()
+    environ = place[1] | {"KEY": vendor.public, "PASTED": vendor.sell("1"), "SERVICE": vendor.url}
+    environ["LICRAFT_OFFLINE"] = str(tmp_path / "offline")
+    with vendor.serve():
+        output = shell(command, request.getfixturevalue(language), environ)
+    assert output.lower().split() == ["invalid", "offline", "invalid"]
 
 
 @pytest.mark.soak

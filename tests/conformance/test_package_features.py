@@ -15,6 +15,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from support.real.activation import ActivationVendor
 from support.real.processes import wait_for
 
 from conformance.projects import (
@@ -170,6 +171,21 @@ def test_an_offline_seat_is_taken_used_without_a_server_and_returned(language, p
     assert probe.run("return", "cad") == "returned"
     assert probe.run("return", "cad") == "refused invalid"
     assert probe.run("hold", "cad", "pro") == "granted pro"
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("language", APP_NAMES)
+def test_an_activation_key(language, packages, pool, tmp_path):
+    vendor = ActivationVendor(tmp_path / "vendor")
+    vendor.init("--feature paint --option edition=solo")
+    pool.vendor = vendor.private
+    probe = Probe(language, packages, pool)
+    with vendor.serve():
+        for pasted, said in ("typo", "refused invalid"), (vendor.sell("1"), "activated"):
+            assert probe.run("activate", "paint", PASTED=pasted, SERVICE=vendor.url) == said
+        assert probe.run("hold", "paint") == "granted solo"
+        assert probe.run("deactivate", "paint") == "deactivated"
+    assert probe.run("deactivate", "paint") == "refused invalid"
 
 
 @pytest.mark.soak

@@ -36,8 +36,14 @@ _REST_S = 2.0
 _POLL_S = 0.05
 _BURY_EACH_S = 0.2
 
-_STAYS = re.compile(r"(?:\w+=\S+ +)*(?:\S*/)?(?:licraft (demo|run|checkout)|make (demo))\b")
-_SAID_WHEN_READY = {"demo": "Ctrl-C stops the pool", "checkout": "holding "}
+_STAYS = re.compile(
+    r"(?:\w+=\S+ +)*(?:\S*/)?(?:licraft (demo|run|checkout|vendor \w+ serve)|make (demo))\b"
+)
+_SAID_WHEN_READY = {
+    "demo": "Ctrl-C stops the pool",
+    "checkout": "holding ",
+    "vendor activation serve": "is listening",
+}
 _LOOKS = re.compile(r"licraft (?:(?:status|server list|features|holders|queue)\b|\w+ show\b)")
 _SPEAKS = re.compile(r"\b(?:ssh|scp|licraft deploy) ")
 _OWN_TEST = re.compile(r"make test\b")

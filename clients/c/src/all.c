@@ -237,3 +237,5 @@ enum lock_access { MUST_BE_WRITABLE, MAY_BE_READ_ONLY };
 #include "offline_returns.c"
 
 #include "offline_checkouts.c"
+
+#include "activations.c"

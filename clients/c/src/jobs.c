@@ -50,19 +50,34 @@ static int try_sources(struct license_search *search, struct acquire_request *ac
     return *source == NO_SOURCE ? check_out_anywhere(search->client, acquire) : LICRAFT_OK;
 }
 
-/* Like `try_sources`, but use a trial only if nothing else grants the seats at once. */
+static void drop_local_seats(uintptr_t handle) {
+    lock();
+    struct claim *claim = live_claim(handle);
+    if (claim) free_seats(claim->local_seats), claim->local_seats = NULL;
+    unlock();
+}
+
+/* Like `try_sources`. If that fails, renew an activation whose ticket has expired. */
+static int try_and_renew(struct license_search *search, struct acquire_request *acquire,
+                         int allows_trials, enum source *source, char *failures) {
+    struct acquire_request original = *acquire;
+    int code = try_sources(search, acquire, allows_trials, source, failures);
+    if (!code || !failures || !renew_lapsed_activations(search->client, &original)) return code;
+    drop_local_seats(original.claim);
+    *acquire = original;
+    return try_sources(search, acquire, allows_trials, source, failures);
+}
+
+/* Like `try_and_renew`, but use a trial only if nothing else grants the seats at once. */
 static int use_best_source(struct license_search *search, struct acquire_request *acquire,
                            enum source *source, char *failures) {
     if (needs_trial(search, acquire)) {
         struct acquire_request attempt = *acquire;
         attempt.wait_s = attempt.place_at = 0;
-        if (!try_sources(search, &attempt, 0, source, failures)) return LICRAFT_OK;
-        lock();
-        struct claim *claim = live_claim(attempt.claim);
-        if (claim) free_seats(claim->local_seats), claim->local_seats = NULL;
-        unlock();
+        if (!try_and_renew(search, &attempt, 0, source, failures)) return LICRAFT_OK;
+        drop_local_seats(attempt.claim);
     }
-    return try_sources(search, acquire, 1, source, failures);
+    return try_and_renew(search, acquire, 1, source, failures);
 }
 
 static void run_job(void *it) {

@@ -242,26 +242,67 @@ static int may_have_issued(struct session *session, const struct saved_seat *sav
     return is_issuer;
 }
 
-/* Renew and save offline seats, if a server of their pool is reachable. */
-static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
-                        const struct traits *traits) {
+static int post_to_service(struct session *owner, const char *url, const char *path,
+                           const char *body, char **ticket, licraft_error *why);
+
+/* Like `request_renewal`, at the service of an activation. */
+static char *request_activation_renewal(struct session *session, const struct saved_seat *saved,
+                                        const struct traits *traits) {
+    struct text body = {0};
+    char url[URL_SIZE], path[ID_SIZE + 30], *ticket = NULL;
+    json_string(json_member(saved->ticket, "pool"), url, sizeof url);
+    build_renewal(saved, traits, read_period(saved).requested_s, path, &body);
+    if (post_to_service(session, url, path, body.data, &ticket, NULL) == LICRAFT_LOST)
+        mark_returned(session->client, saved->id);
+    free(body.data);
+    return ticket;
+}
+
+/* Renew and save offline seats, if a server of their pool is reachable. Returns whether it did. */
+static int renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
+                       const struct traits *traits) {
     struct client *client = seat->client;
     struct saved_seat renewed;
-    struct session session;
-    if (client->unreachable.code) return;
+    struct session session = {.client = client, .claim = claim};
     begin_saved(&renewed, saved->id);
-    if (session_open(&session, client)) {
+    if (is_activation(saved)) {
+        renewed.signed_text = request_activation_renewal(&session, saved, traits);
+    } else if (!client->unreachable.code) {
+        int is_open = session_open(&session, client);
         session.claim = claim;
-        for (struct route *route = client->routes; route && !renewed.signed_text;
+        for (struct route *route = client->routes; is_open && route && !renewed.signed_text;
              route = route->next) {
             session.route = route;
             if (may_have_issued(&session, saved))
                 renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
         }
+        session_close(&session);
     }
-    session_close(&session);
-    if (!read_ticket(&renewed, seat, traits, NULL)) save_grant(client, &renewed, saved);
+    int is_renewed = renewed.signed_text && !read_ticket(&renewed, seat, traits, NULL) &&
+                     !save_grant(client, &renewed, saved);
     free_saved(&renewed);
+    return is_renewed;
+}
+
+/* Renew the activations for a request whose tickets have expired. Returns whether any was. */
+static int renew_lapsed_activations(struct client *client, const struct acquire_request *acquire) {
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    struct traits traits = {0};
+    int is_renewed = 0;
+    while (client->directory && next_saved(&walk, &saved)) {
+        if (!is_activation(&saved) || !(saved.moment.unsure || offline_time_left(&saved) <= 0))
+            continue;
+        for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
+            struct seat seat = {.client = client, .count = 1};
+            if (!is_for_feature(&saved, acquire->wants[i].feature)) continue;
+            if (!traits.count) find_traits(&traits, "");
+            snprintf(seat.feature, sizeof seat.feature, "%s", acquire->wants[i].feature);
+            is_renewed |= renew_saved(acquire->claim, &saved, &seat, &traits);
+            free(seat.options);
+        }
+    }
+    return is_renewed;
 }
 
 /* Reread and validate the file of an offline seat. Returns a result code and sets `why`. */
@@ -289,7 +330,9 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     int code = validate_saved(saved, seat, traits, why);
     if (!code) code = check_saved_terms(saved, seat, acquire->version, acquire->required, why);
     if (code) return code;
-    if (!is_confirmed(seat->client, saved)) renew_saved(acquire->claim, saved, seat, traits);
+    /* No checkout waits for an activation service, which is asked in the background instead. */
+    if (!is_activation(saved) && !is_confirmed(seat->client, saved))
+        renew_saved(acquire->claim, saved, seat, traits);
     int taken = lock_slots(saved, seat);
     if (taken < 0)
         return set_error(why, LICRAFT_FAILED,

@@ -153,7 +153,8 @@ static int return_offline(struct offline_call *call, const char *name) {
         struct saved_walk walk = {call->client, again ? ".returning" : ".seat", {0}, 0};
         struct saved_seat saved = {0};
         while (next_saved(&walk, &saved)) {
-            if (failed || (strcmp(saved.id, name) && !is_for_feature(&saved, name)) ||
+            if (failed || is_activation(&saved) ||
+                (strcmp(saved.id, name) && !is_for_feature(&saved, name)) ||
                 (!again && !is_own_seat(call, &saved)))
                 continue;
             code = again ? finish_operation(call, &saved, walk.ending)

@@ -10,6 +10,7 @@ struct session {
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
+    struct session *owner; /* if not NULL, cancel when that session is canceled */
     int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
     const char *header; /* an additional header line for POST requests, or NULL */
     struct sigpipe_guard sigpipe_guard;
@@ -113,6 +114,7 @@ static double seconds_until_due(struct client *client, int cleanups) {
 static struct claim *live_claim(uintptr_t handle);
 
 static int is_canceled(struct session *session) {
+    if (session->owner) return is_canceled(session->owner);
     if (session->until > 0) return clock_s() > session->until;
     lock();
     int over = session->client->closing || (session->claim && !live_claim(session->claim));

@@ -258,6 +258,13 @@ static int is_for_feature(const struct saved_seat *saved, const char *feature) {
            !strcmp(found, feature);
 }
 
+/* Return whether a vendor's activation service issued the ticket. Its `pool` is then a URL. */
+static int is_activation(const struct saved_seat *saved) {
+    char pool[URL_SIZE];
+    json_string(json_member(saved->ticket, "pool"), pool, sizeof pool);
+    return strstr(pool, "://") != NULL;
+}
+
 /* Create a directory and its parents. A failure shows when a file is written there. */
 static void make_directories(const char *directory) {
     char path[PATH_SIZE];

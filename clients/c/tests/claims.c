@@ -86,6 +86,10 @@ int main(void) {
         } else if (!strcmp(command, "return")) {
             if (licraft_offline_return(client, word[1], &report) == report.code) show(&report);
             else puts("the result differs from the report");
+        } else if (!strcmp(command, "activate")) {
+            licraft_activate(client, word[1], word[2], word[3], &report), show(&report);
+        } else if (!strcmp(command, "deactivate")) {
+            licraft_deactivate(client, word[1], &report), show(&report);
         } else if (!strcmp(command, "held")) {
             licraft_held(*seat, atoi(word[2]), &report), show(&report);
             /* Act like an application that was built with an older, shorter report struct.. */

@@ -99,6 +99,32 @@ public final class Licraft {
         }
     }
 
+    /**
+     * Activates this machine with a key that the user has pasted, at the vendor's service at {@code url}.
+     * {@code checkout} then needs no server. Of the options, only the settings apply.
+     */
+    public static void activate(String feature, String key, String activationKey, String url, Options with)
+            throws Failure {
+        Pointer client = with.open(key);
+        try {
+            Report result = new Report();
+            if (C.licraft_activate(client, feature, activationKey, url, result) != 0) throw new Failure(result);
+        } finally {
+            C.licraft_close(client);
+        }
+    }
+
+    /** Releases this machine, so that its activation key works on another one. */
+    public static void deactivate(String feature, Options with) throws Failure {
+        Pointer client = with.open(TRUST_ANY_SERVER);
+        try {
+            Report result = new Report();
+            if (C.licraft_deactivate(client, feature, result) != 0) throw new Failure(result);
+        } finally {
+            C.licraft_close(client);
+        }
+    }
+
     /** Returns this machine's ID, which the vendor needs to issue a node-locked license. */
     public static String machineId() {
         byte[] id = new byte[MACHINE_ID_SIZE];
@@ -419,6 +445,8 @@ public final class Licraft {
         int licraft_offline_take(
             Pointer client, String feature, int count, String version, String options, long seconds, Report report);
         int licraft_offline_return(Pointer client, String feature, Report report);
+        int licraft_activate(Pointer client, String feature, String key, String url, Report report);
+        int licraft_deactivate(Pointer client, String feature, Report report);
         int licraft_held(Pointer seat, long waitMs, Report report);
         int licraft_next(Pointer client, long waitMs, Report report);
         int licraft_text(Pointer seat, String feature, String name, byte[] into, int size);

@@ -160,6 +160,26 @@ impl Request {
         }
     }
 
+    /// Activates this machine with a key that the user has pasted, at the vendor's service at
+    /// `url`. `checkout` then needs no server.
+    pub fn activate(&self, activation_key: &str, url: &str) -> Result<(), Error> {
+        let (feature, key, url) = (c(&self.feature)?, c(activation_key)?, c(url)?);
+        let (client, mut result) = (self.open()?, Report::new());
+        match unsafe { licraft_activate(client.0, feature.as_ptr(), key.as_ptr(), url.as_ptr(), &mut result) } {
+            0 => Ok(()),
+            _ => Err(result.error()),
+        }
+    }
+
+    /// Releases this machine, so that its activation key works on another one.
+    pub fn deactivate(&self) -> Result<(), Error> {
+        let (feature, client, mut result) = (c(&self.feature)?, self.open()?, Report::new());
+        match unsafe { licraft_deactivate(client.0, feature.as_ptr(), &mut result) } {
+            0 => Ok(()),
+            _ => Err(result.error()),
+        }
+    }
+
     fn acquire(&self, on_queued: &dyn Fn(i32)) -> Result<Seat, Error> {
         let (feature, version, lines) = (c(&self.feature)?, self.c_version()?, self.option_lines()?);
         let (version, lines, wait) = (or_null(&version), or_null(&lines), ms(self.wait));
@@ -422,6 +442,8 @@ extern "C" {
         client: usize, feature: Text, count: i32, version: Text, options: Text, seconds: i64, report: &mut Report,
     ) -> i32;
     fn licraft_offline_return(client: usize, feature: Text, report: &mut Report) -> i32;
+    fn licraft_activate(client: usize, feature: Text, key: Text, url: Text, report: &mut Report) -> i32;
+    fn licraft_deactivate(client: usize, feature: Text, report: &mut Report) -> i32;
     fn licraft_held(seat: usize, wait_ms: i64, report: &mut Report) -> i32;
     fn licraft_next(client: usize, wait_ms: i64, report: &mut Report) -> i32;
     fn licraft_text(seat: usize, feature: Text, name: Text, into: *mut u8, size: i32) -> i32;

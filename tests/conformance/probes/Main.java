@@ -23,6 +23,12 @@ public class Main {
         } else if (action.equals("return")) {
             Licraft.returnOffline(feature, with);
             System.out.println("returned");
+        } else if (action.equals("activate")) {
+            Licraft.activate(feature, key, System.getenv("PASTED"), System.getenv("SERVICE"), with);
+            System.out.println("activated");
+        } else if (action.equals("deactivate")) {
+            Licraft.deactivate(feature, with);
+            System.out.println("deactivated");
         } else if (action.equals("cancel")) {
             Semaphore queued = new Semaphore(0);
             with.waitFor(Duration.ofHours(1)).onQueued(place -> queued.release());

@@ -1,5 +1,6 @@
 // Runs one action of test_package_features.py in C++. Arguments: ACTION FEATURE KEY [EDITION].
 
+#include <cstdlib>
 #include <iostream>
 #include <licraft.hpp>
 
@@ -13,6 +14,12 @@ int main(int count, char **arguments) try {
     } else if (action == "return") {
         licraft::return_offline(feature);
         std::cout << "returned" << std::endl;
+    } else if (action == "activate") {
+        licraft::activate(feature, key, std::getenv("PASTED"), std::getenv("SERVICE"));
+        std::cout << "activated" << std::endl;
+    } else if (action == "deactivate") {
+        licraft::deactivate(feature);
+        std::cout << "deactivated" << std::endl;
     } else {
         licraft::seat seat(feature, key, with);
         std::cout << "granted " << seat.text("option.edition") << std::endl;

@@ -37,6 +37,18 @@ func run(action, feature, key string) error {
 			fmt.Println("taken", left.Milliseconds())
 		}
 		return err
+	case "activate":
+		err := licraft.Activate(feature, key, os.Getenv("PASTED"), os.Getenv("SERVICE"), nil)
+		if err == nil {
+			fmt.Println("activated")
+		}
+		return err
+	case "deactivate":
+		err := licraft.Deactivate(feature, nil)
+		if err == nil {
+			fmt.Println("deactivated")
+		}
+		return err
 	case "return":
 		err := licraft.ReturnOffline(feature, nil)
 		if err == nil {

@@ -2,7 +2,7 @@
 
 use licraft::{Code, Error, Request};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{io::stdin, sync::Arc, thread, time::Duration};
+use std::{env::var, io::stdin, sync::Arc, thread, time::Duration};
 
 fn main() -> Result<(), Error> {
     let arguments: Vec<String> = std::env::args().collect();
@@ -20,6 +20,8 @@ fn run(action: &str, request: Request) -> Result<(), Error> {
     match action {
         "take" => println!("taken {}", request.take_offline(Duration::from_secs(7200))?.as_millis()),
         "return" => request.return_offline().map(|()| println!("returned"))?,
+        "activate" => request.activate(&var("PASTED").unwrap(), &var("SERVICE").unwrap()).map(|()| println!("activated"))?,
+        "deactivate" => request.deactivate().map(|()| println!("deactivated"))?,
         "cancel" => {
             let canceled = Arc::new(AtomicBool::new(false));
             let request = request.wait(Duration::from_secs(3600)).cancel_on(canceled.clone());

@@ -70,6 +70,17 @@ if (args[0] == "terms")
     Console.WriteLine(await Refusal(() => Task.Run(() => Licenses.ReturnOffline("cad"))));
 }
 
+// This prints the same lines as activation.mjs.
+if (args[0] == "activation")
+{
+    string service = Environment.GetEnvironmentVariable("SERVICE")!;
+    Console.WriteLine(await Refusal(() => Task.Run(() => Licenses.Activate("cad", key, "typo", service))));
+    Licenses.Activate("cad", key, Environment.GetEnvironmentVariable("PASTED")!, service);
+    using (var seat = Licenses.Checkout("cad", key)) Console.WriteLine(seat.Text("model"));
+    Licenses.Deactivate("cad");
+    Console.WriteLine(await Refusal(() => Task.Run(() => Licenses.Deactivate("cad"))));
+}
+
 static async Task<string> Refusal(Func<Task> request)
 {
     try { await request(); }

@@ -51,7 +51,7 @@ class EventDriver:
             stderr=subprocess.PIPE,
             encoding="utf-8",
         )
-        assert self.process.stdout.readline() == "7 696\n"
+        assert self.process.stdout.readline() == "8 696\n"
 
     def do(self, *words: object) -> str:
         self.process.stdin.write("\t".join(str(word) for word in words if word is not None) + "\n")

@@ -49,14 +49,14 @@ def message(*alerts, state="begun", pool="acme"):
     return NotificationMessage(pool, "alpha", state, alerts)
 
 
-def self_signed(directory):
-    """Write a self-signed certificate for 127.0.0.1 and its key, and return both paths."""
+def self_signed(directory, host="127.0.0.1"):
+    """Write a self-signed certificate for an IP address and its key, and return both paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "recipient")])
     builder = x509.CertificateBuilder(
         name, name, key.public_key(), 1, datetime(2000, 1, 1), datetime(9999, 1, 1)
     )
-    address = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
+    address = x509.SubjectAlternativeName([x509.IPAddress(ip_address(host))])
     cert = builder.add_extension(address, critical=False).sign(key, hashes.SHA256())
     paths = directory / "recipient.crt", directory / "recipient.key"
     paths[0].write_bytes(cert.public_bytes(Encoding.PEM))

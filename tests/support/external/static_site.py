@@ -16,15 +16,18 @@ _CONFIG = """\
 daemon off; master_process off; pid nginx.pid;
 events {{}}
 http {{
-    access_log off;
     client_body_temp_path tmp; proxy_temp_path tmp;
     fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
-    server {{
-        listen 127.0.0.1:{port} ssl;
-        ssl_certificate {cert};
-        ssl_certificate_key {key};
-        root {root};
-    }}
+    {http}
+}}
+"""
+_SITE = """
+access_log off;
+server {{
+    listen 127.0.0.1:{port} ssl;
+    ssl_certificate {cert};
+    ssl_certificate_key {key};
+    root {root};
 }}
 """
 
@@ -41,19 +44,28 @@ class StaticSite:
 @contextmanager
 def run_static_site(directory: Path) -> Iterator[StaticSite]:
     (port,) = free_ports(1)
-    root, config = directory / "html", directory / "nginx.conf"
+    root = directory / "html"
     root.mkdir(parents=True)
     cert, key = self_signed(directory)
-    config.write_text(_CONFIG.format(port=port, cert=cert, key=key, root=root))
+    site = _SITE.format(port=port, cert=cert, key=key, root=root)
+    with run_nginx(directory, site, "127.0.0.1", port):
+        yield StaticSite(f"https://127.0.0.1:{port}", root, cert)
+
+
+@contextmanager
+def run_nginx(directory: Path, http: str, host: str, port: int) -> Iterator[None]:
+    """Run nginx with this content of its `http` block, which listens at the given address."""
+    config = directory / "nginx.conf"
+    config.write_text(_CONFIG.format(http=http))
     command = ["nginx", "-e", "stderr", "-p", str(directory), "-c", str(config)]
     child = start_child_server("nginx", command, directory / "nginx.log", os.environ)
 
     def listens() -> bool:
         with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
+            return probe.connect_ex((host, port)) == 0
 
     try:
         wait_for(listens, READY_S, "nginx listens")
-        yield StaticSite(f"https://127.0.0.1:{port}", root, cert)
+        yield
     finally:
         stop_child_servers([child], 5.0)
