@@ -8521,26 +8521,27 @@ static int post_to_service(struct session *owner, const char *url, const char *p
 
 /* Like `request_renewal`, at the service of an activation. */
 static char *request_activation_renewal(struct session *session, const struct saved_seat *saved,
-                                        const struct traits *traits) {
+                                        const struct traits *traits, licraft_error *why) {
     struct text body = {0};
     char url[URL_SIZE], path[ID_SIZE + 30], *ticket = NULL;
     json_string(json_member(saved->ticket, "pool"), url, sizeof url);
     build_renewal(saved, traits, read_period(saved).requested_s, path, &body);
-    if (post_to_service(session, url, path, body.data, &ticket, NULL) == LICRAFT_LOST)
+    if (post_to_service(session, url, path, body.data, &ticket, why) == LICRAFT_LOST)
         mark_returned(session->client, saved->id);
     free(body.data);
     return ticket;
 }
 
-/* Renew and save offline seats, if a server of their pool is reachable. Returns whether it did. */
+/* Renew and save offline seats, if a server of their pool is reachable. Returns whether it did.
+   If an activation service refuses, this sets `why`. */
 static int renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
-                       const struct traits *traits) {
+                       const struct traits *traits, licraft_error *why) {
     struct client *client = seat->client;
     struct saved_seat renewed;
     struct session session = {.client = client, .claim = claim};
     begin_saved(&renewed, saved->id);
     if (is_activation(saved)) {
-        renewed.signed_text = request_activation_renewal(&session, saved, traits);
+        renewed.signed_text = request_activation_renewal(&session, saved, traits, why);
     } else if (!client->unreachable.code) {
         int is_open = session_open(&session, client);
         session.claim = claim;
@@ -8558,21 +8559,25 @@ static int renew_saved(uintptr_t claim, const struct saved_seat *saved, struct s
     return is_renewed;
 }
 
-/* Renew the activations for a request whose tickets have expired. Returns whether any was. */
-static int renew_lapsed_activations(struct client *client, const struct acquire_request *acquire) {
+/* Renew the activations for a failed request whose tickets have expired. Returns whether any was.
+   Without a pool, `why` becomes the error after which applications ask for a key. */
+static int renew_lapsed_activations(struct client *client, const struct acquire_request *acquire,
+                                    licraft_error *why) {
     struct saved_walk walk = {client, ".seat", {0}, 0};
     struct saved_seat saved = {0};
     struct traits traits = {0};
     int is_renewed = 0;
     while (client->directory && next_saved(&walk, &saved)) {
-        if (!is_activation(&saved) || !(saved.moment.unsure || offline_time_left(&saved) <= 0))
-            continue;
         for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
             struct seat seat = {.client = client, .count = 1};
-            if (!is_for_feature(&saved, acquire->wants[i].feature)) continue;
+            licraft_error fault = {0, "another activation key is needed"};
+            if (!is_activation(&saved) || !is_for_feature(&saved, acquire->wants[i].feature))
+                continue;
             if (!traits.count) find_traits(&traits, "");
             snprintf(seat.feature, sizeof seat.feature, "%s", acquire->wants[i].feature);
-            is_renewed |= renew_saved(acquire->claim, &saved, &seat, &traits);
+            if (saved.moment.unsure || offline_time_left(&saved) <= 0)
+                is_renewed |= renew_saved(acquire->claim, &saved, &seat, &traits, &fault);
+            if (client->unreachable.code) set_error(why, LICRAFT_NOT_LICENSED, "%s", fault.text);
             free(seat.options);
         }
     }
@@ -8606,7 +8611,7 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     if (code) return code;
     /* No checkout waits for an activation service, which is asked in the background instead. */
     if (!is_activation(saved) && !is_confirmed(seat->client, saved))
-        renew_saved(acquire->claim, saved, seat, traits);
+        renew_saved(acquire->claim, saved, seat, traits, NULL);
     int taken = lock_slots(saved, seat);
     if (taken < 0)
         return set_error(why, LICRAFT_FAILED,
@@ -8719,7 +8724,7 @@ static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
     unlock_store(store);
     if (!code && (offline_time_left(&saved) < RENEW_FRACTION * offline_duration(&saved) ||
                   !is_confirmed(copy->client, &saved))) {
-        renew_saved(handle, &saved, copy, traits);
+        renew_saved(handle, &saved, copy, traits, NULL);
         code = reload_saved(&saved, copy, traits, NULL);
     }
     lock();
@@ -10029,7 +10034,9 @@ static int try_and_renew(struct license_search *search, struct acquire_request *
                          int allows_trials, enum source *source, char *failures) {
     struct acquire_request original = *acquire;
     int code = try_sources(search, acquire, allows_trials, source, failures);
-    if (!code || !failures || !renew_lapsed_activations(search->client, &original)) return code;
+    if (!code || !failures) return code;
+    if (!renew_lapsed_activations(search->client, &original, &acquire->why))
+        return acquire->why.code;
     drop_local_seats(original.claim);
     *acquire = original;
     return try_sources(search, acquire, allows_trials, source, failures);

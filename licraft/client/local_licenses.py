@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 import os
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from uuid import uuid4
 
 from msgspec import Struct
@@ -136,7 +136,9 @@ class LocalLicenseManager:
         problems: list[LicenseProblem],
     ) -> ClientError:
         """Return the error to raise after the offline seats and the pool have failed too."""
-        is_about_offline_seats = has_offline_seats() and not any(p.is_relevant for p in problems)
+        is_about_offline_seats = _has_offline_seats_of(missing) and not any(
+            problem.is_relevant for problem in problems
+        )
         if self._has_pool or not isinstance(error, PoolUnavailable) or is_about_offline_seats:
             add_local_problems(error, problems)
             return error
@@ -213,6 +215,16 @@ class LocalLicenseManager:
         license_in_use.grant = found
         license_in_use.ends_at = now + found.left_s
         return True
+
+
+def _has_offline_seats_of(features: Collection[str]) -> bool:
+    """Return whether a seat file may be for one of the features. A damaged one may be for any."""
+    if not has_offline_seats():
+        return False
+    from licraft.offline.saved_seats import OfflineSeatStore
+
+    seats = OfflineSeatStore().all()
+    return any(not each.saved or each.saved.ticket.feature in features for each in seats)
 
 
 def _find_grants(search: LicenseSearch, request: Wish, trials: bool) -> dict[str, LocalGrant]:

@@ -374,17 +374,21 @@ class OfflineSeatManager:
             await post_to_service(ticket.pool, path, OfflineReturn(ticket.key), type(None))
             self.files.give_up(saved)
 
-    async def renew_lapsed_activations(self, features: Collection[str]) -> bool:
-        """Renew the activations that have become unusable, and return whether any is usable now."""
-        is_renewed = False
+    async def renew_lapsed_activations(self, features: Collection[str]) -> list[str]:
+        """Renew the features' unusable activations, and return why that failed for each, or ""."""
+        faults = []
         for seat in self._list_activations(features):
-            if seat.fault and seat.saved:
-                try:
+            try:
+                if seat.fault and seat.saved:
                     await self._renew_with_pool(seat.saved, seat.saved.requested_s)
-                    is_renewed = True
-                except LicraftError as error:
-                    log.warning("the activation %s is not renewed: %s", seat.id, error)
-        return is_renewed
+                    faults.append("")
+            except LicraftError as error:
+                faults.append(f"the activation cannot be renewed: {error}")
+        return faults
+
+    def is_activated(self, features: Collection[str]) -> bool:
+        """Return whether this machine has an activation, usable or not, of one of the features."""
+        return bool(self._list_activations(features))
 
     def _list_activations(self, features: Collection[str]) -> list[SeatFileStatus]:
         return [

@@ -30,10 +30,11 @@ from licraft.client.proof import LicenseProofVerifier
 from licraft.client.seats import HeldCheckout
 from licraft.client.servers import ServerSelector
 from licraft.client.tasks import end
-from licraft.errors import ClientError, Denied, NotProved, PoolUnavailable
+from licraft.errors import ClientError, Denied, NotLicensed, NotProved, PoolUnavailable
 from licraft.offline.storage_directory import has_interrupted_operations, has_offline_seats
 from licraft.schema.checkouts import CheckoutRequest
 
+_NO_SERVER = "no license server is configured; "
 RECOVERY_RETRY_S = 60.0
 """The delay between attempts to complete interrupted offline operations."""
 
@@ -196,12 +197,22 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         """
         try:
             return await self._check_out_saved_or_online(request)
-        except ClientError:
+        except ClientError as error:
             features = acceptable_seat_counts(request)
             manager = self._get_offline_seat_manager() if has_offline_seats() else None
-            if not (manager and await manager.renew_lapsed_activations(features)):
+            if not (manager and manager.is_activated(features)):
                 raise
+            faults = await manager.renew_lapsed_activations(features)
+            if all(faults):
+                raise self._explain_activation(error, faults) from None
         return await self._check_out_saved_or_online(request)
+
+    def _explain_activation(self, error: ClientError, faults: list[str]) -> ClientError:
+        """Without a pool, the application should ask for a key, as if it had no license."""
+        if self._server_selector.configured_urls:
+            error.args = ("; ".join([str(error), *faults]),)
+            return error
+        return NotLicensed("; ".join(faults) or str(error).removeprefix(_NO_SERVER), "not_licensed")
 
     async def _check_out_saved_or_online(self, request: Wish) -> list[HeldCheckout]:
         here: list[HeldCheckout] = []
@@ -262,7 +273,7 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         """Check out seats from a server. `reason` explains why the offline seats were unusable."""
         if not self._server_selector.configured_urls:
             reason = "; ".join(filter(None, (*self._pools.problems, reason)))
-            raise PoolUnavailable(f"no license server is configured; {reason}", "unreachable")
+            raise PoolUnavailable(_NO_SERVER + reason, "unreachable")
         try:
             return await self._router.check_out(request)
         except PoolUnavailable as error:

@@ -62,7 +62,9 @@ static int try_and_renew(struct license_search *search, struct acquire_request *
                          int allows_trials, enum source *source, char *failures) {
     struct acquire_request original = *acquire;
     int code = try_sources(search, acquire, allows_trials, source, failures);
-    if (!code || !failures || !renew_lapsed_activations(search->client, &original)) return code;
+    if (!code || !failures) return code;
+    if (!renew_lapsed_activations(search->client, &original, &acquire->why))
+        return acquire->why.code;
     drop_local_seats(original.claim);
     *acquire = original;
     return try_sources(search, acquire, allows_trials, source, failures);

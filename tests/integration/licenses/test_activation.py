@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import socket
 import time
 from collections import Counter
@@ -52,7 +53,7 @@ class PythonApplication:
             with Client(vendor_key=self.key) as client:
                 action(client)
         except ClientError as error:
-            return str(error)
+            return f"{error.code}: {error}"
         return ""
 
     def activate(self, key):
@@ -94,7 +95,7 @@ class CApplication:
         with self._start() as program:
             program.request(feature, options=" ".join(map("=".join, options.items())) or None)
             if (report := program.next()).event != c.GRANTED:
-                return report.text or "no event"
+                return f"{'not_licensed' * (report.code == c.NOT_LICENSED)}: {report.text}"
             wait_for(until, 30, "the ticket changes")
         return ""
 
@@ -163,6 +164,8 @@ def test_the_life_of_a_key(vendor, make_application, tmp_path, monkeypatch):
             for pasted in (key, f" {key.lower()} "):
                 assert application.activate(pasted) == ""
         assert application.use(edition="pro") == ""
+        assert application.use("sim").startswith("not_licensed: no license for sim")
+        assert re.match(r"not_licensed: .*edition", application.use(edition="gold"))
 
         first = read_ticket()
         vendor.init("--feature cad --option edition=pro --expires 3y")
@@ -170,7 +173,7 @@ def test_the_life_of_a_key(vendor, make_application, tmp_path, monkeypatch):
         with vendor.serve():
             assert application.use(until=lambda: read_ticket().code != first.code) == ""
         age_ticket(60)
-        assert "expired" in application.use()
+        assert re.match(r"not_licensed: .*service is not available", application.use())
         with vendor.serve():
             assert application.use() == ""
 
