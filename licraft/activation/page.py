@@ -59,9 +59,10 @@ def render_machines(
         f'<input type="hidden" name="key" value="{escape(key)}">'
         f"<p><b>{escape(sale.product)}</b>: {terms}. {len(machines)} in use.</p><ul>{rows}</ul>"
     )
-    if machines:
+    if not sale.is_canceled:
+        how = "Release a machine to" if len(machines) >= sale.machines else "You can"
         form += (
-            "<p>Release a machine to use the key on another one. This key has "
+            f"<p>{how} use the key on another machine. This key has "
             f"{format_count(moves_left, 'release')} left. Each counts for a year.</p>"
         )
     return _render(form, alert)

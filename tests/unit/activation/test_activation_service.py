@@ -138,7 +138,7 @@ def test_a_canceled_key_stays_so_until_it_is_renewed(shop):
     assert "it is canceled" in shop.run("sell 1 --machines 2").stderr
     assert shop.renew(ticket).startswith("removed")
     assert "was canceled" in shop.activate(key, "a")
-    shop.sell("2 --renews 1")
+    assert "now works again" in shop.run("sell 2 --renews 1").stderr
     assert shop.renew(ticket).startswith("removed")
     kept, surplus = (shop.activate(key, host) for host in "ab")
     shop.sell("3 --renews 1 --machines 1")
