@@ -61,7 +61,7 @@ def write_licenses(directory: Path, components: list[Component]) -> None:
     """Write the list and copy the texts. Raise BuildError if a component has no text."""
     rows = []
     for name, version, origin, declared, texts in sorted(components):
-        if not texts:
+        if not texts and declared != "blessing":  # SQLite is in the public domain.
             raise BuildError(f"{name} {version} comes without a license text")
         (directory / name).mkdir(parents=True)
         for number, text in enumerate(texts):

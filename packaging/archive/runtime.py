@@ -21,6 +21,7 @@ _LIBRARIES = {
     "libffi": ["libffi.so.8"],
     "libgcc": ["libgcc_s.so.1"],
     "liblzma": ["liblzma.so.5"],
+    "libsqlite": ["libsqlite3.so.0"],
     "libstdcxx": ["libstdc++.so.6"],
     "libuuid": ["libuuid.so.1"],
     "libzlib": ["libz.so.1"],
@@ -30,7 +31,7 @@ _LIBRARIES = {
 """The packages in the archive, and their shared libraries."""
 _UNUSED_MODULES = """
     __pycache__ site-packages config-* *.orig ensurepip idlelib lib2to3 pydoc_data test venv
-    distutils tkinter turtle* curses sqlite3 _tkinter.* _curses* _sqlite3.* readline.* nis.*
+    distutils tkinter turtle* curses _tkinter.* _curses* readline.* nis.*
     _crypt.* _test* _xx* xx*
 """
 _BUILT_IN_PREFIX = "/nonexistent"
@@ -56,10 +57,21 @@ def _format_pin(package: dict[str, Any]) -> str:
     return "{name}={version}={build} {sha256}".format_map(package)
 
 
+def _find_small_sqlite(architecture: str) -> str:
+    """Return the newest build of SQLite that does not need the large library ICU."""
+    found = run(
+        *("micromamba", "search", "--override-channels", "--channel", "conda-forge"),
+        *("--platform", CONDA_PLATFORMS[architecture], "--json", "libsqlite"),
+    )
+    builds = json.loads(found)["result"]["pkgs"]
+    small = (each for each in builds if not any(n.startswith("icu") for n in each["depends"]))
+    return _format_pin(next(small)).split()[0]
+
+
 def update_pins(scratch: Path) -> None:
     """Pin the newest packages for each architecture."""
     for architecture in CONDA_PLATFORMS:
-        wanted = (f"python={PYTHON_VERSION}", "libstdcxx")
+        wanted = (f"python={PYTHON_VERSION}", "libstdcxx", _find_small_sqlite(architecture))
         plan = json.loads(_run_micromamba(scratch, architecture, "--dry-run", "--json", *wanted))
         pins = [_format_pin(each) for each in plan["actions"]["LINK"] if each["name"] in _LIBRARIES]
         file = _find_pin_file(architecture)

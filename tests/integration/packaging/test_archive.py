@@ -53,7 +53,7 @@ kill -9 $(cat alpha.pid)
 retry licraft exec cad -- true
 "/my tools/runtime/bin/python3" -I -c '
 import importlib, os, ssl, sys
-import ldap3, requests
+import ldap3, requests, sqlite3
 for name in os.listdir(next(path for path in sys.path if path.endswith("lib-dynload"))):
     importlib.import_module(name.partition(".")[0])
 assert ssl.get_default_verify_paths().openssl_cafile.startswith("/nonexistent/")'

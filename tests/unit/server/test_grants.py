@@ -238,6 +238,23 @@ def test_a_saved_ledger_is_restored_only_if_it_is_complete(beta, tmp_path, last,
     assert grants.saved_checkout_move_index == 0
 
 
+def test_a_restart_keeps_the_time_of_the_last_renewal(beta, tmp_path):
+    checkout = beta.granted()
+    beta.clock.advance(0.37)
+    beta.grants.renew(checkout)
+    (saved,) = beta.saved().checkouts
+    restarted = Bench(tmp_path, incarnation=0)
+    restarted.clock.advance(5.0)
+    restarted.grants.start_incarnation(3, restarted.grants.take_saved_ledger(2), 0)
+    assert restarted.grants.ledger.get("A").heard_s == saved.heard_s
+
+
+def test_tokens_follow_the_pools_secret(beta):
+    token = beta.granted().token
+    beta.state.secret = "11" * 32
+    assert beta.grants.token_issuer.verify(token) is None
+
+
 def test_dropped_checkouts_are_lost_reported_and_not_restored(beta):
     beta.granted()
     beta.state.servers["beta"].moved_index = 9
