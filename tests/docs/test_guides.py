@@ -14,7 +14,9 @@ def read_page(name: str) -> str:
 
 
 def test_one_server_needs_three_pages_without_sites_leveling_or_bookings() -> None:
-    pages = re.findall(r"(?m)^\d+\. :doc:`/(\S+)`", read_page("index"))
+    customers, _, vendors = read_page("index").partition("**To sell")
+    assert len(re.findall(r"(?m)^\d+\. :doc:", vendors)) == 3
+    pages = re.findall(r"(?m)^\d+\. :doc:`/(\S+)`", customers)
     assert len(pages) == 3
     assert pages[0] == "start/one-server"
     assert [(page, word) for page in pages for word in ADVANCED.findall(read_page(page))] == []

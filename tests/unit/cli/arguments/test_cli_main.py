@@ -69,6 +69,7 @@ def test_exec_loads_no_server():
     utilities = {name.split(".")[2] for name in loaded if name.startswith("licraft.util.")}
     assert utilities == {
         "clock",
+        "conventions",
         "exit_statuses",
         "job_environment",
         "outgoing_tls",

@@ -125,7 +125,7 @@ def test_a_rush_has_a_bounded_number_of_users(seats):
 @pytest.mark.skipif(sys.platform != "linux", reason="needs the abstract socket namespace")
 def test_commands_without_settings_know_all_servers_while_a_demo_runs(monkeypatch):
     base = 100_000 + 10 * os.getpid()  # No real demo can have this port.
-    monkeypatch.setattr(connection_settings, "_DEFAULT_PORT", base)
+    monkeypatch.setattr(connection_settings, "DEFAULT_API_PORT", base)
     monkeypatch.setattr(connection_settings, "_may_have_connections", lambda: False)
 
     def list_urls(token=None):
