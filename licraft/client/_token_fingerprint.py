@@ -22,7 +22,7 @@ def format_fingerprint(token: str) -> str:
 def is_token_expected(body: bytes) -> bool:
     """Return whether the error response to a fingerprint asks for the token.
 
-    A server before 0.7 cannot tell, and gets the token as it always has.
+    A server before 0.7 cannot check a fingerprint, and gets the token as it always has.
     """
     with suppress(msgspec.MsgspecError, ValueError, RecursionError):
         problem = msgspec.json.decode(body, type=Problem)
