@@ -126,7 +126,7 @@ async def test_a_withdrawal_file_needs_no_force():
         )
         await pool.advance(2.0)
         assert (await expect_denial(pool, "alpha")).code == "not_licensed"
-        assert (await send_one_heartbeat(pool, "alpha", token)).status == "ok"
+        assert (await send_one_heartbeat(pool, "alpha", token)).status == "renewed"
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ class Beta(Bench):
         self.grants.maintain_ledger_file()
         self.queue = self.grants.queue("cad")
         self.served = []
-        self.grants.release_owed_seats = lambda queue: self.served.append(queue.feature)
+        self.grants.release_owed_seats = lambda queue: bool(self.served.append(queue.feature))
 
     def saved(self):
         self.log.flush()
