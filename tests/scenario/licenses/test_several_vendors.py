@@ -199,8 +199,7 @@ async def test_vendor_can_withdraw_all_codes_with_a_file_that_has_only_an_expire
         last = pool.license_text(
             {"flow": 1}, sequence=8, key=OTHER, expires=TODAY - timedelta(days=1)
         )
-        assert (await install(pool, last, "beta")).cause == "unusable"
-        await pool.server("beta").admin.change_handlers.install_license(last, force=True)
+        assert isinstance(await install(pool, last, "beta"), Installed)
         await pool.advance(1.0)
         assert seats(pool) == {"cad": 6}
 
