@@ -31,8 +31,8 @@ WITH_DEFAULT_PORT = """
 import sys
 from licraft.__main__ import main
 from licraft.cli.common.connection import connection_settings
-connection_settings._DEFAULT_PORT = int(sys.argv.pop(1))
-connection_settings.DEFAULT_URL = f"http://127.0.0.1:{connection_settings._DEFAULT_PORT}"
+connection_settings.DEFAULT_API_PORT = int(sys.argv.pop(1))
+connection_settings.DEFAULT_URL = f"http://127.0.0.1:{connection_settings.DEFAULT_API_PORT}"
 main()
 """
 
