@@ -38,7 +38,8 @@ def test_administrators_get_the_newest_client_token_and_the_ca(tmp_path):
         assert file.file_name == "acme.licraft"
         assert "BEGIN" not in repr(file)
         ca = (pool.directory / "ca.crt").read_text()
-        expected = PoolConnection("acme", (url,), pool.client, ca)
+        alias = url.replace("127.0.0.1", "alpha")
+        expected = PoolConnection("acme", (url,), pool.client, ca, aliases=(alias,))
         assert parse_connection(file.text.encode(), "it") == expected
         assert pool.ask("alpha", "GET", "/v1/connection").headers["cache-control"] == "no-store"
         for token, status in ("", 401), (pool.client, 403), (reader, 403):
@@ -61,10 +62,10 @@ def test_each_machine_with_seats_is_listed_once():
         SimpleNamespace(name=name, url=f"http://{name}", state=state, witness=name == "w")
         for name, state in states.items()
     ]
-    pool = SimpleNamespace(servers=servers, public_url="")
-    assert _list_client_urls(pool) == ("http://a", "http://b", "http://rack.2")
+    pool = SimpleNamespace(servers=servers, public_url="", server="a")
+    assert _list_client_urls(pool, []) == ("http://a", "http://b", "http://rack.2")
     pool.public_url = "https://gateway/licenses"
-    assert _list_client_urls(pool) == (pool.public_url,)
+    assert _list_client_urls(pool, []) == (pool.public_url,)
 
 
 @pytest.mark.parametrize("issuer_in", ["chain", "peer_tls.ca", "SSL_CERT_FILE", "LICRAFT_CA", ""])
