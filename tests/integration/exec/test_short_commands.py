@@ -58,7 +58,9 @@ def test_full_client_takes_over_for_a_long_running_command(pool):
     assert "licraft.client" in modules
     alpha = pool.members[0]
     assert alpha.calls(BEAT)
-    assert (len(alpha.calls(GRANT)), len(alpha.calls(CHECKIN)), alpha.granted) == (1, 1, {})
+    # On a busy machine, the client may repeat its checkin, which is idempotent.
+    checkins = {tuple(call["tokens"]) for call in alpha.calls(CHECKIN)}
+    assert (len(alpha.calls(GRANT)), len(checkins), alpha.granted) == (1, 1, {})
 
 
 @pytest.mark.parametrize("wait", [(), ("--wait", "60")])
