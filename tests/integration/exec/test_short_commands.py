@@ -52,15 +52,14 @@ def test_short_command_sends_its_project(pool):
 
 
 def test_full_client_takes_over_for_a_long_running_command(pool):
-    pool.ttl = 12.0
-    status, modules = run(pool, "exec", "cad", "--", "sleep", "6", alone_s=0.9)
+    # The command ends between two heartbeats: a renewal that crosses the checkin is checked in too.
+    pool.ttl = 36.0
+    status, modules = run(pool, "exec", "cad", "--", "sleep", "14", alone_s=0.9)
     assert status == 0
     assert "licraft.client" in modules
     alpha = pool.members[0]
     assert alpha.calls(BEAT)
-    # On a busy machine, the client may repeat its checkin, which is idempotent.
-    checkins = {tuple(call["tokens"]) for call in alpha.calls(CHECKIN)}
-    assert (len(alpha.calls(GRANT)), len(checkins), alpha.granted) == (1, 1, {})
+    assert (len(alpha.calls(GRANT)), len(alpha.calls(CHECKIN)), alpha.granted) == (1, 1, {})
 
 
 @pytest.mark.parametrize("wait", [(), ("--wait", "60")])
