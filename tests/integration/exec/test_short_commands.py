@@ -54,7 +54,7 @@ def test_short_command_sends_its_project(pool):
 def test_full_client_takes_over_for_a_long_running_command(pool):
     # The command ends between two heartbeats: a renewal that crosses the checkin is checked in too.
     pool.ttl = 36.0
-    status, modules = run(pool, "exec", "cad", "--", "sleep", "14", alone_s=0.9)
+    status, modules = run(pool, "exec", "cad", "--", "sleep", "17", alone_s=0.9)
     assert status == 0
     assert "licraft.client" in modules
     alpha = pool.members[0]
