@@ -32,6 +32,8 @@ class Lender:
         self._context = context
         self._grants = grants
         self._unanswered: set[RequestLoan] = set()
+        self._releases: dict[asyncio.Future[CommandOutcome], Release] = {}
+        """The proposals whose seats are still counted as set aside."""
 
     def schedule_lend_response(self, event: RequestLoan) -> None:
         """Schedule a response if the leader is asking this server to lend seats to a peer.
@@ -57,11 +59,23 @@ class Lender:
             )
 
     def is_undecided(self, seats: FeatureSeats, borrow: PendingBorrow) -> bool:
-        """Return whether a borrower needs seats that local requests are about to take or leave."""
+        """Return whether a borrower needs seats that may be free here in a moment."""
         queue = self._grants.queue(seats.feature)
-        is_paced = self._grants.wait_queue.is_paced(queue)
-        is_kept = is_paced or queue.is_undecided_for(self._order_of(borrow))
+        is_kept = (
+            self._grants.wait_queue.is_paced(queue)
+            or queue.is_undecided_for(self._order_of(borrow))
+            or (queue.set_aside > 0 and self._has_obsolete_set_aside(seats))
+        )
         return is_kept and borrow.need > self._seats_available_for(queue, seats, borrow)
+
+    def _has_obsolete_set_aside(self, seats: FeatureSeats) -> bool:
+        """Return whether seats are still set aside for a release that is over or can do nothing."""
+        open_borrows = {"", *(borrow.id for borrow in seats.pending.values())}
+        return any(
+            command.feature == seats.feature
+            and (future.done() or command.borrow not in open_borrows)
+            for future, command in self._releases.items()
+        )
 
     def _order_of(self, borrow: PendingBorrow) -> QueueOrder:
         """Return a borrower's position among the local requests. Server names break ties."""
@@ -142,10 +156,10 @@ class Lender:
         """Return the number of unused seats that this server may lend and the borrower may accept.
 
         An unreachable borrower gets none, because its clients will fail over and the seats would be
-        stranded.
+        stranded. A borrower without waiting requests comes after the local ones.
         """
         own = queue.first_queue_key, self._context.name
-        goes_first = not queue.ready or (borrow.since, borrow.server) < own
+        goes_first = not queue.ready or (borrow.need and (borrow.since, borrow.server) < own)
         if borrow.server == self._context.name or not goes_first or not self._can_lend_to(borrow):
             return 0
         unused = self._grants.grantable_seats_at(queue, self._order_of(borrow))
@@ -194,8 +208,11 @@ class Lender:
         )
         grants = self._grants
         incarnation = self._grants.incarnation
-        return propose_seat_transfer(
+        release = propose_seat_transfer(
             self._context.proposer,
             command,
             lambda _: grants.end_set_aside(queue, count, incarnation),
         )
+        self._releases[release] = command
+        release.add_done_callback(self._releases.pop)
+        return release

@@ -284,7 +284,8 @@ async def test_lost_solicit_command_is_retried(fate):
         taking = asyncio.ensure_future(must_checkout(pool, "beta", 3, wait=20.0))
         await pool.advance(3.0)
         assert not taking.done()
-        assert fate is DROPPED or 2 <= requests.count(fate) <= 4, "it is repeated once a second"
+        # Once a second, the leader tries again for 0.4 s.
+        assert fate is DROPPED or 2 <= requests.count(fate) <= 9
         pool.log.fate = fate_of(RequestLoan, late(0.0))
         await pool.until(taking.done, within_s=5.0)
         assert allocated(pool, "beta") == {"beta": 3}
@@ -349,6 +350,39 @@ async def test_a_request_gets_seats_that_are_on_their_way_to_a_server_as_a_reser
                 await must_checkout(pool, first, 2 * seats)
                 await pool.advance(delay_ms / 1000)
                 await must_checkout(pool, second, seats)
+
+
+async def test_a_reserve_takes_no_seat_from_a_server_where_a_request_waits():
+    for delay_ms in range(0, 30, 3):
+        async with InProcessPool(3, seed=delay_ms) as pool:
+            await pool.install({"cad": 5})
+            await must_checkout(pool, "alpha", 2)
+            await pool.advance(delay_ms / 1000)
+            await must_checkout(pool, "gamma", 2)
+
+
+# In the first seeds, the leader is asked while seats are still set aside for an earlier borrow.
+@pytest.mark.parametrize(
+    "seeds", [(16, 271, 274), pytest.param(range(1500), marks=pytest.mark.soak)], ids=["few", "all"]
+)
+async def test_free_seats_are_granted_however_quickly_requests_follow_each_other(seeds):
+    for seed in seeds:
+        rng = random.Random(seed)
+        free, held = rng.choice([3, 5, 5, 8, 12, 30]), []
+        async with InProcessPool(rng.choice([3, 3, 5]), seed=seed) as pool:
+            await pool.install({"cad": free})
+            for _ in range(12):
+                if held and (not free or rng.random() < 0.3):
+                    seat = held.pop(rng.randrange(len(held)))
+                    await pool.checkin(seat.server, seat.token)
+                    free += seat.count
+                else:
+                    request = rng.choice(pool.names), CheckoutRequest("cad", rng.randint(1, free))
+                    _, seat = await pool.checkout(*request)
+                    assert isinstance(seat, Authorization), (seed, seat.detail)
+                    held.append(seat)
+                    free -= seat.count
+                await pool.advance(rng.choice([0, 0.002, 0.005, 0.01, 0.02, 0.04]))
 
 
 async def test_a_server_borrows_ahead_of_fast_growth():
