@@ -153,11 +153,16 @@ class LicensedTerms:
         """The products that each counted feature pays for."""
         self.paid_modes: set[str] = set()
         """The counted features that pay for a product whose seats linger."""
+        self.leveled_choices: set[str] = set()
+        """The products for which the best way to pay depends on what the user's group pays."""
         self._index_products()
 
     def _index_products(self) -> None:
-        """Fill in `products` and `paid_modes` from the valid prices."""
+        """Fill in `products`, `paid_modes` and `leveled_choices` from the valid prices."""
         for product, codes in self.prices.items():
+            has_choice = len(codes) > 1 or product in self._valid
+            if has_choice and any(code.price and code.price.level for code in codes):
+                self.leveled_choices.add(product)
             for feature in {code.price.paid_with for code in codes if code.price}:
                 self.products.setdefault(feature, []).append(product)
                 if any(LINGER in code.program_options for code in codes):

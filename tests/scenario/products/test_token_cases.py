@@ -140,7 +140,10 @@ def test_a_pool_agrees_with_the_reference_model(seeds):
         run_virtual(play(generate_case(seed), is_sticky=seed % 2 == 0))
 
 
-@pytest.mark.parametrize("seeds", [range(6), pytest.param(range(6, 150), marks=soak)], ids=str)
+# In seed 95, a program joins a group that its server has not heard of yet.
+@pytest.mark.parametrize(
+    "seeds", [range(6), (95,), pytest.param(range(6, 150), marks=soak)], ids=str
+)
 def test_a_pool_agrees_with_the_reference_model_after_a_kill(seeds):
     for seed in seeds:
         rng, case = random.Random(seed), generate_case(1000 + seed)
