@@ -54,25 +54,33 @@ _PREFER = Parameter(
 def _check_out(server: LicenseServer, body: CheckoutRequest, params: Mapping[str, str]) -> object:
     if body.booking or body.feature in server.license_manager.terms.leveled_choices:
         return after_catching_up(server, partial(_check_out_now, server, body, params))
-    return _check_out_now(server, body, params) if params else server.checkout(body)
+    return _check_out_now(server, body, params)
+
+
+def _check_out_now(
+    server: LicenseServer, body: CheckoutRequest, params: Mapping[str, str]
+) -> object:
+    if params and not body.booking:
+        return server.clients.referrals.apply_preference(server.checkout, body, params["Prefer"])
+    return server.checkout(body)
 
 
 def _check_out_all(
     server: LicenseServer, body: CheckoutsRequest, params: Mapping[str, str]
 ) -> object:
     if body.booking or not server.license_manager.terms.leveled_choices.isdisjoint(body.features):
-        return after_catching_up(server, partial(_check_out_now, server, body, params))
-    return _check_out_now(server, body, params)
+        return after_catching_up(server, partial(_check_out_all_now, server, body, params))
+    return _check_out_all_now(server, body, params)
 
 
-def _check_out_now(
-    server: LicenseServer, body: CheckoutRequest | CheckoutsRequest, params: Mapping[str, str]
+def _check_out_all_now(
+    server: LicenseServer, body: CheckoutsRequest, params: Mapping[str, str]
 ) -> object:
-    refer = server.clients.referrals.apply_preference
-    prefer = "" if body.booking else params.get("Prefer", "")
-    if isinstance(body, CheckoutRequest):
-        return refer(server.checkout, body, prefer)
-    return refer(server.checkout_all, body, prefer)
+    if params and not body.booking:
+        return server.clients.referrals.apply_preference(
+            server.checkout_all, body, params["Prefer"]
+        )
+    return server.checkout_all(body)
 
 
 def list_checkouts(

@@ -193,6 +193,7 @@ class FakeLicenseServer:
             serve_usage=SiteReply,
             serve_result=SiteReply,
         )
+        self.license_manager = SimpleNamespace(terms=SimpleNamespace(leveled_choices=set()))
         self.read_barrier = SimpleNamespace(wait=lambda: asyncio.sleep(0))
         self.clients = SimpleNamespace(
             offline=SimpleNamespace(check_in=self.return_offline, iter_seats=self.offline_rows),
