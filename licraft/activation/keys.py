@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hmac
 import struct
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from contextlib import suppress
 from hashlib import sha256
 
@@ -12,6 +12,7 @@ from licraft.activation.directory import ServiceDirectory
 from licraft.activation.store import Sale
 from licraft.errors import TextError
 from licraft.offline.base32_groups import decode_groups, encode_groups, find_group_candidates
+from licraft.util.base64url import decode_base64url
 
 _KEY_BYTES = 15
 _MAC_BYTES = 16
@@ -58,7 +59,7 @@ def read_ticket_secret(directory: ServiceDirectory, activation: str, secret: str
     The sale's product is empty if the directory does not have it.
     """
     with suppress(ValueError, struct.error):
-        data = urlsafe_b64decode(secret)
+        data = decode_base64url(secret)
         terms, mac = data[:-_MAC_BYTES], data[-_MAC_BYTES:]
         if hmac.compare_digest(mac, _authenticate(directory, activation, terms)):
             id, changed_s, last_day, machines, tag = _TERMS.unpack(terms)

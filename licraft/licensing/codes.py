@@ -56,6 +56,7 @@ from licraft.licensing.prices import (
 from licraft.licensing.quoting import character, one_line, shown
 from licraft.schema.fields import MAX_COUNT, RequestId
 from licraft.schema.licenses import CodeView
+from licraft.util.base64url import decode_base64url
 from licraft.util.value_parsing import (
     NAME_DESCRIPTION,
     NAME_PATTERN,
@@ -810,7 +811,7 @@ def _decode_base64url(part: str, text: str) -> bytes:
             f"the license code's {part} has {len(text)} characters, an impossible number: one was"
             " lost or added"
         )
-    data = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+    data = decode_base64url(text)
     if _encode_base64url(data) != text:
         raise LicenseError(
             f"the last character of the license code's {part} is {text[-1]!r}, which cannot be"

@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from base64 import urlsafe_b64decode
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -28,6 +27,7 @@ from licraft.schema.usage_statement import (
     UsageStatement,
     add_months,
 )
+from licraft.util.base64url import decode_base64url
 from licraft.util.clock import format_timestamp
 from licraft.util.delivered_text import unwrap_email
 
@@ -139,8 +139,8 @@ def _verify_document(document: dict[str, Any]) -> VerifiedStatement:
         signed = msgspec.convert(document, SignedStatement)
         # The parsed JSON is verified, so that fields of later releases are covered too.
         message = _encode_message(fields)
-        key = Ed25519PublicKey.from_public_bytes(_decode_base64url(signed.statement.pool_key))
-        key.verify(_decode_base64url(signed.signature), message)
+        key = Ed25519PublicKey.from_public_bytes(decode_base64url(signed.statement.pool_key))
+        key.verify(decode_base64url(signed.signature), message)
     except (ValueError, msgspec.ValidationError, RecursionError, InvalidSignature):
         raise LicenseError(
             f"the signature does not match, so the statement was edited or damaged: {_RESEND}"
@@ -169,7 +169,3 @@ def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found := dict(pairs)) < len(pairs):
         raise ValueError("duplicate key")
     return found
-
-
-def _decode_base64url(text: str) -> bytes:
-    return urlsafe_b64decode(text + "=" * (-len(text) % 4))

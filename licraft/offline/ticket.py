@@ -10,7 +10,7 @@ the period, the member `period` has its renewals.
 from __future__ import annotations
 
 import re
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from datetime import date
 from typing import Any, TypeVar
@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from licraft.errors import TextError
 from licraft.schema.offline import MAX_TICKET_CHARS
+from licraft.util.base64url import decode_base64url
 
 T = TypeVar("T")
 
@@ -127,9 +128,7 @@ def decode_content(text: str, kind: type[T]) -> T:
     """Decode a ticket or one of its license codes, without verifying it. Raises TextError."""
     try:
         content = "".join(text.split()).split(".")[1]
-        return msgspec.json.decode(
-            urlsafe_b64decode(content + "=" * (-len(content) % 4)), type=kind
-        )
+        return msgspec.json.decode(decode_base64url(content), type=kind)
     except (IndexError, ValueError, RecursionError):
         raise TextError("the offline seat is damaged") from None
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from base64 import urlsafe_b64decode
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date, datetime, timedelta, timezone
 from functools import lru_cache
@@ -25,6 +24,7 @@ from licraft.offline import expiry_record, machine_id, trial_clock
 from licraft.offline.license_files import LicenseSource, read_codes
 from licraft.offline.trial_clock import DAY_S, ClockReading
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
+from licraft.util.base64url import decode_base64url
 
 TRIAL = "trial"
 NODE_LOCKED = "node-locked"
@@ -128,7 +128,7 @@ def to_utc(time_s: float) -> datetime:
 def parse_code(text: str) -> ParsedCode | None:
     """Return the fields of a license code, or None if they cannot be read."""
     try:
-        payload = urlsafe_b64decode(text.split(".")[1] + "==")
+        payload = decode_base64url(text.split(".")[1])
         fields = msgspec.json.decode(payload, type=dict[str, Any])
         terms = msgspec.convert(fields, LocalTerms)
     except (ValueError, msgspec.DecodeError, RecursionError):

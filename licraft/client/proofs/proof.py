@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from base64 import urlsafe_b64decode
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import date
@@ -33,6 +32,7 @@ from licraft.client.proofs.license_terms import (
 from licraft.errors import InvalidRequest, TextError
 from licraft.schema.checkouts import Authorization, HeartbeatAnswer, HeartbeatResult
 from licraft.schema.license_proofs import Proof, build_proof_nonce, proof_text
+from licraft.util.base64url import decode_base64url
 from licraft.util.value_parsing import format_duration
 
 if TYPE_CHECKING:
@@ -515,7 +515,7 @@ def _is_valid_signature(key: Ed25519PublicKey, signature: str, message: bytes) -
 def _decode_base64url(text: str) -> bytes:
     """Decode unpadded base64url."""
     try:
-        return urlsafe_b64decode(text + "=" * (-len(text) % 4))
+        return decode_base64url(text)
     except ValueError:
         raise _InvalidProof("it contains invalid base64url") from None
 

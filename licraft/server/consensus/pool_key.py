@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from base64 import urlsafe_b64decode
 from binascii import b2a_base64
 from contextlib import suppress
 from hashlib import sha256
@@ -14,6 +13,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_open, crypto_sign_seed_keypair
 from nacl.exceptions import CryptoError
 
+from licraft.util.base64url import decode_base64url
 from licraft.util.portable.files import create_descriptor
 
 _INFO = b"licraft pool key"
@@ -73,7 +73,7 @@ class PoolKey:
 def is_signed_by(public_key: str, message: bytes, signature: str) -> bool:
     """Return whether `signature` is what `PoolKey.sign` returns for a message under that key."""
     try:
-        key, signed = (urlsafe_b64decode(text + "==") for text in (public_key, signature))
+        key, signed = decode_base64url(public_key), decode_base64url(signature)
         if (len(key), len(signed)) != (_SEED_BYTES, crypto_sign_BYTES):
             return False
         crypto_sign_open(signed + message, key)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from collections.abc import Sequence
 from datetime import UTC, date, datetime
 
@@ -10,6 +10,7 @@ import msgspec
 
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.server.consensus.pool_key import PoolKey, is_signed_by
+from licraft.util.base64url import decode_base64url
 
 _PREFIX = "SITE1."
 _MAX_NAMES = 20
@@ -48,7 +49,7 @@ def _decode(text: str) -> _Delegation | None:
     if not text.startswith(_PREFIX):
         return None
     try:
-        return msgspec.json.decode(urlsafe_b64decode(text.split(".")[1] + "=="), type=_Delegation)
+        return msgspec.json.decode(decode_base64url(text.split(".")[1]), type=_Delegation)
     except (ValueError, RecursionError, msgspec.DecodeError):
         return None
 

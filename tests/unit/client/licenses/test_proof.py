@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-from base64 import urlsafe_b64decode
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from licraft.schema.checkouts import Authorization, FeatureCount, HeartbeatAnswe
 from licraft.schema.license_proofs import Proof, proof_text
 from licraft.schema.servers import ServerList
 from licraft.server.consensus.pool_key import PoolKey
+from licraft.util.base64url import decode_base64url
 
 ROOT = Path(__file__).parents[4]
 VENDOR = generate()
@@ -156,7 +156,7 @@ def test_a_proof_altered_anywhere_is_refused(part, data):
 
 def _same_bytes(text: str, other: str) -> bool:
     try:
-        return urlsafe_b64decode(text + "==") == urlsafe_b64decode(other + "==")
+        return decode_base64url(text) == decode_base64url(other)
     except ValueError:
         return False
 
