@@ -76,10 +76,10 @@ tests/property/checkouts/test_queue_model.py::test_the_pool_serves_and_lists_its
   - seed: 20270102
     class: figure
     fault: After a policy change, a request that needs only seats is listed as waiting for its group's limit.
-    error: seed=496
+    error: assert 'limit' in {'seats'}
 
 tests/property/checkouts/test_waiting_machine.py::TestOrder::runTest:
   - seed: 20270102
     class: order
     fault: Seats for several requests return at once, and a later one is served just before an earlier one.
-    error: assert (900, 163.0
+    error: = turn(WaitingClient(
