@@ -41,6 +41,7 @@ def test_import_loads_no_server_client_or_cli_modules():
     utilities = {name.split(".")[2] for name in loaded if name.startswith("licraft.util.")}
     assert utilities == {
         "atomic_files",
+        "base64url",
         "delivered_text",
         "file_kinds",
         "pasted_codes",

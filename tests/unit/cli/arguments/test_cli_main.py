@@ -68,6 +68,7 @@ def test_exec_loads_no_server():
     }
     utilities = {name.split(".")[2] for name in loaded if name.startswith("licraft.util.")}
     assert utilities == {
+        "base64url",
         "clock",
         "conventions",
         "exit_statuses",
