@@ -276,7 +276,7 @@ async def test_a_free_seat_is_not_denied_because_its_server_is_slow():
 
 
 @pytest.mark.parametrize("fate", [DROPPED, LOST])
-async def test_lost_solicit_command_is_retried(fate):
+async def test_lost_solicit_command_is_retried(fate, pytestconfig):
     async with InProcessPool(3, threshold=1.0) as pool:
         await pool.install({"cad": 3}, distribution={"cad": "gamma:3"})
         choose, requests = fate_of(RequestLoan, fate), []
@@ -284,8 +284,9 @@ async def test_lost_solicit_command_is_retried(fate):
         taking = asyncio.ensure_future(must_checkout(pool, "beta", 3, wait=20.0))
         await pool.advance(3.0)
         assert not taking.done()
-        # Once a second, the leader tries again for 0.4 s.
-        assert fate is DROPPED or 2 <= requests.count(fate) <= 9
+        # Once a second, the leader retries at each tick for 0.4 s.
+        most = 6 if pytestconfig.getoption("production_tick") else 4
+        assert fate is DROPPED or 2 <= requests.count(fate) <= most
         pool.log.fate = fate_of(RequestLoan, late(0.0))
         await pool.until(taking.done, within_s=5.0)
         assert allocated(pool, "beta") == {"beta": 3}
