@@ -69,7 +69,7 @@ class Lender:
         return is_kept and borrow.need > self._seats_available_for(queue, seats, borrow)
 
     def _has_obsolete_set_aside(self, seats: FeatureSeats) -> bool:
-        """Return whether seats are still set aside for a release that is over or can do nothing."""
+        """Return whether seats are still set aside for a finished release or an ended borrow."""
         open_borrows = {"", *(borrow.id for borrow in seats.pending.values())}
         return any(
             command.feature == seats.feature
