@@ -148,11 +148,13 @@ def handovers():
 
 
 @pytest.fixture(autouse=True, scope="session")
-def _private_state_directory(tmp_path_factory):
+def private_state_directory(tmp_path_factory):
     """Keep the checkout records of killed clients away from the user's, and from later runs."""
+    private = tmp_path_factory.mktemp("state")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
-        yield
+        patch.setenv("XDG_STATE_HOME", str(private))
+        patch.delenv("LICRAFT_OFFLINE", raising=False)
+        yield private / "licraft"
 
 
 @pytest.fixture(autouse=True, scope="session")
@@ -171,10 +173,11 @@ def private_config_directory(tmp_path_factory):
 
 
 @pytest.fixture(autouse=True)
-def _remove_installed_files(private_config_directory):
-    """Keep what a test has installed from later tests."""
+def _remove_installed_files(private_config_directory, private_state_directory):
+    """Keep a test's connection files, licenses and offline seats from later tests."""
     yield
     shutil.rmtree(private_config_directory, ignore_errors=True)
+    shutil.rmtree(private_state_directory / "offline", ignore_errors=True)
 
 
 @pytest.fixture(autouse=True)
