@@ -75,6 +75,21 @@ class ActivationRequest(Struct):
     feature: Name
     machine: Traits
     host: Annotated[str, Meta(max_length=1024)] = ""
+    machine_id: Annotated[str, Meta(max_length=128)] = ""
+    """As for a node-locked license. Clients of 1.0 send none."""
+
+
+class ActivationRenewal(Struct, omit_defaults=True):
+    """`POST /v1/offline/{id}/renewal` at a vendor's activation service.
+
+    A service of 1.0 rejects `host` and `machine_id`, and clients of 1.0 send neither.
+    """
+
+    key: Key
+    """The secret in the ticket."""
+    machine: Traits
+    host: Annotated[str, Meta(max_length=1024)] = ""
+    machine_id: Annotated[str, Meta(max_length=128)] = ""
 
 
 class OfflineReturn(Struct, forbid_unknown_fields=True):
