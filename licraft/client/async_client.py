@@ -556,11 +556,8 @@ class AsyncClient(AsyncOfflineMethods):
             raise LimitReached(f"this client already holds {MAX_SEATS} seats", "limit_reached")
         # Use a separate task, so that closing the client can cancel it. Run it in a clean context,
         # because the connections that it opens are shared by all checkouts.
-        local = self._local_licenses
-        fall_back = self._check_out_offline_or_online
         granting = make_clean_context().run(
-            asyncio.get_running_loop().create_task,
-            fall_back(request) if local is None else local.check_out(request, fall_back),
+            asyncio.get_running_loop().create_task, self._check_out_anywhere(request)
         )
         self._checkout_tasks.add(granting)
         try:
@@ -595,7 +592,7 @@ class AsyncClient(AsyncOfflineMethods):
         checkout.request = reacquire_request
         checkout.is_repeatable = repeated and bool(self._explicit_client_id)
         reacquire: Callable[[CheckoutRequest, str], Coroutine[Any, Any, HeldCheckout]]
-        if checkout.local_model:
+        if checkout.local_model or checkout.is_activation:
             reacquire = partial(self._reacquire_local_seats, weakref.proxy(checkout))
         else:
             reacquire = partial(self._router.reacquire, weakref.proxy(checkout))
@@ -607,15 +604,22 @@ class AsyncClient(AsyncOfflineMethods):
     async def _reacquire_local_seats(
         self, expired: HeldCheckout, request: CheckoutRequest, token: str
     ) -> HeldCheckout:
-        """Replace seats whose local license has ended, from another license or from the pool."""
-        assert self._local_licenses is not None
+        """Replace seats whose local license or activation has ended, as a new checkout would."""
         if token and self._has_several_pools:  # The token must stay with the pool that issued it.
             return await self._router.reacquire(expired, request, token)
-        request = replace(request, instead_of=token) if token else request
-        (checkout,) = await self._local_licenses.check_out(
-            request, self._check_out_offline_or_online
-        )
-        return checkout
+
+        async def check_out(request: CheckoutRequest) -> HeldCheckout:
+            (checkout,) = await self._check_out_anywhere(request)
+            return checkout
+
+        if expired.is_activation:
+            return await self._reacquire_activation(expired, request, check_out)
+        return await check_out(replace(request, instead_of=token) if token else request)
+
+    def _check_out_anywhere(self, request: Wish) -> Coroutine[Any, Any, list[HeldCheckout]]:
+        local = self._local_licenses
+        fall_back = self._check_out_offline_or_online
+        return fall_back(request) if local is None else local.check_out(request, fall_back)
 
     def _cancel_checkout(self, granting: asyncio.Task[list[HeldCheckout]]) -> None:
         """Cancel a checkout task whose caller is gone, and check in any seats that it was granted.
@@ -869,7 +873,10 @@ class AsyncClient(AsyncOfflineMethods):
         for (manager, url), tokens in self._router.group_tokens(held).items():
             manager.check_in_in_background(tokens, url)
         waits = (each.wait_for_background_tasks(self._close_timeout_s) for each in self._managers)
-        if not all(await asyncio.gather(*waits)):
+        checkins = asyncio.gather(*waits)
+        if self._offline_seats is not None:
+            await self._offline_seats.activations.close(self._close_timeout_s)
+        if not all(await checkins):
             log.warning(
                 "not every seat could be checked in; the remaining seats will expire on "
                 "their servers"

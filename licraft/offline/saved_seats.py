@@ -77,6 +77,25 @@ _LOCK_BUSY_ERRNOS = (errno.EWOULDBLOCK, errno.EACCES, errno.EDEADLK)
 """The `errno` values which mean that another process holds a lock."""
 
 
+class ActivationState(Struct, omit_defaults=True, frozen=True):
+    """What the programs on a machine share about an activation. Clients of 1.0 drop it.
+
+    `budget_s` and `waited_since_s` are in the seat's trusted time.
+    """
+
+    entered_s: float = 0.0
+    """When the key was entered. Checkouts prefer the latest."""
+    problem: str = ""
+    """Why the last renewal failed."""
+    refusal: str = ""
+    """The error code, if `problem` is the service's refusal. The ticket has then expired."""
+    budget_s: float = 0.0
+    """When the rate limit for the requests of failing checkouts has fully recovered."""
+    waited_s: float = 0.0
+    """How long closing programs have waited for renewals since `waited_since_s`."""
+    waited_since_s: float = 0.0
+
+
 class SavedSeat(Struct, omit_defaults=True):
     """The content of the file in which this machine stores one offline checkout.
 
@@ -97,6 +116,7 @@ class SavedSeat(Struct, omit_defaults=True):
     """The inode and ctime of the `.held` marker file when the pool last confirmed the checkout."""
     paid: FeatureCount | None = None
     """The units that the pool holds, if the seats are of a product."""
+    activation: ActivationState = ActivationState()
 
     @property
     def length_s(self) -> float:
@@ -215,7 +235,7 @@ class OfflineSeatStore:
         return self.has_file(id, ASKED_SUFFIX) and not is_answered
 
     def all(self) -> list[SeatFileStatus]:
-        """List all offline seats, including unusable ones.
+        """List all offline seats, including unusable ones, starting with the newest activation.
 
         Seats that expired long ago are deleted. An activation stays, because it can be renewed.
         """
@@ -226,7 +246,7 @@ class OfflineSeatStore:
                 found.append(seat)
             elif seat.ours:
                 self.forget_if_expired(seat.id)
-        return found
+        return sorted(found, key=lambda seat: -seat.saved.activation.entered_s if seat.saved else 0)
 
     def look(self, id: str) -> SeatFileStatus:
         """Read and validate the offline checkout with this ID, and return its current status."""
@@ -247,6 +267,8 @@ class OfflineSeatStore:
             return SeatFileStatus(
                 id, saved, f"it was checked out on another machine{where}", ours=False
             )
+        if saved.activation.refusal:
+            return SeatFileStatus(id, saved, saved.activation.problem)
         if saved.moment.unsure:
             now = format_timestamp(self.clock.wall())
             fault = (
@@ -295,6 +317,16 @@ class OfflineSeatStore:
         except OSError as error:
             advice = f"{_MAKE_WRITABLE}, or {_USE_ANOTHER} for new seats"
             raise self._make_directory_error("save", error, advice) from None
+
+    @contextmanager
+    def edit(self, id: str) -> Iterator[SavedSeat]:
+        """Yield a seat file's content, and save any changes. Raises TextError or InvalidRequest."""
+        with self.lock():
+            saved = self.read(id)
+            before = msgspec.structs.replace(saved)
+            yield saved
+            if saved != before:
+                self.save(saved)
 
     def _make_directory_error(self, action: str, error: OSError, advice: str) -> InvalidRequest:
         reason = f"{error.strerror}; {advice}"

@@ -101,10 +101,9 @@ class HeldCheckout:
         self.until: str | None = None
         self.local_model = ""
         """`trial` or `node-locked` if the seats come from a local license."""
-        self.expires = granted.expires or None
-        self.expires_in_days = None if self.expires is None else granted.expires_in_days or 0
-        self.version = granted.version or None
-        self.options = dict(granted.options or {})
+        self.is_activation = False
+        self.renewal_problem: str | None = None
+        self.show_terms(granted)
         self.idle_after = granted.idle_after or None
         self.ends_at = None if granted.ends_in is UNSET else clock() + granted.ends_in
         """When the checkout reaches its time limit, if it has one."""
@@ -130,6 +129,13 @@ class HeldCheckout:
         self._clock = clock
         self._lock = threading.RLock()
         self._pid = os.getpid()
+
+    def show_terms(self, granted: Authorization) -> None:
+        """Set the terms of the license that the application sees."""
+        self.expires = granted.expires or None
+        self.expires_in_days = None if self.expires is None else granted.expires_in_days or 0
+        self.version = granted.version or None
+        self.options = dict(granted.options or {})
 
     @property
     def needs_no_server(self) -> bool:
@@ -231,6 +237,8 @@ class HeldCheckout:
             self.terms = new.terms
             self.paid = new.paid
             self.local_model = new.local_model
+            self.is_activation = new.is_activation
+            self.renewal_problem = new.renewal_problem
             return True
 
     def set_terms(self, terms: LicenseTerms) -> None:
@@ -484,12 +492,12 @@ class SeatView:
         * `expired`: the seat was not renewed in time, for example because the pool was unreachable
           or the machine slept, or it has reached `until`.
         * `removed`: an administrator revoked the seat (`licraft revoke`), wrote it off or removed
-          its named user.
+          its named user. Or its activation key was canceled, or this machine was released.
         * `released`: the user released the seat from another machine (`licraft release`).
         * `idle`, `time_limit`: the seat reached an idle timeout or a time limit in the pool's
           policy.
         * `not_licensed`: the feature's last license code has expired, or the vendor's grace period
-          or a site's lease has ended.
+          or a site's lease has ended. Or a refund has shortened its activation key.
         * `unknown_feature`: the feature is no longer in the license, and the server that granted
           the seat is gone.
         * `no_seats`, `limit_reached`, `excluded`: the server that granted the seat has failed and
@@ -531,6 +539,14 @@ class SeatView:
         return self._checkout.until
 
     @property
+    def renewal_problem(self) -> str | None:
+        """Why an activation is not being renewed, once a quarter of its ticket has passed, or None.
+
+        Show it to the user, because the seat ends at `until` unless the problem is fixed.
+        """
+        return self._checkout.renewal_problem
+
+    @property
     def expires(self) -> str | None:
         """The last valid day of the feature's license, or None if it is not known.
 
@@ -539,7 +555,8 @@ class SeatView:
         license code or its installed renewal, and has no such limit.
 
         The day looks like `2026-12-31`. It includes installed renewals and trial extensions that
-        follow without a gap, except for an offline seat.
+        follow without a gap, except for an offline seat. For an activation, it is the last day that
+        was paid for, or None if the key never expires.
         """
         return self._checkout.expires
 

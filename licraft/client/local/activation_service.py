@@ -19,6 +19,7 @@ from licraft.util.outgoing_proxy import LOOPBACK, find_system_proxy, is_exceptio
 
 T = TypeVar("T")
 
+UNAVAILABLE = "the activation service is not available"
 _TIMEOUT_S = 10.0
 
 
@@ -33,11 +34,15 @@ async def post_to_service(url: str, path: str, request: msgspec.Struct, kind: ty
         await transport.close()
     response = classify_response(outcome, kind)
     if isinstance(response, RetryableFailure):
-        detail = f"the activation service is not available ({url}: {response.detail})"
-        raise PoolUnavailable(detail, response.code or "unreachable")
+        raise build_unavailable_error(url, response.detail, response.code)
     if isinstance(response, LicraftError):
         raise response
     return response
+
+
+def build_unavailable_error(url: str, detail: str, code: str = "") -> PoolUnavailable:
+    """Return the error for a request that the service has not answered."""
+    return PoolUnavailable(f"{UNAVAILABLE} ({url}: {detail})", code or "unreachable")
 
 
 def _find_proxy(url: str) -> str:

@@ -27,13 +27,13 @@ from licraft.client.checkouts.checkout_requests import rejects_field
 from licraft.client.checkouts.held_seats import HERE
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.clock import Clock, ForwardOnlyClock
-from licraft.client.local.activation_service import post_to_service
+from licraft.client.local.activations import ActivationManager
 from licraft.client.local.offline_errors import (
     add_issuing_pool_to_error,
     is_checkout_ended,
     is_wrong_pool,
 )
-from licraft.client.proofs.license_terms import ANY_TERMS, RequiredTerms
+from licraft.client.proofs.license_terms import ANY_TERMS, LicenseTerms, RequiredTerms
 from licraft.client.proofs.proof import NOT_PROVED, is_bound_to
 from licraft.core.product_version import covers_version
 from licraft.errors import (
@@ -69,13 +69,13 @@ from licraft.offline.ticket import Ticket, parse_ticket, read_period
 from licraft.offline.trusted_time import TrustedTime
 from licraft.schema.checkouts import Authorization
 from licraft.schema.offline import (
-    ActivationRequest,
     OfflineRenewal,
     OfflineRequest,
     OfflineReturn,
     OfflineSeat,
 )
 from licraft.schema.servers import ServerList
+from licraft.util.clock import format_timestamp
 from licraft.util.plurals import format_count
 
 if TYPE_CHECKING:
@@ -121,6 +121,7 @@ class _LockedSeats(msgspec.Struct):
 
     saved: SavedSeat
     seat_locks: SeatLocks
+    required: RequiredTerms
 
 
 class OfflineSeatManager:
@@ -139,6 +140,7 @@ class OfflineSeatManager:
         self._clock = clock
         self._verifier = verifier
         self.files = OfflineSeatStore(_MonotonicAndWallClock(clock))
+        self.activations = ActivationManager(self.files, verifier, pool.info.host)
         self._locked_by_token: dict[str, _LockedSeats] = {}
         self._next_verify_at = -math.inf  # Set when the pool was unreachable on the last attempt.
         self._pool_key = ""  # the pool's public key, as of the last offline checkout
@@ -156,6 +158,10 @@ class OfflineSeatManager:
         now = self._clock()
         found, reason = await asyncio.to_thread(
             self._lock_matching_seats, here, wanted_seats, required
+        )
+        used = {use.saved.ticket.feature for use, _ in found}
+        self.activations.start_refresh(
+            seat for seat in here if seat.saved and seat.saved.ticket.feature in used
         )
         return [self._create_held_checkout(use, granted, now) for use, granted in found], reason
 
@@ -224,10 +230,10 @@ class OfflineSeatManager:
                 faults.append(f"the offline seat {seat.id} of {feature} cannot be used: {fault}")
         return found, "; ".join(faults)
 
-    def _lock_seats(
+    def _authorize(
         self, saved_seat: SavedSeat, count: int, required: RequiredTerms
-    ) -> tuple[_LockedSeats, Authorization] | str:
-        """Validate and lock `count` offline seats, or return the reason why they cannot be used."""
+    ) -> Authorization | str:
+        """Return what a ticket grants, or the reason why it does not cover a checkout."""
         ticket = saved_seat.ticket
         granted = Authorization(
             ticket.id,
@@ -249,12 +255,20 @@ class OfflineSeatManager:
             return fault
         if not covers_version(ticket.version or None, required.version):
             return f"it is for version {ticket.version}, not {required.version}"
-        options = granted.options or {}
-        if missing := required.missing_options(options):
+        if missing := required.missing_options(granted.options or {}):
             return f"it does not have {missing}"
+        return granted
+
+    def _lock_seats(
+        self, saved_seat: SavedSeat, count: int, required: RequiredTerms
+    ) -> tuple[_LockedSeats, Authorization] | str:
+        """Validate and lock `count` offline seats, or return the reason why they cannot be used."""
+        ticket = saved_seat.ticket
+        if isinstance(granted := self._authorize(saved_seat, count, required), str):
+            return granted
         try:
             # With a license proof, the vendor's options limit how many processes share a seat.
-            signed = replace(saved_seat, ticket=replace(ticket, options=options))
+            signed = replace(saved_seat, ticket=replace(ticket, options=granted.options or {}))
             stricter = min(signed, saved_seat, key=lambda each: each.places)
             seat_locks = self.files.places(stricter, count)
         except InvalidRequest as error:
@@ -267,7 +281,7 @@ class OfflineSeatManager:
         if fault := self.files.look(ticket.id).fault:  # Another process just checked it in.
             seat_locks.free()
             return fault
-        return _LockedSeats(saved_seat, seat_locks), granted
+        return _LockedSeats(saved_seat, seat_locks, required), granted
 
     def _create_held_checkout(
         self, locked_seats: _LockedSeats, granted: Authorization, now: float
@@ -275,6 +289,8 @@ class OfflineSeatManager:
         checkout = HeldCheckout(granted, HERE, now, self._clock)
         checkout.heartbeat_ratio = 0.0  # Make the first renewal due immediately.
         checkout.until = locked_seats.saved.until
+        checkout.is_activation = locked_seats.saved.ticket.is_activation
+        checkout.renewal_problem = self.activations.report_problem(locked_seats.saved)
         self._locked_by_token[checkout.token] = locked_seats
         return checkout
 
@@ -302,28 +318,58 @@ class OfflineSeatManager:
         self, renewal: HeartbeatSchedule, locked_seats: _LockedSeats
     ) -> None:
         checkout = renewal.hold
-        now = self._clock()
-        locked_seats.saved = saved = await asyncio.to_thread(
-            self._save_current_time, locked_seats.saved
-        )
-        if saved.left_s < RENEWED_AT * saved.length_s or not self.files.is_held(saved):
-            now = self._clock()
-            try:
-                locked_seats.saved = saved = await self._renew_with_pool(saved, saved.requested_s)
-            except LicraftError as error:
-                log.info("offline seat %s is not renewed: %s", checkout.id, error)
-                if is_checkout_ended(error):
-                    self.release_locks([checkout.token])
-                    checkout.mark_lost("removed")
-                    return
+        follow = self._follow_service if checkout.is_activation else self._follow_pool
+        if (now := await follow(checkout, locked_seats)) is None:
+            self.release_locks([checkout.token])
+            return
+        saved = locked_seats.saved
         checkout.until = saved.until
         checkout.mark_renewed(now, saved.left_s)
-        last_s = min(LAST_S, saved.length_s / 3)
+        # The tickets before a key's end get shorter and shorter, unlike the product's period.
+        period_s = LicenseTerms("", options=saved.ticket.options).max_offline_s
+        last_s = min(LAST_S, (period_s if checkout.is_activation else saved.length_s) / 3)
         if saved.left_s <= last_s:
             checkout.mark_suspended()
         # Keep polling: the user may renew from the command line, even in the last minute.
         to_last_s = saved.left_s - last_s if saved.left_s > last_s else saved.left_s / 4
         renewal.due_at = now + max(LEAST_S, min(LOOK_S, saved.length_s / 20, to_last_s))
+
+    async def _follow_pool(self, checkout: HeldCheckout, seats: _LockedSeats) -> float | None:
+        """Update `seats`, and return the time as of which. None means that the checkout ended."""
+        now = self._clock()
+        seats.saved = saved = await asyncio.to_thread(self._save_current_time, seats.saved)
+        if saved.left_s < RENEWED_AT * saved.length_s or not self.files.is_held(saved):
+            now = self._clock()
+            try:
+                seats.saved = await self._renew_with_pool(saved, saved.requested_s)
+            except LicraftError as error:
+                log.info("offline seat %s is not renewed: %s", checkout.id, error)
+                if is_checkout_ended(error):
+                    checkout.mark_lost("removed")
+                    return None
+        return now
+
+    async def _follow_service(self, checkout: HeldCheckout, seats: _LockedSeats) -> float | None:
+        """Like `_follow_pool`. A seat that another ticket may replace expires instead."""
+        activations = await self.activations.refresh(checkout.feature)
+        if self.files.has_file(checkout.id, RETURNED):
+            checkout.mark_lost("removed", "this machine was deactivated")
+            return None
+        now = self._clock()
+        before = seats.saved.ticket
+        seats.saved = saved = await asyncio.to_thread(self._save_current_time, seats.saved)
+        if saved.activation.refusal and all(each.fault for each in activations):
+            checkout.mark_lost(saved.activation.refusal, saved.activation.problem)
+            return None
+        checkout.renewal_problem = self.activations.report_problem(saved)
+        if saved.ticket != before:
+            granted = self._authorize(saved, checkout.count, seats.required)
+            if isinstance(granted, str):
+                checkout.until = format_timestamp(time.time())
+                checkout.mark_renewed(now, 0.0)
+                return None
+            checkout.show_terms(granted)
+        return now
 
     def _save_current_time(self, saved_seat: SavedSeat) -> SavedSeat:
         """Save the current time in an offline seat file, to detect a clock that is set back.
@@ -344,59 +390,6 @@ class OfflineSeatManager:
             log.warning("%s", error)
             saved_seat.moment = saved_seat.moment.advance(self.files.clock)
         return saved_seat
-
-    # -- activations ------------------------------------------------------------------------
-
-    async def activate(self, feature: str, key: str, url: str) -> OfflineSeat:
-        """Get this machine's ticket from an activation service, and save it."""
-        self.files.create_directory()
-        fields = {"key": key, "feature": feature, "machine": self.files.machine}
-        try:
-            request = msgspec.convert({**fields, "host": self._pool.info.host}, ActivationRequest)
-        except msgspec.ValidationError as error:
-            raise InvalidRequest(f"activation: {error}", "invalid_request") from None
-        moment = TrustedTime.from_wall_clock(self.files.clock)
-        response = await post_to_service(url, "/v1/activations", request, OfflineSeat)
-        ticket = parse_ticket(response.ticket)[0]
-        if not (ticket.is_activation and ticket.feature == feature and ticket.id.isalnum()):
-            raise NotProved(f"{url} did not send an activation of {feature}", NOT_PROVED)
-        pending = SavedSeat(ticket, moment.seen_s, moment)
-        return to_offline_seat(self._verify_and_save_grant(pending, response))
-
-    async def deactivate(self, feature: str) -> None:
-        """Release this machine at the services that have activated a feature on it."""
-        activations = [seat.saved for seat in self._list_activations([feature]) if seat.saved]
-        if not activations:
-            raise InvalidRequest(f"{feature} is not activated on this machine")
-        for saved in activations:
-            ticket = saved.ticket
-            path = f"/v1/offline/{ticket.id}/return"
-            await post_to_service(ticket.pool, path, OfflineReturn(ticket.key), type(None))
-            self.files.give_up(saved)
-
-    async def renew_lapsed_activations(self, features: Collection[str]) -> list[str]:
-        """Renew the features' unusable activations, and return why that failed for each, or ""."""
-        faults = []
-        for seat in self._list_activations(features):
-            try:
-                if seat.fault and seat.saved:
-                    await self._renew_with_pool(seat.saved, seat.saved.requested_s)
-                    faults.append("")
-            except LicraftError as error:
-                faults.append(f"the activation cannot be renewed: {error}")
-        return faults
-
-    def is_activated(self, features: Collection[str]) -> bool:
-        """Return whether this machine has an activation, usable or not, of one of the features."""
-        return bool(self._list_activations(features))
-
-    def _list_activations(self, features: Collection[str]) -> list[SeatFileStatus]:
-        return [
-            seat
-            for seat in self.files.all()
-            if seat.ours and seat.saved and seat.saved.ticket.is_activation
-            if seat.saved.ticket.feature in features
-        ]
 
     # -- the pool ---------------------------------------------------------------------------
 
@@ -590,6 +583,8 @@ class OfflineSeatManager:
     async def extend(self, name: str, days: float | None) -> OfflineSeat:
         """Extend the offline checkout whose ID or feature is `name`."""
         saved = await self.find_seat(name)
+        if saved.ticket.is_activation:
+            return to_offline_seat(await self.activations.renew(saved.ticket.id))
         seconds = saved.requested_s if days is None else days * DAY_S
         return to_offline_seat(await self._renew_with_pool(saved, seconds))
 
@@ -600,11 +595,7 @@ class OfflineSeatManager:
         body = OfflineRenewal(ticket.key, self.files.fingerprint_for(ticket), seconds)
         path = f"/v1/offline/{ticket.id}/renewal"
         try:
-            if ticket.is_activation:
-                response = await post_to_service(ticket.pool, path, body, OfflineSeat)
-            else:
-                request = partial(self._request_ticket, path, body)
-                response = await self._at_issuer(saved_seat, request)
+            response = await self._at_issuer(saved_seat, partial(self._request_ticket, path, body))
         except LicraftError as error:
             if is_checkout_ended(error):
                 # The checkout has ended even if that cannot be saved.

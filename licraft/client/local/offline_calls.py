@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING
@@ -41,6 +41,9 @@ from licraft.schema.checkouts import CheckoutRequest
 _NO_SERVER = "no license server is configured; "
 RECOVERY_RETRY_S = 60.0
 """The delay between attempts to complete interrupted offline operations."""
+_SERVICE_RETRY_S = 5.0
+_RECONNECT_S = 60.0
+"""How long a machine may need for its network after it wakes. An activation waits that long."""
 
 if TYPE_CHECKING:
     from licraft.client.local.offline import OfflineSeatManager
@@ -113,12 +116,15 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         """Activate this machine with a `key` that the user has pasted, at the service at `url`.
 
         From then on, this user's checkouts of `feature` need no server, and renew the activation
-        in the background. Idempotent. Each error has a message for the user: InvalidRequest for a
-        typo, NotLicensed for a key that is unknown, expired or canceled, NoSeatsAvailable if it is
-        in use on other machines, and PoolUnavailable if the service cannot be reached.
+        daily. They prefer the key that was entered last. Idempotent. Each error has a message for
+        the user: InvalidRequest for a typo, NotLicensed for a key that is unknown, expired or
+        canceled, NoSeatsAvailable if it is in use on other machines, and PoolUnavailable if the
+        service cannot be reached.
         """
+        from licraft.client.local.offline import to_offline_seat
+
         async with self._pause_offline_recovery() as seats:
-            return await seats.activate(feature, key, url)
+            return to_offline_seat(await seats.activations.activate(feature, key, url))
 
     async def deactivate(self, feature: str) -> None:
         """Release this machine, so that its activation key works on another one.
@@ -127,7 +133,7 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         often. After PoolUnavailable, try again.
         """
         async with self._pause_offline_recovery() as seats:
-            await seats.deactivate(feature)
+            await seats.activations.deactivate(feature)
 
     async def answer_offline(self, text: str, *, proof: bool = False) -> str:
         """Check out offline seats for an air-gapped machine, and return the response text.
@@ -197,37 +203,66 @@ class AsyncOfflineMethods(AsyncAdminMethods):
     async def _check_out_offline_or_online(self, request: Wish) -> list[HeldCheckout]:
         """Check out this machine's offline seats where possible, and the rest from a server.
 
-        If that fails, an activation whose ticket has expired is renewed.
+        Before an activation's ticket makes the checkout fail, its service is asked.
         """
-        try:
-            return await self._check_out_saved_or_online(request)
-        except ClientError as error:
-            features = acceptable_seat_counts(request)
-            manager = self._get_offline_seat_manager() if has_offline_seats() else None
-            if not (manager and manager.is_activated(features)):
-                raise
-            faults = await manager.renew_lapsed_activations(features)
-            if all(faults):
-                raise self._explain_activation(error, faults) from None
-        return await self._check_out_saved_or_online(request)
+        # A booking that is only inferred from Slurm's variables may not exist.
+        if os.environ.get("LICRAFT_BOOKING") or not has_offline_seats():
+            return await self._check_out_online(request, "")
+        activations = self._get_offline_seat_manager().activations
+        features = acceptable_seat_counts(request)
+        problems = await activations.renew_expired(features)
+        while True:
+            try:
+                return await self._check_out_saved_or_online(request)
+            except ClientError as error:
+                if not (seats := activations.find(features)):
+                    raise
+                asked = await activations.ask(seat for seat in seats if seat.id not in problems)
+                problems.update(asked)
+                if all(asked.values()):
+                    faults = activations.explain(features, required_terms(request), problems)
+                    raise self._explain_activation(error, features, faults) from None
 
-    def _explain_activation(self, error: ClientError, faults: list[str]) -> ClientError:
+    def _explain_activation(
+        self, error: ClientError, features: Collection[str], faults: list[str]
+    ) -> ClientError:
         """Without a pool, the application should ask for a key, as if it had no license."""
         if self._server_selector.configured_urls:
             error.args = ("; ".join([str(error), *faults]),)
             return error
-        return NotLicensed("; ".join(faults) or str(error).removeprefix(_NO_SERVER), "not_licensed")
+        is_down = self._get_offline_seat_manager().activations.is_awaiting_service(features)
+        detail = "; ".join(faults) or str(error).removeprefix(_NO_SERVER) or str(error)
+        return NotLicensed(detail, "not_licensed", "service_unavailable" if is_down else "")
+
+    async def _reacquire_activation(
+        self,
+        expired: HeldCheckout,
+        request: CheckoutRequest,
+        check_out: Callable[[CheckoutRequest], Awaitable[HeldCheckout]],
+    ) -> HeldCheckout:
+        """Repeat `check_out` for as long as the service is unreachable, and the grace lasts."""
+        activations = self._get_offline_seat_manager().activations
+        now = self._clock()
+        grace_ends_at = now + request.wait
+        has_slept = now > expired.valid_until + _SERVICE_RETRY_S
+        retries_end_at = max(grace_ends_at, now + _RECONNECT_S * has_slept)
+        while self._clock() + _SERVICE_RETRY_S < retries_end_at:
+            try:
+                return await check_out(replace(request, wait=0.0))
+            except ClientError:
+                if not activations.is_awaiting_service([request.feature]):
+                    if self._server_selector.configured_urls:
+                        break
+                    raise
+            await asyncio.sleep(_SERVICE_RETRY_S)
+        return await check_out(replace(request, wait=max(0.0, grace_ends_at - self._clock())))
 
     async def _check_out_saved_or_online(self, request: Wish) -> list[HeldCheckout]:
-        here: list[HeldCheckout] = []
-        reason = ""
-        # A booking that is only inferred from Slurm's variables may not exist.
-        if not os.environ.get("LICRAFT_BOOKING") and has_offline_seats():
-            if isinstance(request, CheckoutRequest) and request.alternatives:
-                return await self._check_out_best_choice(request)
-            here, reason = await self._get_offline_seat_manager().check_out_locally(
-                requested_seat_counts(request), required_terms(request)
-            )
+        if isinstance(request, CheckoutRequest) and request.alternatives:
+            return await self._check_out_best_choice(request)
+        here, reason = await self._get_offline_seat_manager().check_out_locally(
+            requested_seat_counts(request), required_terms(request)
+        )
         if not here:
             return await self._check_out_online(request, reason)
         found = {checkout.feature for checkout in here}

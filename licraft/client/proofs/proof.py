@@ -212,8 +212,9 @@ class LicenseProofVerifier:
         except (_InvalidProof, TextError) as error:
             return f"has an invalid proof: {error}"
         if granted is not None:
-            last_days = filter(None, (code.expires, read_period(saved.signed).last_day))
-            code.with_last_day(min(last_days, default=None)).apply_to(granted, now.date())
+            if ticket.is_activation:
+                code = code.with_last_day(read_period(saved.signed).last_day)
+            code.apply_to(granted, now.date())
         return None
 
     def is_valid_renewal(
@@ -442,7 +443,10 @@ def _verify_offline_period(ticket: Ticket, code: LicenseTerms, now_s: float) -> 
     tolerance_s = TOLERANCE.total_seconds()
     if not limit_s:
         raise _InvalidProof("its license code forbids offline use")
-    if ticket.until - ticket.taken > limit_s or ticket.until > now_s + limit_s + tolerance_s:
+    # A customer's pool could sign tickets for later. A vendor's service has no reason to, so this
+    # machine's clock is then behind.
+    is_postdated = not ticket.is_activation and ticket.until > now_s + limit_s + tolerance_s
+    if ticket.until - ticket.taken > limit_s or is_postdated:
         raise _InvalidProof(f"its license code limits offline use to {format_duration(limit_s)}")
     if now_s > ticket.until + tolerance_s:
         raise _InvalidProof("it has expired")

@@ -1,0 +1,368 @@
+"""This machine's activations. The vendor's service has the truth, and a ticket is a cache of it.
+
+* A checkout that a ticket covers never waits. The ticket is refreshed daily in the background, and
+  closing the client waits briefly for that.
+* Before a ticket makes a checkout fail, the service is asked.
+* A refusal makes the ticket expire. Its file stays, so that a revived key needs no typing.
+
+`clients/c/src/activations.c` follows the same rules, and shares the state in the seat files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec.structs import replace
+
+from licraft.client.callbacks import log
+from licraft.client.local.activation_service import (
+    UNAVAILABLE,
+    build_unavailable_error,
+    post_to_service,
+)
+from licraft.client.proofs.license_terms import TOLERANCE, RequiredTerms
+from licraft.client.proofs.proof import NOT_PROVED
+from licraft.client.tasks import end
+from licraft.core.product_version import covers_version
+from licraft.errors import Denied, InvalidRequest, LicraftError, NotProved, TextError
+from licraft.offline.machine_id import read_machine_id
+from licraft.offline.saved_seats import (
+    GIVEN_BACK,
+    RETURNED,
+    ActivationState,
+    OfflineSeatStore,
+    SavedSeat,
+    SeatFileStatus,
+)
+from licraft.offline.ticket import Ticket, parse_ticket
+from licraft.offline.trusted_time import TrustedTime
+from licraft.schema.offline import ActivationRenewal, ActivationRequest, OfflineReturn, OfflineSeat
+from licraft.util.clock import format_timestamp
+
+if TYPE_CHECKING:
+    from licraft.client.proofs.proof import LicenseProofVerifier
+
+DAY_S = 86_400.0
+RENEWAL_TIMEOUT_S = 5.0
+CLOSING_WAIT_S = 2.0
+"""How long all programs together wait in a day for a ticket's refresh when they close."""
+_RETRY_S = 300.0
+_WARN_AT = 0.75
+"""Failing renewals are reported when less than this fraction of a ticket's duration remains."""
+_REFUSALS = ("removed", "not_licensed")
+
+# Failing checkouts share a leaky bucket: five requests at once, and then one every 15 s. After a
+# request that got no response for 2 s, they send none for a minute.
+_REQUEST_COST_S = 15.0
+_BURST_S = 60.0
+_SLOW_S = 2.0
+_SLOW_COST_S = 120.0
+_MAX_DEBT_S = 180.0
+"""A larger debt is from another clock, and does not count."""
+
+
+class ActivationManager:
+    """One client's requests to the services that have activated this machine."""
+
+    def __init__(
+        self, files: OfflineSeatStore, verifier: LicenseProofVerifier | None, host: str
+    ) -> None:
+        self._files = files
+        self._verifier = verifier
+        self._host = host
+        self._refreshes: dict[str, asyncio.Task[None]] = {}
+        self._next_refresh_at: dict[str, float] = {}
+        self._reported: set[str] = set()
+
+    def find(self, features: Collection[str]) -> list[SeatFileStatus]:
+        """List the features' activations, the preferred one first.
+
+        That includes another machine's, which the service may recognize as this one.
+        """
+        return [
+            seat
+            for seat in self._files.all()
+            if (saved := seat.saved) and saved.ticket.is_activation and saved.ticket.id == seat.id
+            if saved.ticket.feature in features and seat.fault != GIVEN_BACK
+        ]
+
+    def _find_own(self, feature: str) -> list[SavedSeat]:
+        return [seat.saved for seat in self.find([feature]) if seat.ours and seat.saved]
+
+    async def activate(self, feature: str, key: str, url: str) -> SavedSeat:
+        """Get this machine's ticket for a key, and save it as the preferred one."""
+        self._files.create_directory()
+        fields = {"key": key, "feature": feature, "machine": self._files.machine}
+        fields.update(host=self._host, machine_id=read_machine_id())
+        try:
+            request = msgspec.convert(fields, ActivationRequest)
+        except msgspec.ValidationError as error:
+            raise InvalidRequest(f"activation: {error}", "invalid_request") from None
+        moment = TrustedTime.from_wall_clock(self._files.clock)
+        response = await post_to_service(url, "/v1/activations", request, OfflineSeat)
+        saved = self._verify(response, feature, moment)
+        others = [each.activation.entered_s + 1 for each in self._find_own(feature)]
+        saved.activation = ActivationState(entered_s=max([moment.seen_s, *others]))
+        self._files.remove(saved.ticket.id, RETURNED)  # A restored service issues the ID again.
+        self._files.save_grant(saved, None)
+        return saved
+
+    async def deactivate(self, feature: str) -> None:
+        """Release this machine at the vendor's services that have activated a feature on it."""
+        activations = [
+            saved
+            for saved in self._find_own(feature)
+            if not self._verifier or self._verifier.find_signer(saved.ticket.code)
+        ]
+        if not activations:
+            raise InvalidRequest(f"{feature} is not activated on this machine")
+        for saved in activations:
+            ticket = saved.ticket
+            path = f"/v1/offline/{ticket.id}/return"
+            await post_to_service(ticket.pool, path, OfflineReturn(ticket.key), type(None))
+            self._files.give_up(saved)
+
+    # -- renewal ----------------------------------------------------------------------------
+
+    async def renew(self, id: str) -> SavedSeat:
+        """Replace a ticket with the service's current one. Raises LicraftError, and saves it."""
+        ticket = self._files.read(id).ticket
+        moment = TrustedTime.from_wall_clock(self._files.clock)
+        try:
+            renewed = self._verify(await self._request_renewal(ticket), ticket.feature, moment)
+            before = self._files.read(id)
+            shift_s = moment.seen_s - before.moment.advance(self._files.clock).seen_s
+            state = before.activation
+            renewed.activation = ActivationState(
+                state.entered_s,
+                budget_s=state.budget_s + shift_s,
+                waited_s=state.waited_s,
+                waited_since_s=state.waited_since_s + shift_s,
+            )
+            if not self._files.save_grant(renewed, ticket):
+                raise Denied(f"{ticket.feature}: {GIVEN_BACK}", "removed")
+        except LicraftError as error:
+            log.info("activation %s is not renewed: %s", id, error)
+            self._record_failure(ticket, error)
+            raise
+        return renewed
+
+    async def _request_renewal(self, ticket: Ticket) -> OfflineSeat:
+        async def post() -> OfflineSeat:
+            path = f"/v1/offline/{ticket.id}/renewal"
+            basic = ActivationRenewal(ticket.key, self._files.fingerprint_for(ticket))
+            full = replace(basic, host=self._host, machine_id=read_machine_id())
+            with suppress(InvalidRequest):  # A service of 1.0 rejects the added fields.
+                return await post_to_service(ticket.pool, path, full, OfflineSeat)
+            return await post_to_service(ticket.pool, path, basic, OfflineSeat)
+
+        try:
+            return await asyncio.wait_for(post(), RENEWAL_TIMEOUT_S)
+        except asyncio.TimeoutError:
+            raise build_unavailable_error(ticket.pool, "no response") from None
+
+    def _verify(self, response: OfflineSeat, feature: str, moment: TrustedTime) -> SavedSeat:
+        """Return the content of the seat file for a response. Raises NotProved or TextError."""
+        ticket = parse_ticket(response.ticket)[0]
+        if not (ticket.is_activation and ticket.feature == feature and ticket.id.isalnum()):
+            raise NotProved(f"the service did not send an activation of {feature}", NOT_PROVED)
+        saved = SavedSeat(ticket, moment.seen_s, moment, response.ticket)
+        if not (self._verifier and (fault := self._verifier.verify_offline_seat(saved))):
+            return saved
+        if abs(moment.seen_s - ticket.taken) > TOLERANCE.total_seconds():
+            raise NotProved(
+                f"this machine's clock shows {format_timestamp(moment.seen_s)}, but the activation "
+                f"service's shows {format_timestamp(ticket.taken)}: correct the clock",
+                NOT_PROVED,
+            )
+        raise NotProved(f"the offline seat of {feature} {fault}", NOT_PROVED)
+
+    def _record_failure(self, ticket: Ticket, error: LicraftError) -> None:
+        code = getattr(error, "code", "")
+        seat = self._files.look(ticket.id)
+        if not (seat.ours and seat.saved):
+            return  # In a shared home directory, another machine still uses it.
+        try:
+            with self._files.edit(ticket.id) as saved:
+                if saved.ticket != ticket:
+                    return  # Another process has renewed it since.
+                if code in _REFUSALS:
+                    saved.moment = saved.moment.advance(self._files.clock)
+                    saved.asked_s = saved.moment.seen_s - saved.length_s
+                    saved.activation = replace(saved.activation, problem=str(error), refusal=code)
+                elif not saved.activation.refusal:
+                    saved.activation = replace(saved.activation, problem=str(error))
+        except (TextError, InvalidRequest):
+            if code in _REFUSALS:
+                with suppress(InvalidRequest):
+                    self._files.give_up(seat.saved)  # That works on a full disk.
+
+    # -- failing checkouts ------------------------------------------------------------------
+
+    async def renew_expired(self, features: Collection[str]) -> dict[str, str]:
+        """Renew each feature's preferred ticket if it has expired, before a pool is used instead.
+
+        Return the same as `ask`.
+        """
+        preferred: dict[str, SeatFileStatus] = {}
+        for seat in await asyncio.to_thread(self.find, features):
+            if seat.ours and seat.saved:
+                preferred.setdefault(seat.saved.ticket.feature, seat)
+        return await self.ask(
+            seat
+            for seat in preferred.values()
+            if seat.fault and seat.saved and not seat.saved.activation.refusal
+        )
+
+    async def ask(self, seats: Iterable[SeatFileStatus]) -> dict[str, str]:
+        """Renew tickets, and return why that failed for each ID, or "".
+
+        For a ticket that the rate limit skips, that is its last problem, if it has one.
+        """
+        ids = [seat.id for seat in seats]
+        problems = zip(ids, await asyncio.gather(*map(self._ask, ids)))
+        return {id: problem for id, problem in problems if problem is not None}
+
+    async def _ask(self, id: str) -> str | None:
+        began_s = self._files.clock.now()
+        try:
+            with self._files.edit(id) as saved:
+                now_s = saved.moment.advance(self._files.clock).seen_s
+                debt_s = saved.activation.budget_s - now_s
+                debt_s = debt_s if 0 < debt_s <= _MAX_DEBT_S else 0.0
+                if debt_s > _BURST_S:
+                    return saved.activation.problem or None
+                budget_s = now_s + debt_s + _REQUEST_COST_S
+                saved.activation = replace(saved.activation, budget_s=budget_s)
+            await self.renew(id)
+        except LicraftError as error:
+            if UNAVAILABLE in str(error) and self._files.clock.now() - began_s >= _SLOW_S:
+                with suppress(TextError, InvalidRequest), self._files.edit(id) as saved:
+                    now_s = saved.moment.advance(self._files.clock).seen_s
+                    saved.activation = replace(saved.activation, budget_s=now_s + _SLOW_COST_S)
+            return str(error)
+        return ""
+
+    def explain(
+        self, features: Collection[str], required: RequiredTerms, problems: dict[str, str]
+    ) -> list[str]:
+        """Return why the features' activations are of no use, given the results of `ask`."""
+        texts = []
+        for seat in self.find(features):
+            assert seat.saved
+            fault = self._describe_fault(seat, seat.saved, required)
+            problem = problems.get(seat.id, "")
+            texts.append(fault)
+            if fault and problem not in ("", fault):
+                texts.append(f"the activation cannot be renewed: {problem}")
+        return list(dict.fromkeys(filter(None, texts)))
+
+    def _describe_fault(
+        self, seat: SeatFileStatus, saved: SavedSeat, required: RequiredTerms
+    ) -> str:
+        ticket = saved.ticket
+        wall_s = self._files.clock.wall()
+        if not seat.ours:
+            return f"{ticket.feature} is activated for another machine, {ticket.host or seat.id}"
+        if saved.activation.refusal or saved.moment.unsure:
+            return seat.fault
+        if saved.left_s <= 0 or wall_s > ticket.until + TOLERANCE.total_seconds():
+            return (
+                f"this machine's activation expired on {format_timestamp(ticket.until)} (the clock "
+                f"shows {format_timestamp(wall_s)[:10]})"
+            )
+        if not covers_version(ticket.version or None, required.version):
+            return f"this activation key is for version {ticket.version}, not {required.version}"
+        missing = required.missing_options(ticket.options)
+        return missing and f"this activation key does not have {missing}"
+
+    def is_awaiting_service(self, features: Collection[str]) -> bool:
+        """Return whether an activation's last renewal did not reach its service."""
+        return any(
+            seat.saved and UNAVAILABLE in seat.saved.activation.problem
+            for seat in self.find(features)
+        )
+
+    # -- the daily refresh ------------------------------------------------------------------
+
+    def start_refresh(self, seats: Iterable[SeatFileStatus]) -> None:
+        """Start to renew those of these activations that are due, in the background."""
+        now = self._files.clock.now()
+        for seat in seats:
+            saved = seat.saved
+            if not (seat.ours and saved and saved.ticket.is_activation and self._is_due(saved)):
+                continue
+            if now >= self._next_refresh_at.get(seat.id, -math.inf):
+                self._next_refresh_at[seat.id] = now + min(_RETRY_S, saved.length_s / 40)
+                if seat.id not in self._list_refreshes():
+                    self._refreshes[seat.id] = asyncio.create_task(self._refresh(seat.id))
+
+    def _is_due(self, saved: SavedSeat) -> bool:
+        if saved.activation.refusal:
+            return -saved.left_s >= DAY_S
+        is_old = saved.length_s - saved.left_s >= min(DAY_S, saved.length_s / 4)
+        return is_old or not self._files.is_held(saved)
+
+    async def _refresh(self, id: str) -> None:
+        with suppress(LicraftError):
+            await self.renew(id)
+
+    def _list_refreshes(self) -> dict[str, asyncio.Task[None]]:
+        """Return the refreshes in progress. Those of an earlier event loop never end."""
+        loop = asyncio.get_running_loop()
+        tasks = self._refreshes.items()
+        return {id: task for id, task in tasks if not task.done() and task.get_loop() is loop}
+
+    async def refresh(self, feature: str) -> list[SeatFileStatus]:
+        """Renew a feature's activations that are due, and list them afterward."""
+        self.start_refresh(await asyncio.to_thread(self.find, [feature]))
+        if refreshes := self._list_refreshes():
+            await asyncio.wait(refreshes.values())
+        return await asyncio.to_thread(self.find, [feature])
+
+    def report_problem(self, saved: SavedSeat) -> str | None:
+        """Return why a ticket's renewals have been failing for a while, and log that once."""
+        problem = saved.activation.problem
+        if not (problem and 0 < saved.left_s < _WARN_AT * saved.length_s):
+            return None
+        if problem not in self._reported:
+            self._reported.add(problem)
+            text = "%s stops working on %s unless its activation is renewed: %s"
+            log.warning(text, saved.ticket.feature, saved.until, problem)
+        return problem
+
+    async def close(self, timeout_s: float) -> None:
+        """Let the refreshes finish, or else a program that exits at once would never renew."""
+        refreshes = self._list_refreshes()
+        try:
+            await asyncio.gather(*(self._wait(*each, timeout_s) for each in refreshes.items()))
+        finally:
+            await end(refreshes.values())
+
+    async def _wait(self, id: str, refresh: asyncio.Task[None], timeout_s: float) -> None:
+        # The wait is saved first, so that a read-only directory cannot make every run wait.
+        with suppress(TextError, InvalidRequest):
+            with self._files.edit(id) as saved:
+                state = saved.activation
+                now_s = saved.moment.advance(self._files.clock).seen_s
+                if not 0 <= now_s - state.waited_since_s < DAY_S:
+                    state = replace(state, waited_s=0.0, waited_since_s=now_s)
+                allowed_s = min(timeout_s, CLOSING_WAIT_S - state.waited_s)
+                if allowed_s <= 0:
+                    return
+                saved.activation = replace(state, waited_s=state.waited_s + allowed_s)
+            began_s = self._files.clock.now()
+            await asyncio.wait([refresh], timeout=allowed_s)
+            unused_s = max(0.0, allowed_s - (self._files.clock.now() - began_s))
+            if not refresh.done():
+                error = build_unavailable_error(saved.ticket.pool, "no response")
+                self._record_failure(saved.ticket, error)
+            with self._files.edit(id) as saved:
+                waited_s = max(0.0, saved.activation.waited_s - unused_s)
+                saved.activation = replace(saved.activation, waited_s=waited_s)
+            self.report_problem(replace(saved, moment=saved.moment.advance(self._files.clock)))

@@ -1,0 +1,1 @@
+"""The table of what happens to an activation key after its sale, in virtual time."""
