@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import hmac
 import secrets
+from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 
 import msgspec
@@ -17,8 +19,12 @@ from licraft.errors import LicenseError
 from licraft.licensing.codes import read_code
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.util.atomic_files import fsync_directory, write_atomically
+from licraft.util.value_parsing import NAME_PATTERN
 
 SETTINGS_NAME = "service.json"
+GRACE_OPTION = "key_grace_days"
+"""The option in a product's code that lets its keys work for some days after their last day."""
+MAX_GRACE_DAYS = 30
 _CODE_SUFFIX = ".code"
 
 
@@ -76,12 +82,27 @@ class ServiceDirectory:
 
     def read_product(self, name: str) -> LicenseCode:
         """Return a product's current code. Raises LicenseError or OSError."""
-        if name not in (products := self.list_products()):
+        file = self.path / f"{name}{_CODE_SUFFIX}"
+        if not (NAME_PATTERN.fullmatch(name) and file.exists()):
+            products = self.list_products()
+            if name in products:
+                raise LicenseError(f"{file} is not named after a product: remove it")
             raise LicenseError(f"there is no product {name}, only {', '.join(products) or 'none'}")
-        code = read_code((self.path / f"{name}{_CODE_SUFFIX}").read_text().strip(), ())
+        try:
+            code = _parse_code(file.read_bytes())
+        except LicenseError as error:
+            raise LicenseError(f"{file} is damaged ({error}): replace or remove it") from None
         if code.pool_key != self.key.public:
-            raise LicenseError(f"the code of the product {name} is for another service")
+            raise LicenseError(f"{file} is for another service: replace or remove it")
         return code
+
+    def read_products(self) -> dict[str, LicenseCode]:
+        """Return the codes of all products, except those that cannot be used."""
+        codes = {}
+        for name in self.list_products():
+            with suppress(LicenseError, OSError):
+                codes[name] = self.read_product(name)
+        return codes
 
     def save_product(self, name: str, code: str) -> None:
         """Add a product, or replace its code."""
@@ -91,3 +112,14 @@ class ServiceDirectory:
         """Write the settings and the codes to another directory."""
         for path in (self._file, *self.path.glob(f"*{_CODE_SUFFIX}")):
             write_atomically(target / path.name, path.read_bytes())
+
+
+def read_grace_days(code: LicenseCode) -> int:
+    """Return for how many days after their last day a product's keys still work."""
+    text = dict(code.options).get(GRACE_OPTION, "")
+    return min(int(text), MAX_GRACE_DAYS) if text.isdecimal() else 0
+
+
+@lru_cache(maxsize=256)
+def _parse_code(data: bytes) -> LicenseCode:
+    return read_code(data.decode(errors="replace").strip(), ())

@@ -1,17 +1,26 @@
-"""What the vendor does: selling, renewing and canceling keys, and releasing machines."""
+"""What the vendor and its shop do: selling, renewing, canceling and refunding keys."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime
+from typing import Any
 
+from licraft.activation import history
 from licraft.activation.directory import ServiceDirectory
+from licraft.activation.history import CANCELLATION, FIRST_ORDER, NEVER, RENEWAL
 from licraft.activation.keys import derive_key, identify_sale
-from licraft.activation.store import Activation, Order, Sale, Store
-from licraft.errors import LicenseError
-from licraft.util.value_parsing import parse_end_date
+from licraft.activation.store import Activation, Event, Order, Sale, Store
+from licraft.errors import LicenseError, TextError
+from licraft.util.clock import format_timestamp
 
 MAX_MACHINES = 1000
+_MAX_ORDER_CHARS = 128
+
+
+class OrderConflict(LicenseError):
+    """An order has not arrived, or exists with other terms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,77 +39,136 @@ class OrderTerms:
 
 
 class SalesDesk:
-    """The vendor's changes to the database. All methods raise LicenseError."""
+    """The vendor's changes to the database. All methods raise LicenseError.
 
-    def __init__(self, directory: ServiceDirectory, store: Store, now_s: int) -> None:
+    A shop's requests may be late or repeated. They never shorten a key, and may give the time of
+    their event in `time_ms`.
+    """
+
+    def __init__(
+        self, directory: ServiceDirectory, store: Store, now_s: int, *, is_shop: bool = False
+    ) -> None:
         self._directory = directory
         self._store = store
         self._now_s = now_s
+        self._today = _find_day(now_s)
+        self._is_shop = is_shop
 
-    def sell(self, name: str, terms: OrderTerms) -> Sale:
+    def sell(self, name: str, terms: OrderTerms, time_ms: int | None = None) -> Sale:
         """Record an order, and return its sale. Repeating an order changes nothing."""
+        if not (0 < len(name) <= _MAX_ORDER_CHARS and name.isprintable() and name == name.strip()):
+            raise LicenseError(f"ORDER must be 1 to {_MAX_ORDER_CHARS} printable characters")
         with self._store.transaction():
             if order := self._store.find_order(name):
                 if order.terms != str(terms):
-                    raise LicenseError(
+                    raise OrderConflict(
                         f"the order {name} exists with {order.terms or 'no options'}. To change "
                         f"its key, sell a new order with --renews {name}"
                     )
                 return self.find_sale(name)
             if terms.renews:
                 sale = self.find_sale(terms.renews)
-                sale.last_day = self._store.find_ordered_last_day(sale.id)
             else:
                 id = identify_sale(derive_key(self._directory, name))
-                recovered = self._store.find_sale(id)
-                sale = Sale(id, name, "", 1, 0, False, recovered.changed_s if recovered else 0)
-            self._apply_terms(sale, terms)
-            self._store.save(Order(name, sale.id, str(terms), sale.last_day))
-            if terms.renews and terms.machines:  # The newest machines lose their places.
-                self._end(self.list_machines(sale)[terms.machines :])
+                sale = self._store.find_sale(id) or Sale(id, "", "", 1, 0, False, 0)
+                sale.name = name
+            events = self._load_history(sale) if sale.product else []
+            event = self._build_event(
+                sale, RENEWAL if terms.renews else FIRST_ORDER, name, events, time_ms
+            )
+            event.product = self._choose_product(sale, terms)
+            event.machines = terms.machines or 0
+            event.expires = terms.expires or ("" if terms.renews else NEVER)
+            self._check_expires(event)
+            self._store.save(Order(name, sale.id, str(terms), 0))
+            self._record(sale, events, event)
             return sale
 
-    def _apply_terms(self, sale: Sale, terms: OrderTerms) -> None:
-        products = self._directory.list_products()
-        if not (terms.product or sale.product) and len(products) > 1:
-            raise LicenseError(f"choose a --product: {', '.join(products)}")
-        product = terms.product or sale.product or "".join(products)
+    def _choose_product(self, sale: Sale, terms: OrderTerms) -> str:
+        if terms.renews and not terms.product:
+            return ""
+        product = terms.product or sale.product
+        if not product:
+            products = list(self._directory.read_products())
+            if len(products) > 1:
+                raise LicenseError(f"choose a --product: {', '.join(products)}")
+            product = (products or self._directory.list_products() or [""])[0]
         feature = self._directory.read_product(product).feature
         if sale.product and feature != self._directory.read_product(sale.product).feature:
             raise LicenseError(f"{product} is another feature than {sale.product}: sell a new key")
-        sale.product = product
-        sale.machines = terms.machines or sale.machines
-        if terms.expires:
-            sale.last_day = self._parse_last_day(terms.expires, sale.last_day)
-        sale.is_canceled = False
-        self._save_change(sale)
+        return product
 
-    def _parse_last_day(self, text: str, current: int) -> int:
-        """A length continues the current term, unless that has ended."""
-        today = datetime.fromtimestamp(self._now_s, UTC).date()
-        is_running = today.toordinal() <= current < date.max.toordinal()
-        first = date.fromordinal(current) + timedelta(1) if is_running else None
-        try:
-            last_day = parse_end_date(text, first, today)
-        except (ValueError, OverflowError) as error:
-            raise LicenseError(f"--expires {text}: expected {error}") from None
-        if last_day < today:
-            raise LicenseError(f"--expires {text} is in the past: use `cancel` to end a key")
-        return last_day.toordinal()
+    def _check_expires(self, event: Event) -> None:
+        last_day = _compute_terms([event], event).last_day
+        if 0 < last_day < self._today and not self._is_shop:
+            raise LicenseError(
+                f"--expires {event.expires} is in the past: use `cancel` to end a key"
+            )
 
-    def cancel(self, name: str) -> Sale:
-        """End the key of an order, and all its activations."""
+    def cancel(self, name: str, time_ms: int | None = None) -> Sale:
+        """End a key. Its machines keep their places, in case a later order revives it."""
+        with self._store.transaction():
+            sale = self.find_sale(name) if self._is_shop else self.search(name)
+            events = self._load_history(sale)
+            order = name if self._is_shop else ""  # The vendor may have given the key itself.
+            times = {e.time_ms for e in events if e.kind == CANCELLATION and e.name == order}
+            if not (self._is_shop and times and time_ms in (None, *times)):
+                event = self._build_event(sale, CANCELLATION, order, events, time_ms)
+                self._record(sale, events, event)
+            return sale
+
+    def refund(self, name: str) -> Sale:
+        """Undo one order, so that its key has the terms of its other orders. Idempotent."""
         with self._store.transaction():
             sale = self.find_sale(name)
-            sale.is_canceled = True
-            self._save_change(sale)
-            self._end(self.list_machines(sale))
+            events = self._load_history(sale)
+            order = next((each for each in _select_orders(events) if each.name == name), None)
+            if order is None:
+                raise OrderConflict(f"the order {name} was lost in a restore: sell it again first")
+            if not order.is_refunded:
+                events.remove(order)
+                order.is_refunded = True
+                self._record(sale, events, order)
             return sale
+
+    def _build_event(
+        self, sale: Sale, kind: str, name: str, events: list[Event], time_ms: int | None
+    ) -> Event:
+        event = Event(
+            sale.id, kind, name, 0, time_ms is not None, self._today, is_shop=self._is_shop
+        )
+        if time_ms is None:
+            event.time_ms = history.find_next_time_ms(events, self._now_s)
+        else:
+            event.time_ms, event.day = time_ms, _find_day(min(time_ms // 1000, self._now_s))
+        return event
+
+    def _load_history(self, sale: Sale) -> list[Event]:
+        events = self._store.list_events(sale.id)
+        inferred = history.infer_events(sale, self._store.list_orders(sale.id), events, self._today)
+        for event in inferred:
+            self._store.save(event)
+        return events + inferred
+
+    def _record(self, sale: Sale, events: list[Event], event: Event) -> None:
+        """Add an event to a key's history, and save the terms that follow."""
+        before = sale.machines
+        terms = _compute_terms([*events, event], event)
+        sale.product, sale.machines, sale.last_day, sale.is_canceled = terms
+        # A ticket with a later time would override the change, as after a restore.
+        sale.changed_s = max(self._now_s, sale.changed_s + 1)
+        self._store.save(event)
+        self._store.save(sale)
+        for newest in self._store.list_orders(sale.id)[-1:]:  # Release 1.0 continues its term.
+            newest.last_day = sale.last_day
+            self._store.save(newest)
+        if sale.machines < before:  # The newest machines lose their places.
+            self._end(self._store.list_machines(sale.id)[sale.machines :])
 
     def release(self, name: str, machine: str) -> Activation:
         """End the activation with this ID or host name. That does not count as a move."""
         with self._store.transaction():
-            active = self.list_machines(self.find_sale(name))
+            active = self._store.list_machines(self.search(name).id)
             found = [each for each in active if machine in (each.id, each.host)]
             if len(found) != 1:
                 known = ", ".join(f"{each.id} ({each.host})" for each in active) or "none"
@@ -108,23 +176,81 @@ class SalesDesk:
             self._end(found)
             return found[0]
 
-    def find_sale(self, name: str) -> Sale:
-        """Return the sale of an order."""
-        order = self._store.find_order(name)
-        if sale := order and self._store.find_sale(order.sale):
-            return sale
-        raise LicenseError(f"there is no order {name}")
-
-    def list_machines(self, sale: Sale) -> list[Activation]:
-        """Return a sale's current activations, oldest first."""
-        return [each for each in self._store.list_activations(sale.id) if not each.ended_s]
-
-    def _save_change(self, sale: Sale) -> None:
-        # A ticket with a later time would override the change, as after a restore.
-        sale.changed_s = max(self._now_s, sale.changed_s + 1)
-        self._store.save(sale)
-
     def _end(self, activations: list[Activation]) -> None:
         for each in activations:
             each.ended_s = self._now_s
             self._store.save(each)
+
+    def find_sale(self, name: str) -> Sale:
+        """Return the sale of an order, also if it was recovered from a ticket without its order."""
+        order = self._store.find_order(name)
+        id = order.sale if order else identify_sale(derive_key(self._directory, name))
+        if (sale := self._store.find_sale(id)) is None:
+            raise OrderConflict(f"there is no order {name}")
+        sale.name = sale.name if order else name
+        return sale
+
+    def search(self, text: str) -> Sale:
+        """Return the sale of an order, or of a key as someone has pasted it."""
+        with suppress(OrderConflict):
+            return self.find_sale(text)
+        try:
+            sale = self._store.find_sale(identify_sale(text))
+        except TextError as error:
+            hint = f", and as a key, {error}" if len(text) > 25 else ""
+            raise LicenseError(f"there is no order {text[:_MAX_ORDER_CHARS]}{hint}") from None
+        if sale is None:
+            raise LicenseError("this key was not sold here: check --dir, or repeat its order")
+        return sale
+
+    def describe(self, sale: Sale) -> dict[str, Any]:
+        """Return the JSON fields of a sale in a list."""
+        return {
+            "order": sale.name or None,
+            "product": sale.product,
+            "machines": sale.machines,
+            "expires": str(date.fromordinal(sale.last_day)) if sale.last_day else None,
+            "canceled": bool(sale.is_canceled),
+            "activations": [
+                {
+                    "id": each.id,
+                    "host": each.host,
+                    "since": format_timestamp(each.since_s),
+                    "renewed": format_timestamp(each.renewed_s) if each.renewed_s else None,
+                }
+                for each in self._store.list_machines(sale.id)
+            ],
+        }
+
+    def describe_fully(self, sale: Sale) -> dict[str, Any]:
+        """Return the JSON fields of a single sale, with its key, orders and refusals."""
+        refunded = {each.name for each in self._store.list_events(sale.id) if each.is_refunded}
+        refusals = self._store.list_refusals(sale.id)
+        return {
+            "key": derive_key(self._directory, sale.name) if sale.name else None,
+            **self.describe(sale),
+            "orders": [
+                {"order": each.name, "terms": each.terms, "refunded": each.name in refunded}
+                for each in self._store.list_orders(sale.id)
+            ],
+            "refused": refusals[-1].number if refusals else 0,
+            "refusals": [
+                {"time": format_timestamp(each.time_s), "host": each.host, "reason": each.reason}
+                for each in refusals
+            ],
+        }
+
+
+def _compute_terms(events: list[Event], newest: Event) -> history.Terms:
+    try:
+        return history.compute_terms(events)
+    except (ValueError, OverflowError) as error:
+        raise LicenseError(f"--expires {newest.expires}: expected {error}") from None
+
+
+def _select_orders(events: list[Event]) -> list[Event]:
+    return [each for each in events if each.kind in (FIRST_ORDER, RENEWAL)]
+
+
+def _find_day(time_s: int) -> int:
+    return datetime.fromtimestamp(time_s, UTC).toordinal()

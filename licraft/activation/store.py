@@ -1,16 +1,24 @@
-"""The SQLite database of sold keys and activated machines. It contains no key."""
+"""The SQLite database of sold keys and activated machines. It contains no key.
+
+Release 1.0 reads every column of `sales`, `orders` and `activations`, and may use the database at
+the same time. Later facts are therefore in tables of their own.
+"""
 
 from __future__ import annotations
 
 import os
 import sqlite3
+import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import astuple, dataclass
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 DATABASE_NAME = "activations.db"
 _BUSY_TIMEOUT_S = 10.0
+_RETRY_S = 0.02
+_KEPT_REFUSALS = 5
+_FAILURE_MEMORY_S = 300
 _SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = FULL;
@@ -23,13 +31,28 @@ CREATE INDEX IF NOT EXISTS orders_by_sale ON orders (sale);
 CREATE TABLE IF NOT EXISTS activations (
     id TEXT PRIMARY KEY, sale BLOB, fingerprint TEXT, host TEXT, since_s INTEGER, ended_s INTEGER,
     is_move INTEGER);
-CREATE INDEX IF NOT EXISTS activations_by_sale ON activations (sale);
+CREATE INDEX IF NOT EXISTS activations_by_state ON activations (sale, is_move, ended_s);
+DROP INDEX IF EXISTS activations_by_sale;
+CREATE TABLE IF NOT EXISTS machines (
+    id TEXT PRIMARY KEY, machine_id TEXT, renewed_s INTEGER, is_undoable INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS events (
+    sale BLOB, kind TEXT, name TEXT, time_ms INTEGER, is_timed INTEGER, day INTEGER, product TEXT,
+    machines INTEGER, expires TEXT, is_shop INTEGER, is_refunded INTEGER,
+    PRIMARY KEY (sale, kind, name, time_ms)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS refusals (
+    sale BLOB, number INTEGER, time_s INTEGER, host TEXT, reason TEXT,
+    PRIMARY KEY (sale, number)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS settings (name TEXT PRIMARY KEY, value TEXT);
+"""
+_SELECT_ACTIVATIONS = """
+SELECT activations.*, IFNULL(machine_id, ''), IFNULL(renewed_s, 0), IFNULL(is_undoable, 0)
+FROM activations LEFT JOIN machines USING (id) WHERE {} ORDER BY since_s, activations.rowid
 """
 
 
 @dataclass(slots=True)
 class Sale:
-    """What one activation key allows."""
+    """What one activation key allows. `history.compute_terms` decides that."""
 
     id: bytes
     """A hash of the key."""
@@ -65,34 +88,148 @@ class Activation:
     ended_s: int = 0
     is_move: bool = False
     """Whether the customer has released it."""
+    machine_id: str = ""
+    renewed_s: int = 0
+    is_undoable: bool = False
+    """Whether it was moved, and no new machine has been activated since."""
 
 
-_TABLES = {Sale: "sales", Order: "orders", Activation: "activations"}
+@dataclass(slots=True)
+class Event:
+    """An entry in a key's history. Terms that are empty stay as they were."""
+
+    sale: bytes
+    kind: str
+    name: str
+    """The order that it is, or that it names."""
+    time_ms: int
+    is_timed: bool = False
+    """Whether the shop gave the time. Otherwise, it is the time of arrival."""
+    day: int = 0
+    """The day after which a length begins, unless the key is still valid then."""
+    product: str = ""
+    machines: int = 0
+    expires: str = ""
+    """A date, a length, or `never`."""
+    is_shop: bool = False
+    is_refunded: bool = False
+
+
+@dataclass(slots=True)
+class RefusedRequest:
+    """An activation or a renewal that was refused. `number` counts all those of its key."""
+
+    sale: bytes
+    number: int
+    time_s: int
+    host: str
+    reason: str
+
+
+_TABLES = {Sale: "sales", Order: "orders", Activation: "activations", Event: "events"}
 
 
 class Store:
     """A connection to the database. Other processes may use it at the same time."""
 
-    def __init__(self, directory: Path) -> None:
-        self._db = _connect(directory / DATABASE_NAME)
-        self._db.executescript(_SCHEMA)
+    def __init__(self, directory: Path, busy_timeout_s: float = _BUSY_TIMEOUT_S) -> None:
+        self.path = directory / DATABASE_NAME
+        self._busy_timeout_s = busy_timeout_s
+        self._failing_until_s = 0.0
+        self._db = _connect(self.path, busy_timeout_s)
+        deadline_s = time.monotonic() + _BUSY_TIMEOUT_S
+        while True:  # SQLite does not wait for a lock when it switches to WAL.
+            try:
+                self._db.executescript(_SCHEMA)
+                return
+            except sqlite3.Error as error:
+                if not _is_busy(error) or time.monotonic() > deadline_s:
+                    self._db.close()
+                    raise
+                time.sleep(_RETRY_S)
 
     def close(self) -> None:
         """Close the connection."""
         self._db.close()
 
     @contextmanager
-    def transaction(self) -> Iterator[None]:
+    def transaction(self, *, is_optional: bool = False) -> Iterator[None]:
         """Keep other writers out. The changes are on disk when the block ends, unless it raises."""
-        self._db.execute("BEGIN IMMEDIATE")
-        with self._db:
-            yield
+        try:
+            self._db.execute("BEGIN IMMEDIATE")
+            with self._db:
+                yield
+        except sqlite3.Error as error:
+            if not (is_optional and _is_busy(error)):
+                self._failing_until_s = time.monotonic() + _FAILURE_MEMORY_S
+            raise
+        self._failing_until_s = 0.0
 
-    def save(self, row: Sale | Order | Activation) -> None:
+    def _try_to_write(self, *statements: tuple[str, tuple[object, ...]]) -> None:
+        """Write what only support needs: without waiting for a lock or the disk, or failing."""
+        self._db.executescript("PRAGMA busy_timeout = 0; PRAGMA synchronous = NORMAL")
+        with suppress(sqlite3.Error), self.transaction(is_optional=True):
+            for statement in statements:
+                self._db.execute(*statement)
+        timeout_ms = int(self._busy_timeout_s * 1000)
+        self._db.executescript(f"PRAGMA busy_timeout = {timeout_ms}; PRAGMA synchronous = FULL")
+
+    def is_healthy(self) -> bool:
+        """Return whether the database can be read, and no write has just failed."""
+        with suppress(sqlite3.Error):
+            for table in _TABLES.values():
+                self._db.execute(f"SELECT * FROM {table} LIMIT 1").fetchall()
+            return self.path.exists() and time.monotonic() >= self._failing_until_s
+        return False
+
+    def save(self, row: Sale | Order | Activation | Event) -> None:
         """Insert or replace a row."""
-        values = astuple(row)
+        values = [getattr(row, name) for name in row.__slots__]
+        if isinstance(row, Activation):
+            self._insert("machines", [row.id, *values[-3:]])
+            del values[-3:]
+        self._insert(_TABLES[type(row)], values)
+
+    def _insert(self, table: str, values: list[object]) -> None:
         places = ", ".join("?" * len(values))
-        self._db.execute(f"INSERT OR REPLACE INTO {_TABLES[type(row)]} VALUES ({places})", values)
+        self._db.execute(f"INSERT OR REPLACE INTO {table} VALUES ({places})", values)
+
+    def record_renewal(self, row: Activation) -> None:
+        """Save a machine's name, ID and time of renewal, if that is possible at once."""
+        upsert = (
+            "INSERT INTO machines VALUES (?, ?, ?, 0) ON CONFLICT (id) DO UPDATE "
+            "SET machine_id = excluded.machine_id, renewed_s = excluded.renewed_s"
+        )
+        self._try_to_write(
+            (upsert, (row.id, row.machine_id, row.renewed_s)),
+            ("UPDATE activations SET host = ? WHERE id = ?", (row.host, row.id)),
+        )
+
+    def record_refusal(self, sale: bytes, time_s: int, host: str, reason: str) -> None:
+        """Count a refusal and keep the last few, if that is possible at once."""
+        number = max((each.number for each in self.list_refusals(sale)), default=0) + 1
+        self._try_to_write(
+            ("INSERT INTO refusals VALUES (?, ?, ?, ?, ?)", (sale, number, time_s, host, reason)),
+            (
+                "DELETE FROM refusals WHERE sale = ? AND number <= ?",
+                (sale, number - _KEPT_REFUSALS),
+            ),
+        )
+
+    def list_refusals(self, sale: bytes) -> list[RefusedRequest]:
+        """Return a sale's last refusals, oldest first."""
+        query = "SELECT * FROM refusals WHERE sale = ? ORDER BY number"
+        return [RefusedRequest(*row) for row in self._db.execute(query, (sale,))]
+
+    def read_setting(self, name: str) -> str:
+        """Return a setting, or "" if there is none."""
+        row = self._db.execute("SELECT value FROM settings WHERE name = ?", (name,)).fetchone()
+        return row[0] if row else ""
+
+    def save_setting(self, name: str, value: str) -> None:
+        """Change a setting. An unchanged one needs no write, so a full disk does not matter."""
+        if value != self.read_setting(name):
+            self._insert("settings", [name, value])
 
     def find_sale(self, id: bytes) -> Sale | None:
         """Return the sale with this ID, if there is one."""
@@ -108,23 +245,70 @@ class Store:
         """Return all sales, by name."""
         return [Sale(*row) for row in self._db.execute("SELECT * FROM sales ORDER BY name")]
 
-    def find_ordered_last_day(self, sale: bytes) -> int:
-        """Return the last day that the newest order of a sale has set."""
-        query = "SELECT last_day FROM orders WHERE sale = ? ORDER BY rowid DESC"
-        return int(self._db.execute(query, (sale,)).fetchone()[0])
+    def sample_sales(self) -> list[Sale]:
+        """Return the sales with a known first order that were changed first and last."""
+        query = "SELECT * FROM sales WHERE name != '' ORDER BY rowid {} LIMIT 1"
+        return [
+            Sale(*row) for end in ("ASC", "DESC") for row in self._db.execute(query.format(end))
+        ]
 
-    def list_activations(self, sale: bytes) -> list[Activation]:
-        """Return a sale's current and ended activations, oldest first."""
-        query = "SELECT * FROM activations WHERE sale = ? ORDER BY since_s, rowid"
-        return [Activation(*row) for row in self._db.execute(query, (sale,))]
+    def is_sold(self, product: str) -> bool:
+        """Return whether any key is for this product."""
+        query = "SELECT 1 FROM sales WHERE product = ? LIMIT 1"
+        return bool(self._db.execute(query, (product,)).fetchone())
+
+    def has_activations(self) -> bool:
+        """Return whether any machine was ever activated."""
+        return bool(self._db.execute("SELECT 1 FROM activations LIMIT 1").fetchone())
+
+    def list_orders(self, sale: bytes) -> list[Order]:
+        """Return a sale's orders, as they arrived."""
+        query = "SELECT * FROM orders WHERE sale = ? ORDER BY rowid"
+        return [Order(*row) for row in self._db.execute(query, (sale,))]
+
+    def list_events(self, sale: bytes) -> list[Event]:
+        """Return a sale's history, without what release 1.0 has done to it."""
+        query = "SELECT * FROM events WHERE sale = ?"
+        return [Event(*row) for row in self._db.execute(query, (sale,))]
+
+    def find_activation(self, id: str) -> Activation | None:
+        """Return the current or ended activation with this ID, if there is one."""
+        return next(iter(self._select_activations("id = ?", id)), None)
+
+    def list_machines(self, sale: bytes) -> list[Activation]:
+        """Return a sale's current activations, oldest first."""
+        return self._select_activations("sale = ? AND is_move = 0 AND ended_s = 0", sale)
+
+    def list_undoable_moves(self, sale: bytes, since_s: int) -> list[Activation]:
+        """Return the machines that have left a sale since its last new machine, and `since_s`."""
+        condition = "sale = ? AND is_move = 1 AND ended_s > ? AND is_undoable"
+        return self._select_activations(condition, sale, since_s)
+
+    def confirm_moves(self, moves: list[Activation]) -> None:
+        """Record that these moves can no longer be undone."""
+        query = "UPDATE machines SET is_undoable = 0 WHERE id = ?"
+        self._db.executemany(query, ((each.id,) for each in moves))
+
+    def count_moves(self, sale: bytes, since_s: int) -> int:
+        """Return how many machines the customer has released after this time."""
+        query = "SELECT COUNT(*) FROM activations WHERE sale = ? AND is_move = 1 AND ended_s > ?"
+        return int(self._db.execute(query, (sale, since_s)).fetchone()[0])
+
+    def _select_activations(self, condition: str, *values: object) -> list[Activation]:
+        rows = self._db.execute(_SELECT_ACTIVATIONS.format(condition), values)
+        return [Activation(*row) for row in rows]
 
     def copy_to(self, directory: Path) -> None:
         """Write a consistent copy of the database to another directory."""
-        with closing(_connect(directory / DATABASE_NAME)) as copy:
+        with closing(_connect(directory / DATABASE_NAME, _BUSY_TIMEOUT_S)) as copy:
             self._db.backup(copy)
 
 
-def _connect(path: Path) -> sqlite3.Connection:
+def _is_busy(error: sqlite3.Error) -> bool:
+    return getattr(error, "sqlite_errorname", "").startswith("SQLITE_BUSY")
+
+
+def _connect(path: Path, timeout_s: float) -> sqlite3.Connection:
     if not path.exists():  # Closing another descriptor would drop SQLite's locks.
         os.close(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600))
-    return sqlite3.connect(path, timeout=_BUSY_TIMEOUT_S, isolation_level=None)
+    return sqlite3.connect(path, timeout=timeout_s, isolation_level=None)

@@ -15,17 +15,20 @@ from urllib.parse import parse_qsl
 import h11
 import msgspec
 
-from licraft.activation import page
+from licraft.activation import page, shop
 from licraft.activation.service import ActivationService, Refusal
 from licraft.api.http.response import PROBLEM_JSON, Response
 from licraft.errors import LicenseError
-from licraft.schema.offline import ActivationRequest, OfflineRenewal, OfflineReturn
+from licraft.schema.offline import ActivationRenewal, ActivationRequest, OfflineReturn
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
 MAX_REQUEST_BYTES = 32 * 1024
+_MAX_LINES = 1000
+"""Each header and chunk takes time to parse, however short it is."""
+_MAX_FORM_FIELDS = 16
 _TIMEOUT_S = 10.0
 _BACKLOG = 1024
 _TICKET_PATH = re.compile(r"/v1/offline/([a-z0-9]{1,64})/(renewal|return)")
@@ -51,8 +54,10 @@ async def _serve(
         async with asyncio.timeout(_TIMEOUT_S):
             method = ""
             try:
-                method, path, body = await _read_request(connection, reader)
-                response = respond(service, method, path, body)
+                request, body = await _read_request(connection, reader)
+                method, path = request.method.decode(), request.target.decode("latin-1")
+                authorization = dict(request.headers).get(b"authorization", b"").decode("latin-1")
+                response = respond(service, method, path.partition("?")[0], body, authorization)
             except Refusal as refusal:
                 response = _encode_refusal(refusal)
             head = h11.Response(
@@ -66,27 +71,31 @@ async def _serve(
 
 async def _read_request(
     connection: h11.Connection, reader: asyncio.StreamReader
-) -> tuple[str, str, bytes]:
-    method = path = ""
-    body = b""
+) -> tuple[h11.Request, bytes]:
+    body = bytearray()
+    size = lines = 0
     with suppress(h11.RemoteProtocolError):
         while not isinstance(event := connection.next_event(), h11.ConnectionClosed):
             if event is h11.NEED_DATA:
-                connection.receive_data(await reader.read(MAX_REQUEST_BYTES))
+                connection.receive_data(data := await reader.read(MAX_REQUEST_BYTES))
+                size, lines = size + len(data), lines + data.count(b"\n")
             elif isinstance(event, h11.Request):
-                method, path = event.method.decode(), event.target.decode("latin-1")
+                request = event
             elif isinstance(event, h11.Data):
-                if len(body := body + event.data) > MAX_REQUEST_BYTES:
-                    raise Refusal(413, "too_large", "the request is too large")
+                body += event.data
             else:
-                return method, path.partition("?")[0], body
+                return request, bytes(body)
+            if len(body) > MAX_REQUEST_BYTES or size > 2 * MAX_REQUEST_BYTES or lines > _MAX_LINES:
+                raise Refusal(413, "too_large", "the request is too large")
     raise Refusal(400, "invalid_request", "this is not a valid HTTP request")
 
 
-def respond(service: ActivationService, method: str, path: str, body: bytes) -> Response:
-    """Handle one request."""
+def respond(
+    service: ActivationService, method: str, path: str, body: bytes, authorization: str = ""
+) -> Response:
+    """Handle one request. `authorization` is the value of that header."""
     try:
-        return _route(service, method, path, body)
+        return _route(service, method, path, body, authorization)
     except Refusal as refusal:
         return _encode_refusal(refusal)
     except (LicenseError, sqlite3.Error, OSError) as error:
@@ -95,35 +104,51 @@ def respond(service: ActivationService, method: str, path: str, body: bytes) -> 
         return _encode_refusal(Refusal(500, "internal", detail))
 
 
-def _route(service: ActivationService, method: str, path: str, body: bytes) -> Response:
+def _route(
+    service: ActivationService, method: str, path: str, body: bytes, authorization: str
+) -> Response:
+    if path == "/healthz" and method in ("GET", "HEAD"):
+        service.check_health()
+        return Response(200, b'{"status":"ok"}')
+    if method == "POST" and path in shop.ROUTES:
+        shop.authorize(service.store, authorization)
+        sale = shop.handle(service, _read(body, shop.ROUTES[path]))
+        return Response(200, msgspec.json.encode(sale))
     if path == "/" and method in ("GET", "HEAD"):
         return _encode_page(200, page.render_key_form())
     if (method, path) == ("POST", "/"):
-        return _submit_form(service, dict(parse_qsl(body.decode("latin-1"))))
+        return _submit_form(service, body)
     if (method, path) == ("POST", "/v1/activations"):
         return Response(201, msgspec.json.encode(service.activate(_read(body, ActivationRequest))))
     found = _TICKET_PATH.fullmatch(path) if method == "POST" else None
     if found is None:
         raise Refusal(404, "not_found", "this is an activation service, which has no such route")
     if found[2] == "renewal":
-        seat = service.renew(found[1], _read(body, OfflineRenewal))
+        seat = service.renew(found[1], _read(body, ActivationRenewal))
         return Response(200, msgspec.json.encode(seat))
     service.deactivate(found[1], _read(body, OfflineReturn).key)
     return Response(204, b"", b"")
 
 
-def _submit_form(service: ActivationService, fields: dict[str, str]) -> Response:
+def _submit_form(service: ActivationService, body: bytes) -> Response:
+    try:
+        fields = dict(parse_qsl(body.decode("latin-1"), max_num_fields=_MAX_FORM_FIELDS))
+    except ValueError:
+        raise Refusal(400, "invalid_request", "the form has too many fields") from None
     key = fields.get("key", "")
     try:
         sale = service.find_sale(key)
     except Refusal as refusal:
         return _encode_page(refusal.problem.status, page.render_key_form(key, str(refusal)))
     status, alert = 200, ""
+    if not service.can_activate(sale):
+        alert = "this product cannot be activated or renewed at the moment: contact the vendor"
     try:
-        service.release(sale, fields.get("release", ""))
+        if "release" in fields:
+            service.release(sale, fields["release"])
     except Refusal as refusal:
         status, alert = refusal.problem.status, str(refusal)
-    machines, moves_left = service.list_machines(sale), service.count_moves_left(sale)
+    machines, moves_left = service.store.list_machines(sale.id), service.count_moves_left(sale)
     return _encode_page(status, page.render_machines(key, sale, machines, moves_left, alert))
 
 
@@ -139,4 +164,6 @@ def _encode_page(status: int, html: str) -> Response:
 
 
 def _encode_refusal(refusal: Refusal) -> Response:
-    return Response(refusal.problem.status, msgspec.json.encode(refusal.problem), PROBLEM_JSON)
+    status = refusal.problem.status
+    extra = ((b"www-authenticate", b"Bearer"),) if status == 401 else ()
+    return Response(status, msgspec.json.encode(refusal.problem), PROBLEM_JSON, extra)

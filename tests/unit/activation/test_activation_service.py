@@ -139,7 +139,7 @@ def test_a_canceled_key_stays_so_until_it_is_renewed(shop):
     assert shop.renew(ticket).startswith("removed")
     assert "was canceled" in shop.activate(key, "a")
     assert "now works again" in shop.run("sell 2 --renews 1").stderr
-    assert shop.renew(ticket).startswith("removed")
+    assert shop.renew(ticket).startswith("removed")  # A client of 1.0 has given its ticket up.
     kept, surplus = (shop.activate(key, host) for host in "ab")
     shop.sell("3 --renews 1 --machines 1")
     assert (shop.renew(kept).id, shop.renew(surplus)[:7]) == (kept.id, "removed")
