@@ -222,7 +222,7 @@ class seat {
     }
 
     // Returns a property of the seat, or "" if it is not set. `name` is "id", "version", "expires",
-    // "options", "option.NAME", "until" or "ca_warning".
+    // "options", "option.NAME", "until", "ca_warning" or "renewal_problem".
     LICRAFT_LOCAL std::string text(const char *name, const char *feature = nullptr) const {
         std::string text;
         int32_t length = 0;

@@ -121,7 +121,7 @@ public abstract class Seat : IDisposable
 
     /// <summary>
     /// Returns a property of the seat, or null if it is not set: "id", "version", "expires", "options",
-    /// "option.NAME", "until" or "ca_warning".
+    /// "option.NAME", "until", "ca_warning" or "renewal_problem".
     /// </summary>
     public string? Text(string name, string? feature = null)
     {

@@ -369,7 +369,7 @@ func (s *Seat) Paid(feature string) (FeatureCount, bool) {
 }
 
 // Text returns a property of the seat, or "" if it is not set. The name is "id", "version",
-// "expires", "options", "option.NAME", "until" or "ca_warning".
+// "expires", "options", "option.NAME", "until", "ca_warning" or "renewal_problem".
 // The feature selects one feature of a multi-feature checkout, or is "".
 func (s *Seat) Text(name, feature string) string {
 	for into := make([]C.char, 256); ; into = make([]C.char, 2*len(into)) {

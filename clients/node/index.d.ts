@@ -134,8 +134,8 @@ export interface Seat extends EventEmitter {
    */
   ensure(): void;
   /**
-   * Returns a property of the seat: "id", "version", "expires", "options", "option.NAME", "until" or
-   * "ca_warning".
+   * Returns a property of the seat: "id", "version", "expires", "options", "option.NAME", "until",
+   * "ca_warning" or "renewal_problem".
    */
   text(name: string, feature?: string): string | undefined;
   /** Marks the seat as idle or as in use again. The pool may reclaim idle seats. */

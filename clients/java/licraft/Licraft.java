@@ -318,7 +318,7 @@ public final class Licraft {
 
         /**
          * Returns a property of the seat, or null if it is not set: "id", "version", "expires", "options",
-         * "option.NAME", "until" or "ca_warning".
+         * "option.NAME", "until", "ca_warning" or "renewal_problem".
          */
         public String text(String name) { return text(name, null); }
 

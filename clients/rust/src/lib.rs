@@ -314,8 +314,8 @@ impl Seat {
         (count >= 0).then(|| FeatureCount { feature: string(&name), count })
     }
 
-    /// Returns a property of the seat: "id", "version", "expires", "options", "option.NAME" or
-    /// "until". `feature` selects one feature of a multi-feature checkout.
+    /// Returns a property of the seat: "id", "version", "expires", "options", "option.NAME",
+    /// "until" or "renewal_problem". `feature` selects one feature of a multi-feature checkout.
     pub fn text(&self, name: &str, feature: Option<&str>) -> Option<String> {
         let (name, feature) = (c(name).ok()?, feature.map(c).transpose().ok()?);
         let mut into = vec![0; 256];
