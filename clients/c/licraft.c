@@ -1566,6 +1566,7 @@ struct seat {
     struct seat *sibling; /* next seat of the same claim */
     struct server *home;  /* the server that holds the checkout; NULL if there is none */
     enum model model;     /* if `home` is NULL */
+    int is_activation;    /* an offline seat from an activation key */
     enum seat_state state;
     const char *lapse; /* why the seat expired */
     long count;
@@ -1589,6 +1590,7 @@ struct seat {
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
     char shortened[SHORTENED_SIZE]; /* why an offline seat ends earlier than requested */
+    licraft_error renewal_problem;  /* why an activation's renewals are failing */
     struct payment paid;
     /* The remaining members are used only with a vendor key. */
     double max_ttl;       /* the license code's limit for `ttl`; 0 for none */
@@ -1623,6 +1625,7 @@ struct claim {
     int is_first_local;       /* `local_seats` has the first feature */
     int plain;                /* created by licraft_checkout; its only event triggers `on_lost` */
     int asking;               /* a background job is requesting seats */
+    const void *maintainer;   /* the latest request that got offline seats; its job renews them */
     licraft_error why;        /* a nonzero code means that the claim has ended permanently */
     int latest, place;
     double idle_since; /* 0 while in use */
@@ -1664,6 +1667,7 @@ struct client {
     int references; /* number of threads using this struct */
     enum { FRESH, STARTING, STARTED } stage;
     int closing, closed;
+    double closing_at;
     void *idle[MAX_IDLE_TRANSPORTS]; /* pool of unused transports and their connections */
     int idle_count, sessions;
     struct pool_choice *choices;
@@ -1691,7 +1695,8 @@ struct client {
     char *proxy_authorization; /* a header line, or NULL */
     char *ca_pem;              /* the contents of `ca_file`, for Schannel */
     double grace_s;
-    int plain; /* created by licraft_open */
+    int plain;      /* created by licraft_open */
+    int is_service; /* a temporary client for a request to an activation service */
     int by_hand, proves, keys;
     unsigned char vendor_keys[32 * MAX_KEYS];
     char fingerprints[17 * MAX_KEYS + 1];
@@ -4779,6 +4784,7 @@ struct session {
     int yields;         /* cancel when a seat is due for renewal */
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
+    double linger_s;    /* how long requests may continue once the client is closing */
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
     struct session *owner; /* if not NULL, cancel when that session is canceled */
     int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
@@ -4887,7 +4893,9 @@ static int is_canceled(struct session *session) {
     if (session->owner) return is_canceled(session->owner);
     if (session->until > 0) return clock_s() > session->until;
     lock();
-    int over = session->client->closing || (session->claim && !live_claim(session->claim));
+    const struct client *client = session->client;
+    int over = (client->closing && clock_s() >= client->closing_at + session->linger_s) ||
+               (session->claim && !live_claim(session->claim));
     if (session->for_heartbeats) record_activity(session->client, 0.1);
     unlock();
     return over || (session->yields && seconds_until_due(session->client, 0) <= 0);
@@ -5024,7 +5032,8 @@ static void set_unreachable(licraft_error *error, const struct client *client,
             &why, 0,
             "its certificate has expired, or the one in the connection file %s: " NEW_FILE_ADVICE,
             file);
-    else if (!*file && is_missing_port(server->url) && !strstr(reason, "certificate"))
+    else if (!*file && !client->is_service && is_missing_port(server->url) &&
+             !strstr(reason, "certificate"))
         set_error(&why, 0, "%s (the URL has no port; license servers usually use 7700)", reason);
     else set_error(&why, 0, "%s", reason);
     set_error(error, LICRAFT_UNAVAILABLE, "%s%s%s: %s", server->url, proxy_label(client),
@@ -5924,6 +5933,7 @@ static void lose_seat(struct seat *seat, const char *reason) {
 static const char *expiry_reason(const struct seat *seat) {
     return seat->model == TRIAL         ? "the trial has ended"
            : seat->model == NODE_LOCKED ? "the license has expired"
+           : seat->is_activation        ? "the activation must be renewed"
            : !seat->home                ? "the offline period has expired"
            : was_suspended(seat) && seat->claim && !seat->claim->plain
                ? "this machine slept, or the program was stopped"
@@ -8028,6 +8038,14 @@ struct clock_reading {
     char boot[BOOT_ID_SIZE], session[BOOT_ID_SIZE];
 };
 
+/* What all programs on this machine know about an activation, besides its ticket. */
+struct activation_state {
+    double entered_s; /* when its key was entered; the latest is preferred */
+    double budget_s, waited_s, waited_since_s; /* see activation_renewals.c */
+    licraft_error problem; /* why the last renewal failed; only the text is saved */
+    char refusal[32];      /* the service's error code if `problem` is its refusal, or empty */
+};
+
 /* The contents of a `.seat` file. The seats are valid from `asked_s` for the ticket's duration. */
 struct saved_seat {
     char id[ID_SIZE], held[48];
@@ -8036,7 +8054,8 @@ struct saved_seat {
     int by_text;
     struct payment paid;
     double asked_s;
-    struct clock_reading moment;
+    struct activation_state activation;
+    struct clock_reading moment, stored_moment; /* now, and as in the file */
     double read_at; /* `clock_s()` just before `moment` was read */
 };
 
@@ -8094,10 +8113,10 @@ static void advance_reading(const struct clock_reading *last, struct clock_readi
 }
 
 static void update_reading(struct saved_seat *saved) {
-    struct clock_reading last = saved->moment;
+    saved->stored_moment = saved->moment;
     saved->read_at = clock_s();
     read_clocks(&saved->moment);
-    advance_reading(&last, &saved->moment);
+    advance_reading(&saved->stored_moment, &saved->moment);
 }
 
 static double offline_duration(const struct saved_seat *saved) {
@@ -8185,6 +8204,17 @@ static int is_confirmed(const struct client *client, const struct saved_seat *sa
     return *saved->held && !strcmp(saved->held, file_fingerprint(client, saved->id, ".held", mark));
 }
 
+static void parse_activation_state(const char *object, struct activation_state *state) {
+    char problem[2000];
+    state->entered_s = clamp(0, json_number(json_member(object, "entered_s"), 0), 1e12);
+    state->budget_s = clamp(0, json_number(json_member(object, "budget_s"), 0), 1e12);
+    state->waited_s = clamp(0, json_number(json_member(object, "waited_s"), 0), 1e12);
+    state->waited_since_s = clamp(0, json_number(json_member(object, "waited_since_s"), 0), 1e12);
+    json_string(json_member(object, "refusal"), state->refusal, sizeof state->refusal);
+    json_string(json_member(object, "problem"), problem, sizeof problem);
+    set_error(&state->problem, 0, "%s", problem);
+}
+
 /* Parse a seat file: one line of JSON, then one line with its hash. Returns 0 if it is corrupt. */
 static int parse_saved(char *text, struct saved_seat *saved) {
     char *check = strchr(text, '\n'), hash[65];
@@ -8200,6 +8230,7 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     saved->signed_text = copy_value(json_member(file, "signed"));
     saved->by_text = flag && *flag == 't';
     read_payment(&saved->paid, file);
+    parse_activation_state(json_member(file, "activation"), &saved->activation);
     saved->asked_s = json_number(json_member(file, "asked_s"), -1);
     saved->moment.seen_s = json_number(json_member(moment, "seen_s"), -1);
     saved->moment.steady_s = json_number(json_member(moment, "steady_s"), -1);
@@ -8328,6 +8359,7 @@ static int forget_if_expired(const struct client *client, const char *id, const 
 static int write_saved(const struct client *client, const struct saved_seat *saved,
                        const char *ending) {
     const struct clock_reading *moment = &saved->moment;
+    const struct activation_state *state = &saved->activation;
     struct text text = {0};
     unsigned char digest[32];
     char hash[65], temporary[NONCE_SIZE + 5] = ".", mark[48], path[PATH_SIZE];
@@ -8342,6 +8374,12 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
     if (*saved->paid.feature)
         add_json(&text, ",'paid':{'feature':?,'count':#}", saved->paid.feature,
                  (double)saved->paid.units);
+    if (is_activation(saved))
+        add_json(&text,
+                 ",'activation':{'entered_s':%,'problem':?,'refusal':?,'budget_s':%,'waited_s':%,"
+                 "'waited_since_s':%}",
+                 state->entered_s, state->problem.text, state->refusal, state->budget_s,
+                 state->waited_s, state->waited_since_s);
     add_json(&text, ",'held':?}", saved->held);
     if (text.data && make_nonce(temporary + 1)) {
         sha256_of(text.data, text.size, digest);
@@ -8380,9 +8418,18 @@ static double ticket_end_s(const struct saved_seat *saved) {
     return json_number(json_member(saved->ticket, "until"), 0);
 }
 
+/* Carry an activation's state over to its new ticket, whose trusted time starts again. */
+static void keep_activation_state(struct saved_seat *fresh, const struct saved_seat *stored) {
+    struct activation_state *state = &fresh->activation, old = stored->activation;
+    double shift_s = fresh->moment.seen_s - stored->moment.seen_s;
+    state->entered_s = max_of(state->entered_s, old.entered_s);
+    state->budget_s = old.budget_s + shift_s, state->waited_since_s = old.waited_since_s + shift_s;
+    state->waited_s = old.waited_s;
+}
+
 /* Save the pool's response to the request or renewal of `previous`. A longer renewal that was saved
-   in the meantime stays. Returns LICRAFT_LOST if the seats were returned in the meantime, and
-   LICRAFT_FAILED if they cannot be saved. */
+   in the meantime stays, unless `previous` is NULL. Returns LICRAFT_LOST if the seats were returned
+   in the meantime, and LICRAFT_FAILED if they cannot be saved. */
 static int save_grant(const struct client *client, struct saved_seat *fresh,
                       const struct saved_seat *previous) {
     struct saved_seat stored = {0};
@@ -8392,8 +8439,9 @@ static int save_grant(const struct client *client, struct saved_seat *fresh,
     const char *ending = is_returning ? ".returning" : ".seat";
     if (*file_fingerprint(client, fresh->id, ".returned", mark)) {
         code = LICRAFT_LOST;
-    } else if (!read_saved(client, fresh->id, ending, &stored) ||
+    } else if (!read_saved(client, fresh->id, ending, &stored) || !previous ||
                ticket_end_s(&stored) <= max_of(ticket_end_s(previous), ticket_end_s(fresh))) {
+        if (stored.ticket) keep_activation_state(fresh, &stored);
         if (!(is_returning ? write_saved(client, fresh, ending) : write_confirmed(client, fresh)))
             code = LICRAFT_FAILED;
     }
@@ -8494,6 +8542,7 @@ struct ticket_period {
     /* When verification ends, and when it does for clients that ignore renewals; 0 if it lasts. */
     double proof_end_s, older_clients_end_s;
     char shortened[SHORTENED_SIZE];
+    char last_day[16]; /* the last day that an activation's key is paid for, or empty */
 };
 
 /* Return when one of a ticket's codes expires, if clients begin to reject it during the period that
@@ -8518,6 +8567,7 @@ static struct ticket_period read_period(const struct saved_seat *saved) {
     period.proof_end_s = find_code_end_s(saved, last, period.until_s);
     if (first != last) period.older_clients_end_s = find_code_end_s(saved, first, period.until_s);
     json_string(json_member(member, "shortened"), period.shortened, sizeof period.shortened);
+    json_string(json_member(member, "last_day"), period.last_day, sizeof period.last_day);
     if (period.proof_end_s > 0)
         strcpy(period.shortened,
                "its license code expires then, and the server sent no renewal of that code");
@@ -8531,7 +8581,7 @@ static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_er
     static const char unproved[] = "it does not prove that the vendor has licensed its pool";
     licraft_error fault;
     unsigned char key[32];
-    char *ticket = NULL;
+    char *ticket = NULL, time[32];
     if (saved->signed_text && !strncmp(saved->signed_text, "\"OFF1.", 6) &&
         json_string(json_member(saved->ticket, "pool_key"), seat->pool_key,
                     sizeof seat->pool_key) &&
@@ -8549,14 +8599,21 @@ static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_er
         return set_error(why, LICRAFT_NOT_PROVED, "its license code forbids offline use");
     /* Servers round the duration to whole seconds. */
     if (until - taken > seat->max_offline_s + 0.5 ||
-        until - wall_s() > seat->max_offline_s + TOLERANCE_DAYS * DAY_S)
+        (!is_activation(saved) && until - wall_s() > seat->max_offline_s + TOLERANCE_DAYS * DAY_S))
         return set_error(why, LICRAFT_NOT_PROVED, "it lasts longer than its license code allows");
-    if (wall_s() > until + TOLERANCE_DAYS * DAY_S)
-        return set_error(why, LICRAFT_NOT_PROVED, "%s: it has expired", unproved);
-    char date[16]; /* the last day of an activation's key, which `until` enforces */
-    json_string(json_member(json_member(saved->ticket, "period"), "last_day"), date, sizeof date);
-    if (*date && (!*seat->last_day || strcmp(date, seat->last_day) < 0)) show_last_day(seat, date);
-    return LICRAFT_OK;
+    if (wall_s() <= until + TOLERANCE_DAYS * DAY_S) return LICRAFT_OK;
+    if (is_activation(saved))
+        return set_error(why, LICRAFT_NOT_PROVED, "it expired on %s", format_iso_time(until, time));
+    return set_error(why, LICRAFT_NOT_PROVED, "%s: it has expired", unproved);
+}
+
+/* Return whether this machine may renew or return the seats. Otherwise, another machine may be
+   using them. */
+static int is_own_seat(const struct client *client, const struct saved_seat *saved,
+                       const struct traits *traits) {
+    return json_equals(json_member(saved->ticket, "id"), saved->id) &&
+           !was_checked_in(client, saved->id) &&
+           matches_machine(json_member(saved->ticket, "machine"), traits);
 }
 
 /* Check that saved offline seats are usable for the feature of `seat`, and copy their license
@@ -8572,6 +8629,10 @@ static int validate_saved(struct saved_seat *saved, struct seat *seat, const str
     else if (verify_ticket(saved, seat, why)) return LICRAFT_NOT_PROVED;
     if (!seat->options) return set_error(why, LICRAFT_FAILED, "out of memory");
     seat->paid = saved->paid;
+    if ((seat->is_activation = is_activation(saved))) {
+        struct ticket_period period = read_period(saved);
+        show_last_day(seat, period.last_day);
+    }
     if (!json_equals(json_member(saved->ticket, "id"), saved->id) ||
         !is_for_feature(saved, seat->feature))
         return set_error(why, LICRAFT_DENIED, "its file is a copy of another seat's file");
@@ -8579,6 +8640,8 @@ static int validate_saved(struct saved_seat *saved, struct seat *seat, const str
         return set_error(why, LICRAFT_LOST, "it was given back");
     if (!matches_machine(json_member(saved->ticket, "machine"), traits))
         return set_error(why, LICRAFT_DENIED, "it was checked out on another machine");
+    if (*saved->activation.refusal)
+        return set_error(why, LICRAFT_NOT_LICENSED, "%s", saved->activation.problem.text);
     if (saved->moment.unsure)
         return set_error(why, LICRAFT_DENIED,
                          "the clock shows %s, which is earlier than a time it showed before: "
@@ -8598,10 +8661,12 @@ static int check_saved_terms(const struct saved_seat *saved, const struct seat *
     char found[OPTION_SIZE];
     json_string(json_member(saved->ticket, "version"), found, sizeof found);
     const char *licensed = version_covers(found, version) ? seat->version : found;
+    const char *subject = is_activation(saved) ? "this activation key" : "it";
     if (!version_covers(licensed, version))
-        return set_error(why, code, "it is for version %s, not %s", licensed, version);
+        return set_error(why, code, "%s is for version %s, not %s", subject, licensed, version);
     if (!has_options(seat->options, required, found))
-        return set_error(why, code, "it does not have the option %s", found);
+        return set_error(why, code, "%s does not have %s%s", subject,
+                         is_activation(saved) ? "" : "the option ", found);
     return LICRAFT_OK;
 }
 
@@ -8701,72 +8766,26 @@ static int may_have_issued(struct session *session, const struct saved_seat *sav
     return is_issuer;
 }
 
-static int post_to_service(struct session *owner, const char *url, const char *path,
-                           const char *body, char **ticket, licraft_error *why);
-
-/* Like `request_renewal`, at the service of an activation. */
-static char *request_activation_renewal(struct session *session, const struct saved_seat *saved,
-                                        const struct traits *traits, licraft_error *why) {
-    struct text body = {0};
-    char url[URL_SIZE], path[ID_SIZE + 30], *ticket = NULL;
-    json_string(json_member(saved->ticket, "pool"), url, sizeof url);
-    build_renewal(saved, traits, read_period(saved).requested_s, path, &body);
-    if (post_to_service(session, url, path, body.data, &ticket, why) == LICRAFT_LOST)
-        mark_returned(session->client, saved->id);
-    free(body.data);
-    return ticket;
-}
-
-/* Renew and save offline seats, if a server of their pool is reachable. Returns whether it did.
-   If an activation service refuses, this sets `why`. */
-static int renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
-                       const struct traits *traits, licraft_error *why) {
+/* Renew and save offline seats, if a server of their pool is reachable. */
+static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
+                        const struct traits *traits) {
     struct client *client = seat->client;
     struct saved_seat renewed;
-    struct session session = {.client = client, .claim = claim};
+    struct session session;
+    if (client->unreachable.code) return;
     begin_saved(&renewed, saved->id);
-    if (is_activation(saved)) {
-        renewed.signed_text = request_activation_renewal(&session, saved, traits, why);
-    } else if (!client->unreachable.code) {
-        int is_open = session_open(&session, client);
-        session.claim = claim;
-        for (struct route *route = client->routes; is_open && route && !renewed.signed_text;
-             route = route->next) {
-            session.route = route;
-            if (may_have_issued(&session, saved))
-                renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
-        }
-        session_close(&session);
+    int is_open = session_open(&session, client);
+    session.claim = claim;
+    for (struct route *route = client->routes; is_open && route && !renewed.signed_text;
+         route = route->next) {
+        session.route = route;
+        if (may_have_issued(&session, saved))
+            renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
     }
-    int is_renewed = renewed.signed_text && !read_ticket(&renewed, seat, traits, NULL) &&
-                     !save_grant(client, &renewed, saved);
+    session_close(&session);
+    if (renewed.signed_text && !read_ticket(&renewed, seat, traits, NULL))
+        save_grant(client, &renewed, saved);
     free_saved(&renewed);
-    return is_renewed;
-}
-
-/* Renew the activations for a failed request whose tickets have expired. Returns whether any was.
-   Without a pool, `why` becomes the error after which applications ask for a key. */
-static int renew_lapsed_activations(struct client *client, const struct acquire_request *acquire,
-                                    licraft_error *why) {
-    struct saved_walk walk = {client, ".seat", {0}, 0};
-    struct saved_seat saved = {0};
-    struct traits traits = {0};
-    int is_renewed = 0;
-    while (client->directory && next_saved(&walk, &saved)) {
-        for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
-            struct seat seat = {.client = client, .count = 1};
-            licraft_error fault = {0, "another activation key is needed"};
-            if (!is_activation(&saved) || !is_for_feature(&saved, acquire->wants[i].feature))
-                continue;
-            if (!traits.count) find_traits(&traits, "");
-            snprintf(seat.feature, sizeof seat.feature, "%s", acquire->wants[i].feature);
-            if (saved.moment.unsure || offline_time_left(&saved) <= 0)
-                is_renewed |= renew_saved(acquire->claim, &saved, &seat, &traits, &fault);
-            if (client->unreachable.code) set_error(why, LICRAFT_NOT_LICENSED, "%s", fault.text);
-            free(seat.options);
-        }
-    }
-    return is_renewed;
 }
 
 /* Reread and validate the file of an offline seat. Returns a result code and sets `why`. */
@@ -8781,8 +8800,16 @@ static int reload_saved(struct saved_seat *saved, struct seat *seat, const struc
 }
 
 static void set_offline_expiry(const struct saved_seat *saved, struct seat *seat) {
+    char option[FEATURE_SIZE];
+    double period_s = offline_duration(saved);
     seat->sent_at = saved->read_at, seat->ttl = offline_time_left(saved);
-    seat->last_s = min_of(OFFLINE_WARNING_S, offline_duration(saved) / 3);
+    seat->renewal_problem = saved->activation.problem;
+    if (seat->ttl >= RENEW_FRACTION * period_s) *seat->renewal_problem.text = 0;
+    /* A subscription's last tickets are shorter than the product's period. */
+    if (is_activation(saved) &&
+        json_string(json_member(seat->options, "offline"), option, sizeof option))
+        period_s = parse_duration(option);
+    seat->last_s = min_of(OFFLINE_WARNING_S, period_s / 3);
     format_offline_expiry(saved, seat->until);
     struct ticket_period period = read_period(saved);
     strcpy(seat->shortened, period.shortened);
@@ -8796,7 +8823,7 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     if (code) return code;
     /* No checkout waits for an activation service, which is asked in the background instead. */
     if (!is_activation(saved) && !is_confirmed(seat->client, saved))
-        renew_saved(acquire->claim, saved, seat, traits, NULL);
+        renew_saved(acquire->claim, saved, seat, traits);
     int taken = lock_slots(saved, seat);
     if (taken < 0)
         return set_error(why, LICRAFT_FAILED,
@@ -8814,19 +8841,303 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     return code;
 }
 
-/* Return a usable offline seat from the files in `names`, or NULL. The reasons for rejecting files
-   are appended to `failures_text`. */
+/* The state of one checkout's search for offline seats. */
+struct offline_search {
+    struct traits traits;        /* empty until they are needed */
+    char failures[REASONS_SIZE]; /* why files were rejected */
+    int has_activation;          /* one of those files is an activation */
+    int is_service_down;         /* and its service could not be reached */
+    int is_last_resort;          /* all other sources have failed */
+    int has_seats;               /* the claim has got offline seats */
+    char asked[REASONS_SIZE];    /* the IDs of the activations whose services were asked */
+    double waited_s;             /* the duration of those requests */
+};
+
+
+/* ---- Renewing activations ----
+   The service knows whether a key is paid, and a ticket is only a cache of that. So the service is
+   asked before a checkout is denied, and once a day in the background.
+   licraft/client/local/activations.py follows the same rules, and shares the state in the files. */
+
+#define SERVICE_TIMEOUT_S 20.0
+#define SERVICE_IS_DOWN "the activation service is not available"
+#define CHECKOUT_WAIT_S 5.0 /* how long one checkout waits for services in total */
+#define CLOSING_WAIT_S 2.0  /* how long closing waits for refreshes per day */
+/* The rate limit for checkouts. Each request adds ASK_INTERVAL_S to the file's `budget_s`, and none
+   is sent while that is more than ASK_BURST_S ahead. A request that hung costs two bursts. */
+#define ASK_INTERVAL_S 15.0
+#define ASK_BURST_S 60.0
+#define HUNG_S 2.0
+
+static int post_to_service(struct session *owner, const char *url, const char *path,
+                           const char *body, double timeout_s, char **ticket, licraft_error *why);
+
+/* Return whether the application's vendor signed a ticket's code, or the vendor is unknown. */
+static int is_from_vendor(const struct client *client, const struct saved_seat *saved) {
+    char *license =
+        decode_signed(json_member(saved->ticket, "code"), client->vendor_keys, client->keys);
+    int is_signed = license != NULL;
+    free(license);
+    return is_signed || !client->proves;
+}
+
+static int is_own_activation(const struct client *client, const struct saved_seat *saved,
+                             const struct traits *traits) {
+    return is_activation(saved) && is_own_seat(client, saved, traits) &&
+           is_from_vendor(client, saved);
+}
+
+/* Append the members that identify this machine to a service, and close the object. */
+static void add_machine_identity(struct text *body, const struct client *client,
+                                 const struct traits *traits) {
+    char id[LICRAFT_MACHINE_ID_SIZE];
+    add_json(body, ",'host':^,'machine_id':?}", client->given[HOST],
+             format_machine_id(&traits->machine, id));
+}
+
+/* Like `read_ticket`, but name a wrong clock, which makes a valid ticket fail verification. */
+static int read_activation_ticket(struct saved_seat *fresh, struct seat *seat,
+                                  const struct traits *traits, licraft_error *why) {
+    char now[32], then[32];
+    int code = read_ticket(fresh, seat, traits, why);
+    double taken_s = json_number(json_member(fresh->ticket, "taken"), wall_s());
+    if (code && max_of(taken_s - wall_s(), wall_s() - taken_s) > DAY_S)
+        set_error(why, code,
+                  "this machine's clock shows %s, but the activation service's shows %s: correct "
+                  "the clock",
+                  format_iso_time(wall_s(), now), format_iso_time(taken_s, then));
+    return code;
+}
+
+/* Renew an activation, and save its new ticket. Returns a result code and sets `why`. */
+static int renew_activation(struct session *session, const struct saved_seat *saved,
+                            const struct traits *traits, double timeout_s, licraft_error *why) {
+    struct seat seat = {.client = session->client, .count = 1};
+    struct saved_seat fresh;
+    struct traits here = *traits;
+    char key[KEY_SIZE + 1], url[URL_SIZE], path[ID_SIZE + 30];
+    double until = clock_s() + timeout_s;
+    int code = LICRAFT_INVALID;
+    begin_saved(&fresh, saved->id);
+    add_spare_traits(&here, json_member(saved->ticket, "machine"));
+    json_string(json_member(saved->ticket, "feature"), seat.feature, sizeof seat.feature);
+    json_string(json_member(saved->ticket, "key"), key, sizeof key);
+    json_string(json_member(saved->ticket, "pool"), url, sizeof url);
+    snprintf(path, sizeof path, "/v1/offline/%s/renewal", saved->id);
+    /* A service of 1.0 rejects the machine's identity. */
+    for (int is_repeat = 0; is_repeat < 2 && code == LICRAFT_INVALID; is_repeat++) {
+        struct text body = {0};
+        add_json(&body, "{'key':?,", key), add_machine(&body, &here);
+        if (is_repeat) add(&body, "}");
+        else add_machine_identity(&body, seat.client, traits);
+        code = post_to_service(session, url, path, body.data, until - clock_s(), &fresh.signed_text,
+                               why);
+        free(body.data);
+    }
+    if (!code && read_activation_ticket(&fresh, &seat, traits, why))
+        code = why->code = LICRAFT_NOT_PROVED;
+    if (!code && save_grant(seat.client, &fresh, saved))
+        code = set_error(why, LICRAFT_FAILED, "its ticket cannot be saved in %s",
+                         seat.client->directory);
+    free(seat.options);
+    free_saved(&fresh);
+    return code;
+}
+
+/* Note why a renewal has failed. A refusal also expires the ticket, for clients of 1.0. */
+static void note_failure(struct saved_seat *saved, const licraft_error *why) {
+    struct activation_state *state = &saved->activation;
+    int is_refusal = why->code == LICRAFT_LOST || why->code == LICRAFT_NOT_LICENSED;
+    if (is_refusal || !*state->refusal) state->problem = *why;
+    if (!is_refusal) return;
+    strcpy(state->refusal, why->code == LICRAFT_LOST ? "removed" : "not_licensed");
+    saved->stored_moment = saved->moment;
+    saved->asked_s = max_of(0, saved->moment.seen_s - offline_duration(saved));
+}
+
+static double find_budget_s(const struct saved_seat *saved) {
+    double ahead_s = saved->activation.budget_s - saved->moment.seen_s;
+    return saved->moment.seen_s + (ahead_s > 0 && ahead_s <= 3 * ASK_BURST_S ? ahead_s : 0);
+}
+
+static int is_wait_outdated(const struct saved_seat *saved) {
+    double age_s = saved->moment.seen_s - saved->activation.waited_since_s;
+    return age_s < 0 || age_s >= DAY_S;
+}
+
+/* Save the outcome of a request about the ticket `asked`: its `failure` unless that is NULL, its
+   cost under the rate limit, and how long closing has waited for it. */
+static void save_outcome(const struct client *client, const struct saved_seat *asked,
+                         const licraft_error *failure, double cost_s, double waited_s) {
+    struct saved_seat saved;
+    struct activation_state *state = &saved.activation;
+    int is_refusal_lost = 0;
+    intptr_t store = lock_store(client);
+    if (read_saved(client, asked->id, ".seat", &saved)) {
+        double now_s = saved.moment.seen_s;
+        int was_refused = *state->refusal;
+        /* Another process may have saved a newer ticket in the meantime. */
+        if (failure && saved.signed_text && asked->signed_text &&
+            !strcmp(saved.signed_text, asked->signed_text))
+            note_failure(&saved, failure);
+        if (cost_s > 0)
+            state->budget_s = min_of(find_budget_s(&saved) + cost_s, now_s + 2 * ASK_BURST_S);
+        if (waited_s > 0 && is_wait_outdated(&saved))
+            state->waited_s = 0, state->waited_since_s = now_s;
+        state->waited_s += waited_s;
+        saved.moment = saved.stored_moment; /* in a shared home, it may be another machine's */
+        is_refusal_lost = !write_saved(client, &saved, ".seat") && !was_refused && *state->refusal;
+    }
+    unlock_store(store);
+    if (is_refusal_lost) mark_returned(client, asked->id); /* that works on a full disk */
+    free_saved(&saved);
+}
+
+/* Renew an activation for a checkout, within the limits. Returns whether it did, and otherwise
+   notes the failure in `saved`. The request is charged only afterward, so that programs that start
+   together are not denied while the others' requests are in flight. */
+static int renew_for_checkout(struct offline_search *search, struct session *session,
+                              struct saved_seat *saved, int is_own) {
+    licraft_error why;
+    double began = clock_s(), timeout_s = CHECKOUT_WAIT_S - search->waited_s;
+    if (!is_own) *saved->activation.problem.text = *saved->activation.refusal = 0;
+    if (timeout_s <= 0 || strstr(search->asked, saved->id) ||
+        find_budget_s(saved) > saved->moment.seen_s + ASK_BURST_S)
+        return 0;
+    add_reason(search->asked, saved->id);
+    int code = renew_activation(session, saved, &search->traits, timeout_s, &why);
+    double took_s = clock_s() - began;
+    search->waited_s += took_s;
+    if (code && is_canceled(session)) return 0;
+    int has_hung = code == LICRAFT_UNAVAILABLE && took_s >= HUNG_S;
+    save_outcome(session->client, saved, code && is_own ? &why : NULL,
+                 has_hung ? 2 * ASK_BURST_S : ASK_INTERVAL_S, 0);
+    if (code) note_failure(saved, &why);
+    return !code;
+}
+
+/* Like `use_saved`, but renew a ticket that does not cover the request if nothing else does. The
+   expired ticket of the preferred key is renewed at once, before a pool or an older key is used. */
+static int use_activation(struct offline_search *search, const struct acquire_request *acquire,
+                          struct saved_seat *saved, struct seat *seat, int is_preferred) {
+    struct client *client = seat->client;
+    struct session session = {.client = client, .claim = acquire->claim};
+    const struct traits *traits = &search->traits;
+    const struct activation_state *state = &saved->activation;
+    licraft_error why;
+    char reason[1200];
+    int code = use_saved(acquire, saved, seat, traits, &why);
+    if (!code) return code;
+    int is_renewable = code != LICRAFT_NO_SEATS && code != LICRAFT_FAILED &&
+                       json_equals(json_member(saved->ticket, "id"), saved->id) &&
+                       !was_checked_in(client, saved->id);
+    int is_own = is_own_activation(client, saved, traits);
+    int is_urgent = is_preferred && is_own && !*state->refusal &&
+                    (saved->moment.unsure || offline_time_left(saved) <= 0);
+    if (is_renewable && (is_urgent || search->is_last_resort) &&
+        renew_for_checkout(search, &session, saved, is_own) &&
+        !(code = reload_saved(saved, seat, traits, &why)))
+        code = use_saved(acquire, saved, seat, traits, &why);
+    if (!code) return code;
+    const char *problem = is_renewable && !*state->refusal ? state->problem.text : "";
+    snprintf(reason, sizeof reason, "the activation of %.128s cannot be used: %s%s%s",
+             seat->feature, *state->refusal ? state->problem.text : why.text,
+             *problem ? "; the activation cannot be renewed: " : "", problem);
+    add_reason(search->failures, reason);
+    search->has_activation = 1;
+    search->is_service_down |= strstr(problem, SERVICE_IS_DOWN) != NULL;
+    return code;
+}
+
+static int is_refresh_due(const struct client *client, const struct saved_seat *saved) {
+    double length_s = offline_duration(saved), left_s = offline_time_left(saved);
+    if (*saved->activation.refusal) return -left_s >= DAY_S;
+    return length_s - left_s >= min_of(DAY_S, length_s / 4) || !is_confirmed(client, saved);
+}
+
+/* Renew this machine's activations of a feature that are due. This outlasts a checkin, and briefly
+   delays closing, because a program that exits at once would otherwise never renew. */
+static void refresh_activations(struct client *client, const char *feature,
+                                const struct traits *traits) {
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    while (next_saved(&walk, &saved)) {
+        if (!is_for_feature(&saved, feature) || !is_refresh_due(client, &saved) ||
+            !is_own_activation(client, &saved, traits))
+            continue;
+        struct session session = {.client = client};
+        licraft_error why;
+        double spent_s = is_wait_outdated(&saved) ? 0 : saved.activation.waited_s;
+        intptr_t store = lock_store(client); /* in a read-only sandbox, every run would wait */
+        unlock_store(store);
+        if (store != NOT_LOCKED) session.linger_s = max_of(0, CLOSING_WAIT_S - spent_s);
+        int is_sent = !is_canceled(&session);
+        int code = is_sent && renew_activation(&session, &saved, traits, SERVICE_TIMEOUT_S, &why);
+        lock();
+        double waited_s = client->closing ? clock_s() - client->closing_at : 0;
+        unlock();
+        if (session.linger_s <= 0 && waited_s > 0) continue; /* the service had no time */
+        if (code || waited_s > 0) save_outcome(client, &saved, code ? &why : NULL, 0, waited_s);
+    }
+}
+
+/* Give a running seat the terms of its current ticket, which `copy` has, or expire the seat if the
+   ticket no longer permits it. Reacquiring it then finds another key, or names the cause. The
+   caller holds the lock. */
+static void follow_activation(struct seat *seat, const struct saved_seat *saved, struct seat *copy,
+                              int is_valid, int is_covered) {
+    char *options = seat->options;
+    if (is_covered) {
+        seat->options = copy->options, copy->options = options;
+        strcpy(seat->version, copy->version);
+        show_last_day(seat, copy->last_day);
+    } else if (is_valid || *saved->activation.refusal) {
+        seat->ttl = 0;
+    }
+}
+
+
+/* ---- Finding offline seats for a request, and maintaining them while they are in use ---- */
+
+struct seat_file {
+    double entered_s;
+    char id[ID_SIZE];
+};
+
+static int compare_seat_files(const void *one, const void *other) {
+    const struct seat_file *first = one, *second = other;
+    if (first->entered_s == second->entered_s) return strcmp(first->id, second->id);
+    return first->entered_s > second->entered_s ? -1 : 1;
+}
+
+/* Fill `files` with an array of `struct seat_file`. The key that was entered last is first. */
+static void list_seat_files(const struct client *client, struct text *files) {
+    struct text names = {0};
+    struct seat_file file = {0};
+    struct saved_seat saved;
+    if (client->directory) list_directory(client->directory, &names);
+    for (size_t at = 0; names.data && at < names.size; at += strlen(names.data + at) + 1) {
+        if (!parse_file_name(names.data + at, ".seat", file.id)) continue;
+        read_saved(client, file.id, ".seat", &saved);
+        file.entered_s = saved.activation.entered_s;
+        add_bytes(files, (const char *)&file, sizeof file);
+        free_saved(&saved);
+    }
+    free(names.data);
+    if (files->data) qsort(files->data, files->size / sizeof file, sizeof file, compare_seat_files);
+}
+
+/* Return a usable offline seat from `files`, or NULL. */
 static struct seat *find_offline(struct client *client, const struct acquire_request *acquire,
-                                 const struct feature_count *want, const struct text *names,
-                                 struct traits *traits, char *failures_text) {
+                                 const struct feature_count *want, const struct text *files,
+                                 struct offline_search *search) {
     struct seat *seat = calloc(1, sizeof *seat);
-    for (size_t at = 0, length; seat && at < names->size; at += length + 1) {
-        const char *name = names->data + at;
+    int activations = 0;
+    for (size_t at = 0; seat && at < files->size; at += sizeof(struct seat_file)) {
         struct saved_seat saved;
         licraft_error why;
         char reason[1000];
-        length = strlen(name);
-        if (!parse_file_name(name, ".seat", seat->id)) continue;
+        strcpy(seat->id, ((const struct seat_file *)(const void *)(files->data + at))->id);
         seat->client = client, seat->count = want->count;
         snprintf(seat->feature, sizeof seat->feature, "%s", want->feature);
         if (!CAN_PROVE) {
@@ -8836,15 +9147,18 @@ static struct seat *find_offline(struct client *client, const struct acquire_req
             set_error(&why, LICRAFT_DENIED, "its file is damaged, or cannot be read");
         } else {
             int other = !is_for_feature(&saved, want->feature);
-            if (!other && !traits->count) find_traits(traits, "");
-            int used = !other && !use_saved(acquire, &saved, seat, traits, &why);
+            int activation = !other && is_activation(&saved);
+            if (!other && !search->traits.count) find_traits(&search->traits, "");
+            int used = activation
+                           ? !use_activation(search, acquire, &saved, seat, !activations++)
+                           : !other && !use_saved(acquire, &saved, seat, &search->traits, &why);
             free_saved(&saved);
             if (used) return seat;
-            if (other) continue;
+            if (other || activation) continue;
         }
         snprintf(reason, sizeof reason, "the offline seat %s cannot be used: %s", seat->id,
                  why.text);
-        add_reason(failures_text, reason);
+        add_reason(search->failures, reason);
     }
     free_seats(seat);
     return NULL;
@@ -8853,19 +9167,19 @@ static struct seat *find_offline(struct client *client, const struct acquire_req
 /* Return offline seats for all features of a request, or for the first of its alternatives that has
    any, or NULL. `choice` is set to the index of that alternative. */
 static struct seat *find_all_offline(struct client *client, const struct acquire_request *acquire,
-                                     int *choice, char *failures_text) {
-    struct text names = {0};
-    struct traits traits = {0};
+                                     int *choice, struct offline_search *search) {
+    struct text files = {0};
     struct seat *seats = NULL, **last = &seats;
     int found = 0;
-    if (client->directory) list_directory(client->directory, &names);
-    for (*choice = 0; names.data && found < acquire->features;) {
+    search->has_activation = search->is_service_down = *search->failures = 0;
+    list_seat_files(client, &files);
+    for (*choice = 0; files.data && found < acquire->features;) {
         const struct feature_count *want = &acquire->wants[found + *choice];
-        if ((*last = find_offline(client, acquire, want, &names, &traits, failures_text)))
+        if ((*last = find_offline(client, acquire, want, &files, search)))
             found++, last = &(*last)->sibling;
         else if (++*choice > acquire->alternatives) break;
     }
-    free(names.data);
+    free(files.data);
     if (found == acquire->features) return seats;
     lock();
     free_seats(seats);
@@ -8873,25 +9187,24 @@ static struct seat *find_all_offline(struct client *client, const struct acquire
     return NULL;
 }
 
-enum source { NO_SOURCE, FROM_OFFLINE, FROM_POOL };
-
 /* Satisfy a claim if this machine has offline seats for it. If they are only for an alternative,
-   first ask the pool for the preferred features, without waiting. */
-static enum source use_offline(struct client *client, struct acquire_request *acquire,
-                               char *failures_text) {
+   first ask the pool for the preferred features, without waiting. Returns whether it did. */
+static int use_offline(struct client *client, struct acquire_request *acquire,
+                       struct offline_search *search) {
     int choice, is_from_pool = 0;
-    struct seat *seats = find_all_offline(client, acquire, &choice, failures_text);
-    if (!seats) return NO_SOURCE;
-    if (choice) {
+    struct seat *seats = find_all_offline(client, acquire, &choice, search);
+    if (!seats) return 0;
+    if (choice && !search->is_last_resort) {
         acquire->alternatives = choice - 1, acquire->wait_s = 0;
         is_from_pool = !check_out_anywhere(client, acquire);
     }
     lock();
     struct claim *claim = is_from_pool ? NULL : live_claim(acquire->claim);
-    if (claim) add_seats(claim, seats);
+    if (claim) add_seats(claim, seats), claim->maintainer = search;
     else free_seats(seats);
     unlock();
-    return is_from_pool ? FROM_POOL : FROM_OFFLINE;
+    search->has_seats = !is_from_pool;
+    return 1;
 }
 
 static int is_offline(const struct seat *seat) {
@@ -8903,29 +9216,38 @@ static int is_offline(const struct seat *seat) {
 static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
                                   const struct traits *traits) {
     struct saved_seat saved = {0};
+    int is_activated = copy->is_activation;
+    double latest_at = clock_s() + CHECKPOINT_S; /* the machine may sleep during this call */
     intptr_t store = lock_store(copy->client);
     int code = reload_saved(&saved, copy, traits, NULL);
     if (!code && store != NOT_LOCKED) write_saved(copy->client, &saved, ".seat");
     unlock_store(store);
-    if (!code && (offline_time_left(&saved) < RENEW_FRACTION * offline_duration(&saved) ||
-                  !is_confirmed(copy->client, &saved))) {
-        renew_saved(handle, &saved, copy, traits, NULL);
+    if (is_activated) {
+        refresh_activations(copy->client, copy->feature, traits);
+        code = reload_saved(&saved, copy, traits, NULL);
+    } else if (!code && (offline_time_left(&saved) < RENEW_FRACTION * offline_duration(&saved) ||
+                         !is_confirmed(copy->client, &saved))) {
+        renew_saved(handle, &saved, copy, traits);
         code = reload_saved(&saved, copy, traits, NULL);
     }
     lock();
     struct seat *seat = find_seat(live_claim(handle), copy->feature);
-    if (seat && is_offline(seat) && check_held(seat)) {
+    if (seat && is_offline(seat) && !strcmp(seat->id, copy->id) && check_held(seat)) {
+        int is_valid = !code;
         /* A renewal may have come from a license code with other terms. */
-        if (!code)
+        if (is_valid)
             code =
                 check_saved_terms(&saved, copy, seat->claim->version, seat->claim->required, NULL);
+        if (is_activated) follow_activation(seat, &saved, copy, is_valid, !code);
         if (!code) set_offline_expiry(&saved, seat);
         /* Keep rereading the file: the user may renew from the command line at the last minute. */
         double left_s = seat->sent_at + seat->ttl - clock_s();
         double soon_s = left_s > seat->last_s ? left_s - seat->last_s : left_s / 4;
         if (!code) soon_s = min_of(soon_s, offline_duration(&saved) / 20);
-        seat->due_at = clock_s() + clamp(0.25, soon_s, CHECKPOINT_S);
-        if (code == LICRAFT_LOST) lose_seat(seat, "an administrator revoked the checkout");
+        seat->due_at = min_of(clock_s() + max_of(0.25, soon_s), latest_at);
+        if (code == LICRAFT_LOST)
+            lose_seat(seat, is_activated ? "this machine was deactivated"
+                                         : "an administrator revoked the checkout");
         cond_notify_all(&seat->client->changed);
     }
     unlock();
@@ -8933,26 +9255,32 @@ static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
     free(copy->options);
 }
 
-/* Maintain a claim's offline seats for as long as it has any. */
-static void maintain_offline_seats(struct client *client, uintptr_t handle) {
-    struct traits traits;
-    find_traits(&traits, "");
+/* Maintain the offline seats that a search has found, until they end or are reacquired. */
+static void maintain_offline_seats(struct client *client, const struct acquire_request *acquire,
+                                   const struct offline_search *search) {
+    int maintained = 0;
     for (;;) {
         struct seat copy = {0}, *soonest = NULL;
         lock();
-        for (struct seat *seat = find_seat(live_claim(handle), NULL); seat; seat = seat->sibling)
+        struct claim *claim = live_claim(acquire->claim);
+        if (claim && claim->maintainer != search) claim = NULL;
+        for (struct seat *seat = find_seat(claim, NULL); seat; seat = seat->sibling)
             if (is_offline(seat) && check_held(seat) &&
                 (!soonest || seat->due_at < soonest->due_at))
                 soonest = seat;
         double pause = soonest ? soonest->due_at - clock_s() : 0;
         if (soonest)
             copy.client = client, strcpy(copy.id, soonest->id),
-            strcpy(copy.feature, soonest->feature);
+            strcpy(copy.feature, soonest->feature), copy.is_activation = soonest->is_activation;
         unlock();
-        if (!copy.client) return;
-        if (pause > 0) sleep_while_live(client, handle, pause);
-        else maintain_offline_seat(handle, &copy, &traits);
+        if (!copy.client) break;
+        if (pause > 0) sleep_while_live(client, acquire->claim, pause);
+        else maintain_offline_seat(acquire->claim, &copy, &search->traits), maintained++;
     }
+    if (maintained >= acquire->features) return;
+    /* The application has checked in before this thread got to its seats. */
+    for (int i = 0; i < acquire->features + acquire->alternatives; i++)
+        refresh_activations(client, acquire->wants[i].feature, &search->traits);
 }
 
 
@@ -10189,6 +10517,7 @@ struct job {
     struct thread thread;
     struct acquire_request acquire;
     const char *lapse; /* why the seat is being reacquired; NULL for an initial request */
+    int was_activated; /* the seat that is being reacquired came from an activation */
     /* `acquire` points into the remaining members. */
     char *names, *alternatives, *version, *required;
     char token[TOKEN_SIZE];
@@ -10218,17 +10547,19 @@ static struct job *new_job(struct claim *claim, const char *names, double wait_s
     return job;
 }
 
-/* Get seats from local licenses, or else from offline seats or a pool. Offline seats are used only
-   if `failures` is given, which receives their problems. Returns a result code and sets
-   `acquire->why`. */
+/* Get seats from local licenses, or else from offline seats or a pool, or else from a renewed
+   activation. `offline` is NULL to use neither offline seats nor activations. Returns a result code
+   and sets `acquire->why`. */
 static int try_sources(struct license_search *search, struct acquire_request *acquire,
-                       int allows_trials, enum source *source, char *failures) {
+                       int allows_trials, struct offline_search *offline) {
     int code = use_local(search, acquire, allows_trials);
-    *source = NO_SOURCE;
-    if (failures) *failures = 0;
     if (code || !acquire->features) return code;
-    if (failures) *source = use_offline(search->client, acquire, failures);
-    return *source == NO_SOURCE ? check_out_anywhere(search->client, acquire) : LICRAFT_OK;
+    if (offline) offline->is_last_resort = 0;
+    if (offline && use_offline(search->client, acquire, offline)) return LICRAFT_OK;
+    code = check_out_anywhere(search->client, acquire);
+    if (!code || !offline || !offline->has_activation) return code;
+    offline->is_last_resort = 1;
+    return use_offline(search->client, acquire, offline) ? LICRAFT_OK : code;
 }
 
 static void drop_local_seats(uintptr_t handle) {
@@ -10238,29 +10569,33 @@ static void drop_local_seats(uintptr_t handle) {
     unlock();
 }
 
-/* Like `try_sources`. If that fails, renew an activation whose ticket has expired. */
-static int try_and_renew(struct license_search *search, struct acquire_request *acquire,
-                         int allows_trials, enum source *source, char *failures) {
-    struct acquire_request original = *acquire;
-    int code = try_sources(search, acquire, allows_trials, source, failures);
-    if (!code || !failures) return code;
-    if (!renew_lapsed_activations(search->client, &original, &acquire->why))
-        return acquire->why.code;
-    drop_local_seats(original.claim);
-    *acquire = original;
-    return try_sources(search, acquire, allows_trials, source, failures);
-}
-
-/* Like `try_and_renew`, but use a trial only if nothing else grants the seats at once. */
+/* Like `try_sources`, but use a trial only if nothing else grants the seats at once. */
 static int use_best_source(struct license_search *search, struct acquire_request *acquire,
-                           enum source *source, char *failures) {
+                           struct offline_search *offline) {
     if (needs_trial(search, acquire)) {
         struct acquire_request attempt = *acquire;
         attempt.wait_s = attempt.place_at = 0, attempt.can_use_trial = 1;
-        if (!try_and_renew(search, &attempt, 0, source, failures)) return LICRAFT_OK;
+        if (!try_sources(search, &attempt, 0, offline)) return LICRAFT_OK;
         drop_local_seats(attempt.claim);
     }
-    return try_and_renew(search, acquire, 1, source, failures);
+    return try_sources(search, acquire, 1, offline);
+}
+
+/* Like `use_best_source`, for an activation's expired seat. An unreachable service is retried
+   during the grace period, because a laptop that wakes up has no network at first. */
+static int reacquire_activation(struct license_search *search, struct acquire_request *acquire,
+                                struct offline_search *offline) {
+    struct session session = {.client = search->client, .claim = acquire->claim};
+    for (;; memset(offline, 0, sizeof *offline)) {
+        struct acquire_request attempt = *acquire;
+        attempt.began = clock_s(), attempt.wait_s = 0;
+        int code = use_best_source(search, &attempt, offline);
+        double left_s = acquire->began + acquire->wait_s - clock_s();
+        acquire->why = attempt.why;
+        if (!code || left_s <= 0 || is_canceled(&session)) return code;
+        if (!offline->is_service_down) return check_out_anywhere(search->client, acquire);
+        sleep_while_live(search->client, acquire->claim, min_of(left_s, ASK_INTERVAL_S));
+    }
 }
 
 static void run_job(void *it) {
@@ -10268,19 +10603,24 @@ static void run_job(void *it) {
     struct client *client = job->client;
     struct acquire_request *acquire = &job->acquire;
     struct license_search search;
-    char failures_text[REASONS_SIZE] = "", reason[1000];
-    enum source source = NO_SOURCE;
+    struct offline_search offline = {0};
+    char reason[1000], *failures = offline.failures;
     begin_search(&search, client, acquire->version, acquire->required);
     int uses_offline = !job->lapse && (!acquire->booking || client->booking_is_inferred);
-    int code = use_best_source(&search, acquire, &source, uses_offline ? failures_text : NULL);
+    int code = job->was_activated
+                   ? reacquire_activation(&search, acquire, &offline)
+                   : use_best_source(&search, acquire, uses_offline ? &offline : NULL);
     if (code) {
         licraft_error why = acquire->why;
-        if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;
-        if (*failures_text) set_error(&acquire->why, code, "%s; %s", failures_text, why.text);
+        if (offline.has_activation && client->unreachable.code)
+            set_error(&acquire->why, LICRAFT_NOT_LICENSED, "%s", failures);
+        else if (offline.has_activation)
+            set_error(&acquire->why, code, "%.250s; %s", why.text, failures);
+        else if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures = 0;
+        else if (*failures) set_error(&acquire->why, code, "%s; %s", failures, why.text);
         /* The message about a lost seat starts with its feature and the lapse. */
         double used = job->lapse ? 65.0 + (double)(strlen(job->names) + strlen(job->lapse)) : 0;
-        explain_failure(&search, acquire, *failures_text,
-                        MAX_MESSAGE_BYTES - (size_t)min_of(used, 250));
+        explain_failure(&search, acquire, *failures, MAX_MESSAGE_BYTES - (size_t)min_of(used, 250));
     }
     end_search(&search);
     lock();
@@ -10291,13 +10631,13 @@ static void run_job(void *it) {
                  acquire->why.text);
         struct seat *seat = find_seat(claim, job->names);
         queue_checkin(seat);
-        lose_seat(seat, reason);
+        lose_seat(seat, offline.has_activation ? acquire->why.text : reason);
     } else if (claim && code) {
         claim->why = acquire->why;
         end_claim(claim);
     }
     unlock();
-    if (source == FROM_OFFLINE) maintain_offline_seats(client, acquire->claim);
+    if (offline.has_seats) maintain_offline_seats(client, acquire, &offline);
     lock();
     job->thread.runs = 0;
     unlock_and_release(client);
@@ -10340,6 +10680,7 @@ static void reacquire_seat(struct seat *seat) {
     if (others >= MAX_REACQUIRES) return;
     struct job *job = new_job(seat->claim, seat->feature, client->grace_s);
     if (job) {
+        job->was_activated = seat->is_activation;
         job->lapse = seat->lapse, job->acquire.features = 1;
         job->acquire.wants->feature = job->names, job->acquire.wants->count = seat->count;
         /* With the old token, a policy that would deny a new checkout allows the replacement. */
@@ -11423,7 +11764,7 @@ static void run_final_cleanups(struct client *client, double until) {
    thread, it is not waited for, and it frees the client later. */
 static void close_client(struct client *client, double until) {
     int own = client->in_callback && same_thread(client->callback_thread, this_thread());
-    client->closing = 1;
+    client->closing = 1, client->closing_at = clock_s();
     client->references++;
     cond_notify_all(&client->changed);
     while (client->references > 1 + client->in_callback && clock_s() < until)
@@ -11476,6 +11817,9 @@ static void close_all(void) {
    cleanup. */
 static void at_exit(void) {
     static int done;
+#if defined LICRAFT_OPENSSL
+    if (!done) OPENSSL_init_crypto(OPENSSL_INIT_LOAD_CRYPTO_STRINGS, NULL); /* libcurl may not */
+#endif
     if (!done) done = !atexit(close_all);
 }
 #endif
@@ -11599,8 +11943,7 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
     if (!code) {
         struct license_search search;
         begin_search(&search, client, version, NULL);
-        enum source source;
-        if (use_best_source(&search, &acquire, &source, NULL))
+        if (use_best_source(&search, &acquire, NULL))
             explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
         end_search(&search);
     }
@@ -11763,6 +12106,8 @@ double licraft_remaining(licraft_seat *handle) {
 static const char *seat_property(const struct seat *seat, const char *name, char **made) {
     if (!strcmp(name, "options")) return seat->options;
     if (!strcmp(name, "ask")) return seat->ask;
+    if (!strcmp(name, "renewal_problem") && *seat->renewal_problem.text)
+        return seat->renewal_problem.text;
     if (!strcmp(name, "model")) return seat->home ? "pool" : model_names[seat->model];
     if (!strncmp(name, "option.", 7)) {
         size_t size = strlen(seat->options) + 1;
@@ -12126,14 +12471,6 @@ static int lock_all_slots(struct client *client, const struct saved_seat *saved,
     return holder->count > 0 ? lock_slots(saved, holder) : -1;
 }
 
-/* Return whether this machine may renew or return the seats. Otherwise, another machine may be
-   using them. */
-static int is_own_seat(const struct offline_call *call, const struct saved_seat *saved) {
-    return json_equals(json_member(saved->ticket, "id"), saved->id) &&
-           !was_checked_in(call->client, saved->id) &&
-           matches_machine(json_member(saved->ticket, "machine"), &call->traits);
-}
-
 /* Send the return of seats that are marked `.returning`. Returns a result code. */
 static int complete_return(struct offline_call *call, const struct saved_seat *saved) {
     int code;
@@ -12266,7 +12603,7 @@ static int return_offline(struct offline_call *call, const char *name) {
         while (next_saved(&walk, &saved)) {
             if (failed || is_activation(&saved) ||
                 (strcmp(saved.id, name) && !is_for_feature(&saved, name)) ||
-                (!again && !is_own_seat(call, &saved)))
+                (!again && !is_own_seat(call->client, &saved, &call->traits)))
                 continue;
             code = again ? finish_operation(call, &saved, walk.ending)
                          : return_saved(call, &saved, name);
@@ -12452,7 +12789,7 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
     if ((code = fetch_pool_key(call))) return code; /* a return may have used another route */
     while (next_saved(&walk, &saved)) {
         if (has_seats || !is_for_feature(&saved, order->seat.feature) ||
-            !is_own_seat(call, &saved) || !choose_issuing_pool(call, &saved))
+            !is_own_seat(call->client, &saved, &call->traits) || !choose_issuing_pool(call, &saved))
             continue;
         if (offline_time_left(&saved) <= 0 && forget_if_expired(call->client, saved.id, ".seat"))
             continue;
@@ -12472,7 +12809,8 @@ static int take_offline_anywhere(struct offline_call *call, struct offline_order
     struct route *first = recall_route(client, order->seat.feature);
     if (client->unreachable.code) return (call->why = client->unreachable).code;
     while (has_several_routes(client) && next_saved(&walk, &saved))
-        if (is_for_feature(&saved, order->seat.feature) && is_own_seat(call, &saved) &&
+        if (is_for_feature(&saved, order->seat.feature) &&
+            is_own_seat(client, &saved, &call->traits) &&
             !choose_issuing_route(call, &saved, client->routes))
             first = call->session.route;
     for (struct route *route = first; route; route = next_route(client, first, route)) {
@@ -12719,7 +13057,6 @@ static int use_system_proxy(struct client *client, const char *url, licraft_erro
 /* ---- Activation keys. An activation is an offline seat whose ticket names the vendor's service.
    licraft/client/local/activation_service.py implements the same requests. ---- */
 
-#define SERVICE_TIMEOUT_S 20.0
 #define MAX_PASTED_KEY 4096
 
 /* Prepare a client that has none of the settings for the customer's pool. Returns a result code and
@@ -12727,6 +13064,7 @@ static int use_system_proxy(struct client *client, const char *url, licraft_erro
 static int prepare_service_client(struct client *client, const char *url, licraft_error *why) {
     struct text ca_file = {0};
     int code;
+    client->is_service = 1;
     if (!(client->routes = calloc(1, sizeof *client->routes)))
         return set_error(why, LICRAFT_FAILED, "no memory for a request");
     if ((code = read_servers(client->routes, url, why))) return code;
@@ -12743,7 +13081,7 @@ static int prepare_service_client(struct client *client, const char *url, licraf
    the response's ticket, which the caller frees. Returns a result code, which is LICRAFT_LOST if
    the activation has ended, and sets `why`. */
 static int post_to_service(struct session *owner, const char *url, const char *path,
-                           const char *body, char **ticket, licraft_error *why) {
+                           const char *body, double timeout_s, char **ticket, licraft_error *why) {
     struct client *client = body ? calloc(1, sizeof *client) : NULL;
     struct session session;
     struct response response;
@@ -12755,13 +13093,12 @@ static int post_to_service(struct session *owner, const char *url, const char *p
     if (session_open(&session, client)) {
         struct server *server = client->routes->servers;
         session.owner = owner;
-        call_server(&session, server, path, body, SERVICE_TIMEOUT_S, -1, &response);
+        call_server(&session, server, path, body, timeout_s, -1, &response);
         enum outcome outcome =
             classify_response(client, server, &response, ticket ? "ticket" : NULL, &error);
         int has_ended = json_equals(json_member(response.body, "code"), "removed");
         if (outcome == TRY_NEXT)
-            code = set_error(why, LICRAFT_UNAVAILABLE,
-                             "the activation service is not available (%s)", error.text);
+            code = set_error(why, LICRAFT_UNAVAILABLE, SERVICE_IS_DOWN " (%s)", error.text);
         else if (outcome != DONE)
             code = set_error(why, has_ended ? LICRAFT_LOST : error.code, "%s", error.text);
         else if (ticket) *ticket = copy_value(json_member(response.body, "ticket"));
@@ -12774,6 +13111,15 @@ static int post_to_service(struct session *owner, const char *url, const char *p
     return code;
 }
 
+/* Return a time for the key that is being entered, which is later than that of all others. */
+static double choose_entered_s(const struct client *client) {
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    double entered_s = wall_s();
+    while (next_saved(&walk, &saved)) entered_s = max_of(entered_s, saved.activation.entered_s + 1);
+    return entered_s;
+}
+
 /* Verify and save the ticket in `fresh->signed_text`. Returns a result code. */
 static int save_activation(struct offline_call *call, struct saved_seat *fresh, struct seat *seat) {
     char *content = decode_signed(fresh->signed_text, NULL, 0);
@@ -12781,11 +13127,14 @@ static int save_activation(struct offline_call *call, struct saved_seat *fresh, 
     json_string(json_member(json_validate(content), "id"), fresh->id, sizeof fresh->id);
     free(content);
     int is_named = *fresh->id && !fresh->id[strspn(fresh->id, "abcdefghijklmnopqrstuvwxyz234567")];
-    if (!is_named || read_ticket(fresh, seat, &call->traits, &why) || !is_activation(fresh))
+    if (!is_named || read_activation_ticket(fresh, seat, &call->traits, &why) ||
+        !is_activation(fresh))
         return set_error(&call->why, why.code, "the activation of %.128s cannot be used: %s",
                          seat->feature, why.text);
     make_directories(call->client->directory);
-    if (save_grant(call->client, fresh, fresh))
+    fresh->activation.entered_s = choose_entered_s(call->client);
+    remove_saved(call->client, fresh->id, ".returned"); /* a client of 1.0 gave up a refused one */
+    if (save_grant(call->client, fresh, NULL))
         return directory_error(call, "save", OR_ANOTHER_DIRECTORY);
     set_offline_expiry(fresh, seat);
     return set_error(&call->why, LICRAFT_OK, "%.128s is activated", seat->feature);
@@ -12806,10 +13155,10 @@ int32_t licraft_activate(licraft_client *handle, const char *feature, const char
         seat.client = call.client, seat.count = 1;
         strcpy(seat.feature, feature);
         begin_saved(&fresh, "");
-        add_json(&body, "{'key':?,'feature':?,'host':^,", key, feature, call.client->given[HOST]);
-        add_machine(&body, &call.traits), add(&body, "}");
+        add_json(&body, "{'key':?,'feature':?,", key, feature);
+        add_machine(&body, &call.traits), add_machine_identity(&body, call.client, &call.traits);
         code = post_to_service(&owner, url ? url : "", "/v1/activations", body.data,
-                               &fresh.signed_text, &call.why);
+                               SERVICE_TIMEOUT_S, &fresh.signed_text, &call.why);
     }
     if (!code) code = save_activation(&call, &fresh, &seat);
     empty_report(&report, LICRAFT_GRANTED);
@@ -12828,7 +13177,7 @@ static int deactivate_saved(struct offline_call *call, const struct saved_seat *
     json_string(json_member(saved->ticket, "pool"), url, sizeof url);
     add_json(&body, "{'key':?}", key);
     snprintf(path, sizeof path, "/v1/offline/%s/return", saved->id);
-    int code = post_to_service(&owner, url, path, body.data, NULL, &call->why);
+    int code = post_to_service(&owner, url, path, body.data, SERVICE_TIMEOUT_S, NULL, &call->why);
     free(body.data);
     if (!code) mark_returned(call->client, saved->id);
     return code;
@@ -12840,8 +13189,8 @@ static int deactivate(struct offline_call *call, const char *feature) {
     struct saved_seat saved = {0};
     int code = LICRAFT_OK, count = 0;
     while (next_saved(&walk, &saved))
-        if (!code && is_activation(&saved) && is_for_feature(&saved, feature) &&
-            is_own_seat(call, &saved))
+        if (!code && is_for_feature(&saved, feature) &&
+            is_own_activation(call->client, &saved, &call->traits))
             count++, code = deactivate_saved(call, &saved);
     if (code) return code;
     return set_error(&call->why, count ? LICRAFT_OK : LICRAFT_INVALID, "%.128s is %s", feature,

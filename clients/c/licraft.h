@@ -207,7 +207,8 @@ LICRAFT_API void licraft_wake(licraft_client *client);
        version      The newest version that the license covers.
        expires      The license's last valid day, such as 2027-12-31. Without `vendor_key`, it is
                     available only for seats granted in the license's last 30 days. It includes
-                    installed renewals and trial extensions, except for an offline seat.
+                    installed renewals and trial extensions, except for an offline seat. For an
+                    activation, it is the last day that was paid for; a lifetime key has none.
        options      The options of the license code, as a JSON object.
        option.NAME  The value of one option.
        until        When an offline seat, a trial or a node-locked seat ends, such as
@@ -215,6 +216,9 @@ LICRAFT_API void licraft_wake(licraft_client *client);
        shortened    Why an offline seat ends earlier than requested.
        ask          The message of the latest LICRAFT_ASKED event.
        ca_warning   The message of LICRAFT_CA_EXPIRING, for as long as it applies.
+       renewal_problem
+                    Why an activation's renewals are failing, once a quarter of its period has
+                    passed. Show it, so that the user can act before the seat ends.
 
    With `vendor_key`, `version`, `expires` and the options change when the seat moves to another
    license code, such as a renewal. This also works for seats from licraft_checkout. */
@@ -270,7 +274,11 @@ LICRAFT_API int32_t licraft_offline_return(licraft_client *client, const char *f
    return a result code, and `report`, which may be NULL, has a `text` for the user. */
 
 /* Activate this machine with a `key` that the user has pasted, at the service at `url`. From then
-   on, licraft_request needs no server for `feature`, and renews the activation in the background.
+   on, licraft_request needs no server for `feature`, and renews the activation daily in the
+   background. It waits for the service, for up to 5 s, only if the saved activation has expired or
+   does not cover the request. Of several keys, the one that was entered last is preferred.
+   licraft_checkout does not use activations.
+
    Errors: LICRAFT_INVALID for a typo, LICRAFT_NOT_LICENSED for a key that is unknown, expired or
    canceled, LICRAFT_NO_SEATS if it is in use on other machines, and LICRAFT_UNAVAILABLE. */
 LICRAFT_API int32_t licraft_activate(licraft_client *client, const char *feature, const char *key,
@@ -322,7 +330,8 @@ LICRAFT_API licraft_client *licraft_open(const licraft_settings *settings, licra
 /* Check in all seats and close the client, within about 3 s. Checkouts that are blocked in other
    threads fail. An `on_lost` callback that takes longer is left running. Do not use the client
    afterward. Its seats become invalid, and checking them in is a harmless no-op. A NULL client is
-   ignored. */
+   ignored. An activation's daily renewal delays this call, by at most 2 s a day. Except on Windows,
+   exit() closes any open clients. */
 LICRAFT_API void licraft_close(licraft_client *client);
 
 /* Check out `count` seats of `feature`, waiting up to `wait_s` seconds for them to become free. If

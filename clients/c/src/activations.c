@@ -1,7 +1,6 @@
 /* ---- Activation keys. An activation is an offline seat whose ticket names the vendor's service.
    licraft/client/local/activation_service.py implements the same requests. ---- */
 
-#define SERVICE_TIMEOUT_S 20.0
 #define MAX_PASTED_KEY 4096
 
 /* Prepare a client that has none of the settings for the customer's pool. Returns a result code and
@@ -9,6 +8,7 @@
 static int prepare_service_client(struct client *client, const char *url, licraft_error *why) {
     struct text ca_file = {0};
     int code;
+    client->is_service = 1;
     if (!(client->routes = calloc(1, sizeof *client->routes)))
         return set_error(why, LICRAFT_FAILED, "no memory for a request");
     if ((code = read_servers(client->routes, url, why))) return code;
@@ -25,7 +25,7 @@ static int prepare_service_client(struct client *client, const char *url, licraf
    the response's ticket, which the caller frees. Returns a result code, which is LICRAFT_LOST if
    the activation has ended, and sets `why`. */
 static int post_to_service(struct session *owner, const char *url, const char *path,
-                           const char *body, char **ticket, licraft_error *why) {
+                           const char *body, double timeout_s, char **ticket, licraft_error *why) {
     struct client *client = body ? calloc(1, sizeof *client) : NULL;
     struct session session;
     struct response response;
@@ -37,13 +37,12 @@ static int post_to_service(struct session *owner, const char *url, const char *p
     if (session_open(&session, client)) {
         struct server *server = client->routes->servers;
         session.owner = owner;
-        call_server(&session, server, path, body, SERVICE_TIMEOUT_S, -1, &response);
+        call_server(&session, server, path, body, timeout_s, -1, &response);
         enum outcome outcome =
             classify_response(client, server, &response, ticket ? "ticket" : NULL, &error);
         int has_ended = json_equals(json_member(response.body, "code"), "removed");
         if (outcome == TRY_NEXT)
-            code = set_error(why, LICRAFT_UNAVAILABLE,
-                             "the activation service is not available (%s)", error.text);
+            code = set_error(why, LICRAFT_UNAVAILABLE, SERVICE_IS_DOWN " (%s)", error.text);
         else if (outcome != DONE)
             code = set_error(why, has_ended ? LICRAFT_LOST : error.code, "%s", error.text);
         else if (ticket) *ticket = copy_value(json_member(response.body, "ticket"));
@@ -56,6 +55,15 @@ static int post_to_service(struct session *owner, const char *url, const char *p
     return code;
 }
 
+/* Return a time for the key that is being entered, which is later than that of all others. */
+static double choose_entered_s(const struct client *client) {
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    double entered_s = wall_s();
+    while (next_saved(&walk, &saved)) entered_s = max_of(entered_s, saved.activation.entered_s + 1);
+    return entered_s;
+}
+
 /* Verify and save the ticket in `fresh->signed_text`. Returns a result code. */
 static int save_activation(struct offline_call *call, struct saved_seat *fresh, struct seat *seat) {
     char *content = decode_signed(fresh->signed_text, NULL, 0);
@@ -63,11 +71,14 @@ static int save_activation(struct offline_call *call, struct saved_seat *fresh, 
     json_string(json_member(json_validate(content), "id"), fresh->id, sizeof fresh->id);
     free(content);
     int is_named = *fresh->id && !fresh->id[strspn(fresh->id, "abcdefghijklmnopqrstuvwxyz234567")];
-    if (!is_named || read_ticket(fresh, seat, &call->traits, &why) || !is_activation(fresh))
+    if (!is_named || read_activation_ticket(fresh, seat, &call->traits, &why) ||
+        !is_activation(fresh))
         return set_error(&call->why, why.code, "the activation of %.128s cannot be used: %s",
                          seat->feature, why.text);
     make_directories(call->client->directory);
-    if (save_grant(call->client, fresh, fresh))
+    fresh->activation.entered_s = choose_entered_s(call->client);
+    remove_saved(call->client, fresh->id, ".returned"); /* a client of 1.0 gave up a refused one */
+    if (save_grant(call->client, fresh, NULL))
         return directory_error(call, "save", OR_ANOTHER_DIRECTORY);
     set_offline_expiry(fresh, seat);
     return set_error(&call->why, LICRAFT_OK, "%.128s is activated", seat->feature);
@@ -88,10 +99,10 @@ int32_t licraft_activate(licraft_client *handle, const char *feature, const char
         seat.client = call.client, seat.count = 1;
         strcpy(seat.feature, feature);
         begin_saved(&fresh, "");
-        add_json(&body, "{'key':?,'feature':?,'host':^,", key, feature, call.client->given[HOST]);
-        add_machine(&body, &call.traits), add(&body, "}");
+        add_json(&body, "{'key':?,'feature':?,", key, feature);
+        add_machine(&body, &call.traits), add_machine_identity(&body, call.client, &call.traits);
         code = post_to_service(&owner, url ? url : "", "/v1/activations", body.data,
-                               &fresh.signed_text, &call.why);
+                               SERVICE_TIMEOUT_S, &fresh.signed_text, &call.why);
     }
     if (!code) code = save_activation(&call, &fresh, &seat);
     empty_report(&report, LICRAFT_GRANTED);
@@ -110,7 +121,7 @@ static int deactivate_saved(struct offline_call *call, const struct saved_seat *
     json_string(json_member(saved->ticket, "pool"), url, sizeof url);
     add_json(&body, "{'key':?}", key);
     snprintf(path, sizeof path, "/v1/offline/%s/return", saved->id);
-    int code = post_to_service(&owner, url, path, body.data, NULL, &call->why);
+    int code = post_to_service(&owner, url, path, body.data, SERVICE_TIMEOUT_S, NULL, &call->why);
     free(body.data);
     if (!code) mark_returned(call->client, saved->id);
     return code;
@@ -122,8 +133,8 @@ static int deactivate(struct offline_call *call, const char *feature) {
     struct saved_seat saved = {0};
     int code = LICRAFT_OK, count = 0;
     while (next_saved(&walk, &saved))
-        if (!code && is_activation(&saved) && is_for_feature(&saved, feature) &&
-            is_own_seat(call, &saved))
+        if (!code && is_for_feature(&saved, feature) &&
+            is_own_activation(call->client, &saved, &call->traits))
             count++, code = deactivate_saved(call, &saved);
     if (code) return code;
     return set_error(&call->why, count ? LICRAFT_OK : LICRAFT_INVALID, "%.128s is %s", feature,

@@ -205,6 +205,10 @@ enum lock_access { MUST_BE_WRITABLE, MAY_BE_READ_ONLY };
 
 #include "offline.c"
 
+#include "activation_renewals.c"
+
+#include "offline_use.c"
+
 #include "saved_email.c"
 
 #include "license_files.c"

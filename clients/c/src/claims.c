@@ -43,8 +43,7 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
     if (!code) {
         struct license_search search;
         begin_search(&search, client, version, NULL);
-        enum source source;
-        if (use_best_source(&search, &acquire, &source, NULL))
+        if (use_best_source(&search, &acquire, NULL))
             explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
         end_search(&search);
     }
@@ -207,6 +206,8 @@ double licraft_remaining(licraft_seat *handle) {
 static const char *seat_property(const struct seat *seat, const char *name, char **made) {
     if (!strcmp(name, "options")) return seat->options;
     if (!strcmp(name, "ask")) return seat->ask;
+    if (!strcmp(name, "renewal_problem") && *seat->renewal_problem.text)
+        return seat->renewal_problem.text;
     if (!strcmp(name, "model")) return seat->home ? "pool" : model_names[seat->model];
     if (!strncmp(name, "option.", 7)) {
         size_t size = strlen(seat->options) + 1;

@@ -110,6 +110,7 @@ struct seat {
     struct seat *sibling; /* next seat of the same claim */
     struct server *home;  /* the server that holds the checkout; NULL if there is none */
     enum model model;     /* if `home` is NULL */
+    int is_activation;    /* an offline seat from an activation key */
     enum seat_state state;
     const char *lapse; /* why the seat expired */
     long count;
@@ -133,6 +134,7 @@ struct seat {
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
     char shortened[SHORTENED_SIZE]; /* why an offline seat ends earlier than requested */
+    licraft_error renewal_problem;  /* why an activation's renewals are failing */
     struct payment paid;
     /* The remaining members are used only with a vendor key. */
     double max_ttl;       /* the license code's limit for `ttl`; 0 for none */
@@ -167,6 +169,7 @@ struct claim {
     int is_first_local;       /* `local_seats` has the first feature */
     int plain;                /* created by licraft_checkout; its only event triggers `on_lost` */
     int asking;               /* a background job is requesting seats */
+    const void *maintainer;   /* the latest request that got offline seats; its job renews them */
     licraft_error why;        /* a nonzero code means that the claim has ended permanently */
     int latest, place;
     double idle_since; /* 0 while in use */
@@ -208,6 +211,7 @@ struct client {
     int references; /* number of threads using this struct */
     enum { FRESH, STARTING, STARTED } stage;
     int closing, closed;
+    double closing_at;
     void *idle[MAX_IDLE_TRANSPORTS]; /* pool of unused transports and their connections */
     int idle_count, sessions;
     struct pool_choice *choices;
@@ -235,7 +239,8 @@ struct client {
     char *proxy_authorization; /* a header line, or NULL */
     char *ca_pem;              /* the contents of `ca_file`, for Schannel */
     double grace_s;
-    int plain; /* created by licraft_open */
+    int plain;      /* created by licraft_open */
+    int is_service; /* a temporary client for a request to an activation service */
     int by_hand, proves, keys;
     unsigned char vendor_keys[32 * MAX_KEYS];
     char fingerprints[17 * MAX_KEYS + 1];

@@ -8,6 +8,7 @@ struct job {
     struct thread thread;
     struct acquire_request acquire;
     const char *lapse; /* why the seat is being reacquired; NULL for an initial request */
+    int was_activated; /* the seat that is being reacquired came from an activation */
     /* `acquire` points into the remaining members. */
     char *names, *alternatives, *version, *required;
     char token[TOKEN_SIZE];
@@ -37,17 +38,19 @@ static struct job *new_job(struct claim *claim, const char *names, double wait_s
     return job;
 }
 
-/* Get seats from local licenses, or else from offline seats or a pool. Offline seats are used only
-   if `failures` is given, which receives their problems. Returns a result code and sets
-   `acquire->why`. */
+/* Get seats from local licenses, or else from offline seats or a pool, or else from a renewed
+   activation. `offline` is NULL to use neither offline seats nor activations. Returns a result code
+   and sets `acquire->why`. */
 static int try_sources(struct license_search *search, struct acquire_request *acquire,
-                       int allows_trials, enum source *source, char *failures) {
+                       int allows_trials, struct offline_search *offline) {
     int code = use_local(search, acquire, allows_trials);
-    *source = NO_SOURCE;
-    if (failures) *failures = 0;
     if (code || !acquire->features) return code;
-    if (failures) *source = use_offline(search->client, acquire, failures);
-    return *source == NO_SOURCE ? check_out_anywhere(search->client, acquire) : LICRAFT_OK;
+    if (offline) offline->is_last_resort = 0;
+    if (offline && use_offline(search->client, acquire, offline)) return LICRAFT_OK;
+    code = check_out_anywhere(search->client, acquire);
+    if (!code || !offline || !offline->has_activation) return code;
+    offline->is_last_resort = 1;
+    return use_offline(search->client, acquire, offline) ? LICRAFT_OK : code;
 }
 
 static void drop_local_seats(uintptr_t handle) {
@@ -57,29 +60,33 @@ static void drop_local_seats(uintptr_t handle) {
     unlock();
 }
 
-/* Like `try_sources`. If that fails, renew an activation whose ticket has expired. */
-static int try_and_renew(struct license_search *search, struct acquire_request *acquire,
-                         int allows_trials, enum source *source, char *failures) {
-    struct acquire_request original = *acquire;
-    int code = try_sources(search, acquire, allows_trials, source, failures);
-    if (!code || !failures) return code;
-    if (!renew_lapsed_activations(search->client, &original, &acquire->why))
-        return acquire->why.code;
-    drop_local_seats(original.claim);
-    *acquire = original;
-    return try_sources(search, acquire, allows_trials, source, failures);
-}
-
-/* Like `try_and_renew`, but use a trial only if nothing else grants the seats at once. */
+/* Like `try_sources`, but use a trial only if nothing else grants the seats at once. */
 static int use_best_source(struct license_search *search, struct acquire_request *acquire,
-                           enum source *source, char *failures) {
+                           struct offline_search *offline) {
     if (needs_trial(search, acquire)) {
         struct acquire_request attempt = *acquire;
         attempt.wait_s = attempt.place_at = 0, attempt.can_use_trial = 1;
-        if (!try_and_renew(search, &attempt, 0, source, failures)) return LICRAFT_OK;
+        if (!try_sources(search, &attempt, 0, offline)) return LICRAFT_OK;
         drop_local_seats(attempt.claim);
     }
-    return try_and_renew(search, acquire, 1, source, failures);
+    return try_sources(search, acquire, 1, offline);
+}
+
+/* Like `use_best_source`, for an activation's expired seat. An unreachable service is retried
+   during the grace period, because a laptop that wakes up has no network at first. */
+static int reacquire_activation(struct license_search *search, struct acquire_request *acquire,
+                                struct offline_search *offline) {
+    struct session session = {.client = search->client, .claim = acquire->claim};
+    for (;; memset(offline, 0, sizeof *offline)) {
+        struct acquire_request attempt = *acquire;
+        attempt.began = clock_s(), attempt.wait_s = 0;
+        int code = use_best_source(search, &attempt, offline);
+        double left_s = acquire->began + acquire->wait_s - clock_s();
+        acquire->why = attempt.why;
+        if (!code || left_s <= 0 || is_canceled(&session)) return code;
+        if (!offline->is_service_down) return check_out_anywhere(search->client, acquire);
+        sleep_while_live(search->client, acquire->claim, min_of(left_s, ASK_INTERVAL_S));
+    }
 }
 
 static void run_job(void *it) {
@@ -87,19 +94,24 @@ static void run_job(void *it) {
     struct client *client = job->client;
     struct acquire_request *acquire = &job->acquire;
     struct license_search search;
-    char failures_text[REASONS_SIZE] = "", reason[1000];
-    enum source source = NO_SOURCE;
+    struct offline_search offline = {0};
+    char reason[1000], *failures = offline.failures;
     begin_search(&search, client, acquire->version, acquire->required);
     int uses_offline = !job->lapse && (!acquire->booking || client->booking_is_inferred);
-    int code = use_best_source(&search, acquire, &source, uses_offline ? failures_text : NULL);
+    int code = job->was_activated
+                   ? reacquire_activation(&search, acquire, &offline)
+                   : use_best_source(&search, acquire, uses_offline ? &offline : NULL);
     if (code) {
         licraft_error why = acquire->why;
-        if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;
-        if (*failures_text) set_error(&acquire->why, code, "%s; %s", failures_text, why.text);
+        if (offline.has_activation && client->unreachable.code)
+            set_error(&acquire->why, LICRAFT_NOT_LICENSED, "%s", failures);
+        else if (offline.has_activation)
+            set_error(&acquire->why, code, "%.250s; %s", why.text, failures);
+        else if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures = 0;
+        else if (*failures) set_error(&acquire->why, code, "%s; %s", failures, why.text);
         /* The message about a lost seat starts with its feature and the lapse. */
         double used = job->lapse ? 65.0 + (double)(strlen(job->names) + strlen(job->lapse)) : 0;
-        explain_failure(&search, acquire, *failures_text,
-                        MAX_MESSAGE_BYTES - (size_t)min_of(used, 250));
+        explain_failure(&search, acquire, *failures, MAX_MESSAGE_BYTES - (size_t)min_of(used, 250));
     }
     end_search(&search);
     lock();
@@ -110,13 +122,13 @@ static void run_job(void *it) {
                  acquire->why.text);
         struct seat *seat = find_seat(claim, job->names);
         queue_checkin(seat);
-        lose_seat(seat, reason);
+        lose_seat(seat, offline.has_activation ? acquire->why.text : reason);
     } else if (claim && code) {
         claim->why = acquire->why;
         end_claim(claim);
     }
     unlock();
-    if (source == FROM_OFFLINE) maintain_offline_seats(client, acquire->claim);
+    if (offline.has_seats) maintain_offline_seats(client, acquire, &offline);
     lock();
     job->thread.runs = 0;
     unlock_and_release(client);
@@ -159,6 +171,7 @@ static void reacquire_seat(struct seat *seat) {
     if (others >= MAX_REACQUIRES) return;
     struct job *job = new_job(seat->claim, seat->feature, client->grace_s);
     if (job) {
+        job->was_activated = seat->is_activation;
         job->lapse = seat->lapse, job->acquire.features = 1;
         job->acquire.wants->feature = job->names, job->acquire.wants->count = seat->count;
         /* With the old token, a policy that would deny a new checkout allows the replacement. */

@@ -150,7 +150,7 @@ static void run_final_cleanups(struct client *client, double until) {
    thread, it is not waited for, and it frees the client later. */
 static void close_client(struct client *client, double until) {
     int own = client->in_callback && same_thread(client->callback_thread, this_thread());
-    client->closing = 1;
+    client->closing = 1, client->closing_at = clock_s();
     client->references++;
     cond_notify_all(&client->changed);
     while (client->references > 1 + client->in_callback && clock_s() < until)
@@ -203,6 +203,9 @@ static void close_all(void) {
    cleanup. */
 static void at_exit(void) {
     static int done;
+#if defined LICRAFT_OPENSSL
+    if (!done) OPENSSL_init_crypto(OPENSSL_INIT_LOAD_CRYPTO_STRINGS, NULL); /* libcurl may not */
+#endif
     if (!done) done = !atexit(close_all);
 }
 #endif

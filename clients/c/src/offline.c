@@ -38,6 +38,7 @@ struct ticket_period {
     /* When verification ends, and when it does for clients that ignore renewals; 0 if it lasts. */
     double proof_end_s, older_clients_end_s;
     char shortened[SHORTENED_SIZE];
+    char last_day[16]; /* the last day that an activation's key is paid for, or empty */
 };
 
 /* Return when one of a ticket's codes expires, if clients begin to reject it during the period that
@@ -62,6 +63,7 @@ static struct ticket_period read_period(const struct saved_seat *saved) {
     period.proof_end_s = find_code_end_s(saved, last, period.until_s);
     if (first != last) period.older_clients_end_s = find_code_end_s(saved, first, period.until_s);
     json_string(json_member(member, "shortened"), period.shortened, sizeof period.shortened);
+    json_string(json_member(member, "last_day"), period.last_day, sizeof period.last_day);
     if (period.proof_end_s > 0)
         strcpy(period.shortened,
                "its license code expires then, and the server sent no renewal of that code");
@@ -75,7 +77,7 @@ static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_er
     static const char unproved[] = "it does not prove that the vendor has licensed its pool";
     licraft_error fault;
     unsigned char key[32];
-    char *ticket = NULL;
+    char *ticket = NULL, time[32];
     if (saved->signed_text && !strncmp(saved->signed_text, "\"OFF1.", 6) &&
         json_string(json_member(saved->ticket, "pool_key"), seat->pool_key,
                     sizeof seat->pool_key) &&
@@ -93,14 +95,21 @@ static int verify_ticket(struct saved_seat *saved, struct seat *seat, licraft_er
         return set_error(why, LICRAFT_NOT_PROVED, "its license code forbids offline use");
     /* Servers round the duration to whole seconds. */
     if (until - taken > seat->max_offline_s + 0.5 ||
-        until - wall_s() > seat->max_offline_s + TOLERANCE_DAYS * DAY_S)
+        (!is_activation(saved) && until - wall_s() > seat->max_offline_s + TOLERANCE_DAYS * DAY_S))
         return set_error(why, LICRAFT_NOT_PROVED, "it lasts longer than its license code allows");
-    if (wall_s() > until + TOLERANCE_DAYS * DAY_S)
-        return set_error(why, LICRAFT_NOT_PROVED, "%s: it has expired", unproved);
-    char date[16]; /* the last day of an activation's key, which `until` enforces */
-    json_string(json_member(json_member(saved->ticket, "period"), "last_day"), date, sizeof date);
-    if (*date && (!*seat->last_day || strcmp(date, seat->last_day) < 0)) show_last_day(seat, date);
-    return LICRAFT_OK;
+    if (wall_s() <= until + TOLERANCE_DAYS * DAY_S) return LICRAFT_OK;
+    if (is_activation(saved))
+        return set_error(why, LICRAFT_NOT_PROVED, "it expired on %s", format_iso_time(until, time));
+    return set_error(why, LICRAFT_NOT_PROVED, "%s: it has expired", unproved);
+}
+
+/* Return whether this machine may renew or return the seats. Otherwise, another machine may be
+   using them. */
+static int is_own_seat(const struct client *client, const struct saved_seat *saved,
+                       const struct traits *traits) {
+    return json_equals(json_member(saved->ticket, "id"), saved->id) &&
+           !was_checked_in(client, saved->id) &&
+           matches_machine(json_member(saved->ticket, "machine"), traits);
 }
 
 /* Check that saved offline seats are usable for the feature of `seat`, and copy their license
@@ -116,6 +125,10 @@ static int validate_saved(struct saved_seat *saved, struct seat *seat, const str
     else if (verify_ticket(saved, seat, why)) return LICRAFT_NOT_PROVED;
     if (!seat->options) return set_error(why, LICRAFT_FAILED, "out of memory");
     seat->paid = saved->paid;
+    if ((seat->is_activation = is_activation(saved))) {
+        struct ticket_period period = read_period(saved);
+        show_last_day(seat, period.last_day);
+    }
     if (!json_equals(json_member(saved->ticket, "id"), saved->id) ||
         !is_for_feature(saved, seat->feature))
         return set_error(why, LICRAFT_DENIED, "its file is a copy of another seat's file");
@@ -123,6 +136,8 @@ static int validate_saved(struct saved_seat *saved, struct seat *seat, const str
         return set_error(why, LICRAFT_LOST, "it was given back");
     if (!matches_machine(json_member(saved->ticket, "machine"), traits))
         return set_error(why, LICRAFT_DENIED, "it was checked out on another machine");
+    if (*saved->activation.refusal)
+        return set_error(why, LICRAFT_NOT_LICENSED, "%s", saved->activation.problem.text);
     if (saved->moment.unsure)
         return set_error(why, LICRAFT_DENIED,
                          "the clock shows %s, which is earlier than a time it showed before: "
@@ -142,10 +157,12 @@ static int check_saved_terms(const struct saved_seat *saved, const struct seat *
     char found[OPTION_SIZE];
     json_string(json_member(saved->ticket, "version"), found, sizeof found);
     const char *licensed = version_covers(found, version) ? seat->version : found;
+    const char *subject = is_activation(saved) ? "this activation key" : "it";
     if (!version_covers(licensed, version))
-        return set_error(why, code, "it is for version %s, not %s", licensed, version);
+        return set_error(why, code, "%s is for version %s, not %s", subject, licensed, version);
     if (!has_options(seat->options, required, found))
-        return set_error(why, code, "it does not have the option %s", found);
+        return set_error(why, code, "%s does not have %s%s", subject,
+                         is_activation(saved) ? "" : "the option ", found);
     return LICRAFT_OK;
 }
 
@@ -245,72 +262,26 @@ static int may_have_issued(struct session *session, const struct saved_seat *sav
     return is_issuer;
 }
 
-static int post_to_service(struct session *owner, const char *url, const char *path,
-                           const char *body, char **ticket, licraft_error *why);
-
-/* Like `request_renewal`, at the service of an activation. */
-static char *request_activation_renewal(struct session *session, const struct saved_seat *saved,
-                                        const struct traits *traits, licraft_error *why) {
-    struct text body = {0};
-    char url[URL_SIZE], path[ID_SIZE + 30], *ticket = NULL;
-    json_string(json_member(saved->ticket, "pool"), url, sizeof url);
-    build_renewal(saved, traits, read_period(saved).requested_s, path, &body);
-    if (post_to_service(session, url, path, body.data, &ticket, why) == LICRAFT_LOST)
-        mark_returned(session->client, saved->id);
-    free(body.data);
-    return ticket;
-}
-
-/* Renew and save offline seats, if a server of their pool is reachable. Returns whether it did.
-   If an activation service refuses, this sets `why`. */
-static int renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
-                       const struct traits *traits, licraft_error *why) {
+/* Renew and save offline seats, if a server of their pool is reachable. */
+static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct seat *seat,
+                        const struct traits *traits) {
     struct client *client = seat->client;
     struct saved_seat renewed;
-    struct session session = {.client = client, .claim = claim};
+    struct session session;
+    if (client->unreachable.code) return;
     begin_saved(&renewed, saved->id);
-    if (is_activation(saved)) {
-        renewed.signed_text = request_activation_renewal(&session, saved, traits, why);
-    } else if (!client->unreachable.code) {
-        int is_open = session_open(&session, client);
-        session.claim = claim;
-        for (struct route *route = client->routes; is_open && route && !renewed.signed_text;
-             route = route->next) {
-            session.route = route;
-            if (may_have_issued(&session, saved))
-                renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
-        }
-        session_close(&session);
+    int is_open = session_open(&session, client);
+    session.claim = claim;
+    for (struct route *route = client->routes; is_open && route && !renewed.signed_text;
+         route = route->next) {
+        session.route = route;
+        if (may_have_issued(&session, saved))
+            renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
     }
-    int is_renewed = renewed.signed_text && !read_ticket(&renewed, seat, traits, NULL) &&
-                     !save_grant(client, &renewed, saved);
+    session_close(&session);
+    if (renewed.signed_text && !read_ticket(&renewed, seat, traits, NULL))
+        save_grant(client, &renewed, saved);
     free_saved(&renewed);
-    return is_renewed;
-}
-
-/* Renew the activations for a failed request whose tickets have expired. Returns whether any was.
-   Without a pool, `why` becomes the error after which applications ask for a key. */
-static int renew_lapsed_activations(struct client *client, const struct acquire_request *acquire,
-                                    licraft_error *why) {
-    struct saved_walk walk = {client, ".seat", {0}, 0};
-    struct saved_seat saved = {0};
-    struct traits traits = {0};
-    int is_renewed = 0;
-    while (client->directory && next_saved(&walk, &saved)) {
-        for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
-            struct seat seat = {.client = client, .count = 1};
-            licraft_error fault = {0, "another activation key is needed"};
-            if (!is_activation(&saved) || !is_for_feature(&saved, acquire->wants[i].feature))
-                continue;
-            if (!traits.count) find_traits(&traits, "");
-            snprintf(seat.feature, sizeof seat.feature, "%s", acquire->wants[i].feature);
-            if (saved.moment.unsure || offline_time_left(&saved) <= 0)
-                is_renewed |= renew_saved(acquire->claim, &saved, &seat, &traits, &fault);
-            if (client->unreachable.code) set_error(why, LICRAFT_NOT_LICENSED, "%s", fault.text);
-            free(seat.options);
-        }
-    }
-    return is_renewed;
 }
 
 /* Reread and validate the file of an offline seat. Returns a result code and sets `why`. */
@@ -325,8 +296,16 @@ static int reload_saved(struct saved_seat *saved, struct seat *seat, const struc
 }
 
 static void set_offline_expiry(const struct saved_seat *saved, struct seat *seat) {
+    char option[FEATURE_SIZE];
+    double period_s = offline_duration(saved);
     seat->sent_at = saved->read_at, seat->ttl = offline_time_left(saved);
-    seat->last_s = min_of(OFFLINE_WARNING_S, offline_duration(saved) / 3);
+    seat->renewal_problem = saved->activation.problem;
+    if (seat->ttl >= RENEW_FRACTION * period_s) *seat->renewal_problem.text = 0;
+    /* A subscription's last tickets are shorter than the product's period. */
+    if (is_activation(saved) &&
+        json_string(json_member(seat->options, "offline"), option, sizeof option))
+        period_s = parse_duration(option);
+    seat->last_s = min_of(OFFLINE_WARNING_S, period_s / 3);
     format_offline_expiry(saved, seat->until);
     struct ticket_period period = read_period(saved);
     strcpy(seat->shortened, period.shortened);
@@ -340,7 +319,7 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     if (code) return code;
     /* No checkout waits for an activation service, which is asked in the background instead. */
     if (!is_activation(saved) && !is_confirmed(seat->client, saved))
-        renew_saved(acquire->claim, saved, seat, traits, NULL);
+        renew_saved(acquire->claim, saved, seat, traits);
     int taken = lock_slots(saved, seat);
     if (taken < 0)
         return set_error(why, LICRAFT_FAILED,
@@ -358,143 +337,14 @@ static int use_saved(const struct acquire_request *acquire, struct saved_seat *s
     return code;
 }
 
-/* Return a usable offline seat from the files in `names`, or NULL. The reasons for rejecting files
-   are appended to `failures_text`. */
-static struct seat *find_offline(struct client *client, const struct acquire_request *acquire,
-                                 const struct feature_count *want, const struct text *names,
-                                 struct traits *traits, char *failures_text) {
-    struct seat *seat = calloc(1, sizeof *seat);
-    for (size_t at = 0, length; seat && at < names->size; at += length + 1) {
-        const char *name = names->data + at;
-        struct saved_seat saved;
-        licraft_error why;
-        char reason[1000];
-        length = strlen(name);
-        if (!parse_file_name(name, ".seat", seat->id)) continue;
-        seat->client = client, seat->count = want->count;
-        snprintf(seat->feature, sizeof seat->feature, "%s", want->feature);
-        if (!CAN_PROVE) {
-            set_error(&why, LICRAFT_INVALID,
-                      "this program was compiled without OpenSSL or libsodium");
-        } else if (!read_saved(client, seat->id, ".seat", &saved)) {
-            set_error(&why, LICRAFT_DENIED, "its file is damaged, or cannot be read");
-        } else {
-            int other = !is_for_feature(&saved, want->feature);
-            if (!other && !traits->count) find_traits(traits, "");
-            int used = !other && !use_saved(acquire, &saved, seat, traits, &why);
-            free_saved(&saved);
-            if (used) return seat;
-            if (other) continue;
-        }
-        snprintf(reason, sizeof reason, "the offline seat %s cannot be used: %s", seat->id,
-                 why.text);
-        add_reason(failures_text, reason);
-    }
-    free_seats(seat);
-    return NULL;
-}
-
-/* Return offline seats for all features of a request, or for the first of its alternatives that has
-   any, or NULL. `choice` is set to the index of that alternative. */
-static struct seat *find_all_offline(struct client *client, const struct acquire_request *acquire,
-                                     int *choice, char *failures_text) {
-    struct text names = {0};
-    struct traits traits = {0};
-    struct seat *seats = NULL, **last = &seats;
-    int found = 0;
-    if (client->directory) list_directory(client->directory, &names);
-    for (*choice = 0; names.data && found < acquire->features;) {
-        const struct feature_count *want = &acquire->wants[found + *choice];
-        if ((*last = find_offline(client, acquire, want, &names, &traits, failures_text)))
-            found++, last = &(*last)->sibling;
-        else if (++*choice > acquire->alternatives) break;
-    }
-    free(names.data);
-    if (found == acquire->features) return seats;
-    lock();
-    free_seats(seats);
-    unlock();
-    return NULL;
-}
-
-enum source { NO_SOURCE, FROM_OFFLINE, FROM_POOL };
-
-/* Satisfy a claim if this machine has offline seats for it. If they are only for an alternative,
-   first ask the pool for the preferred features, without waiting. */
-static enum source use_offline(struct client *client, struct acquire_request *acquire,
-                               char *failures_text) {
-    int choice, is_from_pool = 0;
-    struct seat *seats = find_all_offline(client, acquire, &choice, failures_text);
-    if (!seats) return NO_SOURCE;
-    if (choice) {
-        acquire->alternatives = choice - 1, acquire->wait_s = 0;
-        is_from_pool = !check_out_anywhere(client, acquire);
-    }
-    lock();
-    struct claim *claim = is_from_pool ? NULL : live_claim(acquire->claim);
-    if (claim) add_seats(claim, seats);
-    else free_seats(seats);
-    unlock();
-    return is_from_pool ? FROM_POOL : FROM_OFFLINE;
-}
-
-static int is_offline(const struct seat *seat) {
-    return !seat->home && seat->model == OFFLINE;
-}
-
-/* Save the current time in a seat's file, and renew the seat if it is due. `copy` holds the seat's
-   client, ID and feature. If the file has become unusable, the seat keeps its current expiry. */
-static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
-                                  const struct traits *traits) {
-    struct saved_seat saved = {0};
-    intptr_t store = lock_store(copy->client);
-    int code = reload_saved(&saved, copy, traits, NULL);
-    if (!code && store != NOT_LOCKED) write_saved(copy->client, &saved, ".seat");
-    unlock_store(store);
-    if (!code && (offline_time_left(&saved) < RENEW_FRACTION * offline_duration(&saved) ||
-                  !is_confirmed(copy->client, &saved))) {
-        renew_saved(handle, &saved, copy, traits, NULL);
-        code = reload_saved(&saved, copy, traits, NULL);
-    }
-    lock();
-    struct seat *seat = find_seat(live_claim(handle), copy->feature);
-    if (seat && is_offline(seat) && check_held(seat)) {
-        /* A renewal may have come from a license code with other terms. */
-        if (!code)
-            code =
-                check_saved_terms(&saved, copy, seat->claim->version, seat->claim->required, NULL);
-        if (!code) set_offline_expiry(&saved, seat);
-        /* Keep rereading the file: the user may renew from the command line at the last minute. */
-        double left_s = seat->sent_at + seat->ttl - clock_s();
-        double soon_s = left_s > seat->last_s ? left_s - seat->last_s : left_s / 4;
-        if (!code) soon_s = min_of(soon_s, offline_duration(&saved) / 20);
-        seat->due_at = clock_s() + clamp(0.25, soon_s, CHECKPOINT_S);
-        if (code == LICRAFT_LOST) lose_seat(seat, "an administrator revoked the checkout");
-        cond_notify_all(&seat->client->changed);
-    }
-    unlock();
-    free_saved(&saved);
-    free(copy->options);
-}
-
-/* Maintain a claim's offline seats for as long as it has any. */
-static void maintain_offline_seats(struct client *client, uintptr_t handle) {
-    struct traits traits;
-    find_traits(&traits, "");
-    for (;;) {
-        struct seat copy = {0}, *soonest = NULL;
-        lock();
-        for (struct seat *seat = find_seat(live_claim(handle), NULL); seat; seat = seat->sibling)
-            if (is_offline(seat) && check_held(seat) &&
-                (!soonest || seat->due_at < soonest->due_at))
-                soonest = seat;
-        double pause = soonest ? soonest->due_at - clock_s() : 0;
-        if (soonest)
-            copy.client = client, strcpy(copy.id, soonest->id),
-            strcpy(copy.feature, soonest->feature);
-        unlock();
-        if (!copy.client) return;
-        if (pause > 0) sleep_while_live(client, handle, pause);
-        else maintain_offline_seat(handle, &copy, &traits);
-    }
-}
+/* The state of one checkout's search for offline seats. */
+struct offline_search {
+    struct traits traits;        /* empty until they are needed */
+    char failures[REASONS_SIZE]; /* why files were rejected */
+    int has_activation;          /* one of those files is an activation */
+    int is_service_down;         /* and its service could not be reached */
+    int is_last_resort;          /* all other sources have failed */
+    int has_seats;               /* the claim has got offline seats */
+    char asked[REASONS_SIZE];    /* the IDs of the activations whose services were asked */
+    double waited_s;             /* the duration of those requests */
+};

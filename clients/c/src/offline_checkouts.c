@@ -170,7 +170,7 @@ static int take_offline(struct offline_call *call, struct offline_order *order) 
     if ((code = fetch_pool_key(call))) return code; /* a return may have used another route */
     while (next_saved(&walk, &saved)) {
         if (has_seats || !is_for_feature(&saved, order->seat.feature) ||
-            !is_own_seat(call, &saved) || !choose_issuing_pool(call, &saved))
+            !is_own_seat(call->client, &saved, &call->traits) || !choose_issuing_pool(call, &saved))
             continue;
         if (offline_time_left(&saved) <= 0 && forget_if_expired(call->client, saved.id, ".seat"))
             continue;
@@ -190,7 +190,8 @@ static int take_offline_anywhere(struct offline_call *call, struct offline_order
     struct route *first = recall_route(client, order->seat.feature);
     if (client->unreachable.code) return (call->why = client->unreachable).code;
     while (has_several_routes(client) && next_saved(&walk, &saved))
-        if (is_for_feature(&saved, order->seat.feature) && is_own_seat(call, &saved) &&
+        if (is_for_feature(&saved, order->seat.feature) &&
+            is_own_seat(client, &saved, &call->traits) &&
             !choose_issuing_route(call, &saved, client->routes))
             first = call->session.route;
     for (struct route *route = first; route; route = next_route(client, first, route)) {

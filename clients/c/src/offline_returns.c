@@ -15,14 +15,6 @@ static int lock_all_slots(struct client *client, const struct saved_seat *saved,
     return holder->count > 0 ? lock_slots(saved, holder) : -1;
 }
 
-/* Return whether this machine may renew or return the seats. Otherwise, another machine may be
-   using them. */
-static int is_own_seat(const struct offline_call *call, const struct saved_seat *saved) {
-    return json_equals(json_member(saved->ticket, "id"), saved->id) &&
-           !was_checked_in(call->client, saved->id) &&
-           matches_machine(json_member(saved->ticket, "machine"), &call->traits);
-}
-
 /* Send the return of seats that are marked `.returning`. Returns a result code. */
 static int complete_return(struct offline_call *call, const struct saved_seat *saved) {
     int code;
@@ -155,7 +147,7 @@ static int return_offline(struct offline_call *call, const char *name) {
         while (next_saved(&walk, &saved)) {
             if (failed || is_activation(&saved) ||
                 (strcmp(saved.id, name) && !is_for_feature(&saved, name)) ||
-                (!again && !is_own_seat(call, &saved)))
+                (!again && !is_own_seat(call->client, &saved, &call->traits)))
                 continue;
             code = again ? finish_operation(call, &saved, walk.ending)
                          : return_saved(call, &saved, name);

@@ -9,6 +9,7 @@ struct session {
     int yields;         /* cancel when a seat is due for renewal */
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
+    double linger_s;    /* how long requests may continue once the client is closing */
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
     struct session *owner; /* if not NULL, cancel when that session is canceled */
     int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
@@ -117,7 +118,9 @@ static int is_canceled(struct session *session) {
     if (session->owner) return is_canceled(session->owner);
     if (session->until > 0) return clock_s() > session->until;
     lock();
-    int over = session->client->closing || (session->claim && !live_claim(session->claim));
+    const struct client *client = session->client;
+    int over = (client->closing && clock_s() >= client->closing_at + session->linger_s) ||
+               (session->claim && !live_claim(session->claim));
     if (session->for_heartbeats) record_activity(session->client, 0.1);
     unlock();
     return over || (session->yields && seconds_until_due(session->client, 0) <= 0);
@@ -254,7 +257,8 @@ static void set_unreachable(licraft_error *error, const struct client *client,
             &why, 0,
             "its certificate has expired, or the one in the connection file %s: " NEW_FILE_ADVICE,
             file);
-    else if (!*file && is_missing_port(server->url) && !strstr(reason, "certificate"))
+    else if (!*file && !client->is_service && is_missing_port(server->url) &&
+             !strstr(reason, "certificate"))
         set_error(&why, 0, "%s (the URL has no port; license servers usually use 7700)", reason);
     else set_error(&why, 0, "%s", reason);
     set_error(error, LICRAFT_UNAVAILABLE, "%s%s%s: %s", server->url, proxy_label(client),

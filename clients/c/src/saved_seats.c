@@ -17,6 +17,14 @@ struct clock_reading {
     char boot[BOOT_ID_SIZE], session[BOOT_ID_SIZE];
 };
 
+/* What all programs on this machine know about an activation, besides its ticket. */
+struct activation_state {
+    double entered_s; /* when its key was entered; the latest is preferred */
+    double budget_s, waited_s, waited_since_s; /* see activation_renewals.c */
+    licraft_error problem; /* why the last renewal failed; only the text is saved */
+    char refusal[32];      /* the service's error code if `problem` is its refusal, or empty */
+};
+
 /* The contents of a `.seat` file. The seats are valid from `asked_s` for the ticket's duration. */
 struct saved_seat {
     char id[ID_SIZE], held[48];
@@ -25,7 +33,8 @@ struct saved_seat {
     int by_text;
     struct payment paid;
     double asked_s;
-    struct clock_reading moment;
+    struct activation_state activation;
+    struct clock_reading moment, stored_moment; /* now, and as in the file */
     double read_at; /* `clock_s()` just before `moment` was read */
 };
 
@@ -83,10 +92,10 @@ static void advance_reading(const struct clock_reading *last, struct clock_readi
 }
 
 static void update_reading(struct saved_seat *saved) {
-    struct clock_reading last = saved->moment;
+    saved->stored_moment = saved->moment;
     saved->read_at = clock_s();
     read_clocks(&saved->moment);
-    advance_reading(&last, &saved->moment);
+    advance_reading(&saved->stored_moment, &saved->moment);
 }
 
 static double offline_duration(const struct saved_seat *saved) {
@@ -174,6 +183,17 @@ static int is_confirmed(const struct client *client, const struct saved_seat *sa
     return *saved->held && !strcmp(saved->held, file_fingerprint(client, saved->id, ".held", mark));
 }
 
+static void parse_activation_state(const char *object, struct activation_state *state) {
+    char problem[2000];
+    state->entered_s = clamp(0, json_number(json_member(object, "entered_s"), 0), 1e12);
+    state->budget_s = clamp(0, json_number(json_member(object, "budget_s"), 0), 1e12);
+    state->waited_s = clamp(0, json_number(json_member(object, "waited_s"), 0), 1e12);
+    state->waited_since_s = clamp(0, json_number(json_member(object, "waited_since_s"), 0), 1e12);
+    json_string(json_member(object, "refusal"), state->refusal, sizeof state->refusal);
+    json_string(json_member(object, "problem"), problem, sizeof problem);
+    set_error(&state->problem, 0, "%s", problem);
+}
+
 /* Parse a seat file: one line of JSON, then one line with its hash. Returns 0 if it is corrupt. */
 static int parse_saved(char *text, struct saved_seat *saved) {
     char *check = strchr(text, '\n'), hash[65];
@@ -189,6 +209,7 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     saved->signed_text = copy_value(json_member(file, "signed"));
     saved->by_text = flag && *flag == 't';
     read_payment(&saved->paid, file);
+    parse_activation_state(json_member(file, "activation"), &saved->activation);
     saved->asked_s = json_number(json_member(file, "asked_s"), -1);
     saved->moment.seen_s = json_number(json_member(moment, "seen_s"), -1);
     saved->moment.steady_s = json_number(json_member(moment, "steady_s"), -1);
@@ -317,6 +338,7 @@ static int forget_if_expired(const struct client *client, const char *id, const 
 static int write_saved(const struct client *client, const struct saved_seat *saved,
                        const char *ending) {
     const struct clock_reading *moment = &saved->moment;
+    const struct activation_state *state = &saved->activation;
     struct text text = {0};
     unsigned char digest[32];
     char hash[65], temporary[NONCE_SIZE + 5] = ".", mark[48], path[PATH_SIZE];
@@ -331,6 +353,12 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
     if (*saved->paid.feature)
         add_json(&text, ",'paid':{'feature':?,'count':#}", saved->paid.feature,
                  (double)saved->paid.units);
+    if (is_activation(saved))
+        add_json(&text,
+                 ",'activation':{'entered_s':%,'problem':?,'refusal':?,'budget_s':%,'waited_s':%,"
+                 "'waited_since_s':%}",
+                 state->entered_s, state->problem.text, state->refusal, state->budget_s,
+                 state->waited_s, state->waited_since_s);
     add_json(&text, ",'held':?}", saved->held);
     if (text.data && make_nonce(temporary + 1)) {
         sha256_of(text.data, text.size, digest);
@@ -369,9 +397,18 @@ static double ticket_end_s(const struct saved_seat *saved) {
     return json_number(json_member(saved->ticket, "until"), 0);
 }
 
+/* Carry an activation's state over to its new ticket, whose trusted time starts again. */
+static void keep_activation_state(struct saved_seat *fresh, const struct saved_seat *stored) {
+    struct activation_state *state = &fresh->activation, old = stored->activation;
+    double shift_s = fresh->moment.seen_s - stored->moment.seen_s;
+    state->entered_s = max_of(state->entered_s, old.entered_s);
+    state->budget_s = old.budget_s + shift_s, state->waited_since_s = old.waited_since_s + shift_s;
+    state->waited_s = old.waited_s;
+}
+
 /* Save the pool's response to the request or renewal of `previous`. A longer renewal that was saved
-   in the meantime stays. Returns LICRAFT_LOST if the seats were returned in the meantime, and
-   LICRAFT_FAILED if they cannot be saved. */
+   in the meantime stays, unless `previous` is NULL. Returns LICRAFT_LOST if the seats were returned
+   in the meantime, and LICRAFT_FAILED if they cannot be saved. */
 static int save_grant(const struct client *client, struct saved_seat *fresh,
                       const struct saved_seat *previous) {
     struct saved_seat stored = {0};
@@ -381,8 +418,9 @@ static int save_grant(const struct client *client, struct saved_seat *fresh,
     const char *ending = is_returning ? ".returning" : ".seat";
     if (*file_fingerprint(client, fresh->id, ".returned", mark)) {
         code = LICRAFT_LOST;
-    } else if (!read_saved(client, fresh->id, ending, &stored) ||
+    } else if (!read_saved(client, fresh->id, ending, &stored) || !previous ||
                ticket_end_s(&stored) <= max_of(ticket_end_s(previous), ticket_end_s(fresh))) {
+        if (stored.ticket) keep_activation_state(fresh, &stored);
         if (!(is_returning ? write_saved(client, fresh, ending) : write_confirmed(client, fresh)))
             code = LICRAFT_FAILED;
     }

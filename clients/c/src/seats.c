@@ -87,6 +87,7 @@ static void lose_seat(struct seat *seat, const char *reason) {
 static const char *expiry_reason(const struct seat *seat) {
     return seat->model == TRIAL         ? "the trial has ended"
            : seat->model == NODE_LOCKED ? "the license has expired"
+           : seat->is_activation        ? "the activation must be renewed"
            : !seat->home                ? "the offline period has expired"
            : was_suspended(seat) && seat->claim && !seat->claim->plain
                ? "this machine slept, or the program was stopped"
