@@ -114,6 +114,8 @@ int main(void) {
             licraft_wake(client), puts("done");
         } else if (!strcmp(command, "close")) {
             licraft_close(client), puts("done");
+        } else if (!strcmp(command, "exit")) {
+            puts("done"), exit(0);
 #ifndef _WIN32
         } else if (!strcmp(command, "days")) {
             __atomic_store_n(&days_ahead, number, __ATOMIC_RELAXED), puts("done");
