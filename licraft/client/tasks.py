@@ -6,7 +6,7 @@ Their timeouts allow for an application that briefly blocks the event loop.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -30,6 +30,15 @@ async def wait_for_any_task(tasks: Sequence[asyncio.Future[Any]], wait_s: float 
             break
         wait_s = LAG_S
     return bool(done)
+
+
+async def run_in_thread(function: Callable[[], T]) -> T:
+    """Like `asyncio.to_thread`, but run `function` here if the interpreter is already exiting."""
+    try:
+        result = asyncio.get_running_loop().run_in_executor(None, function)
+    except RuntimeError:
+        return function()
+    return await result
 
 
 async def end(tasks: Iterable[asyncio.Task[Any]]) -> None:

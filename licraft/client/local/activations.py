@@ -14,6 +14,7 @@ import asyncio
 import math
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -27,7 +28,7 @@ from licraft.client.local.activation_service import (
 )
 from licraft.client.proofs.license_terms import TOLERANCE, RequiredTerms
 from licraft.client.proofs.proof import NOT_PROVED
-from licraft.client.tasks import end
+from licraft.client.tasks import end, run_in_thread
 from licraft.core.product_version import covers_version
 from licraft.errors import Denied, InvalidRequest, LicraftError, NotProved, TextError
 from licraft.offline.machine_id import read_machine_id
@@ -320,10 +321,11 @@ class ActivationManager:
 
     async def refresh(self, feature: str) -> list[SeatFileStatus]:
         """Renew a feature's activations that are due, and list them afterward."""
-        self.start_refresh(await asyncio.to_thread(self.find, [feature]))
+        find = partial(self.find, [feature])
+        self.start_refresh(await run_in_thread(find))
         if refreshes := self._list_refreshes():
             await asyncio.wait(refreshes.values())
-        return await asyncio.to_thread(self.find, [feature])
+        return await run_in_thread(find)
 
     def report_problem(self, saved: SavedSeat) -> str | None:
         """Return why a ticket's renewals have been failing for a while, and log that once."""

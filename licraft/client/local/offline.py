@@ -35,6 +35,7 @@ from licraft.client.local.offline_errors import (
 )
 from licraft.client.proofs.license_terms import ANY_TERMS, LicenseTerms, RequiredTerms
 from licraft.client.proofs.proof import NOT_PROVED, is_bound_to
+from licraft.client.tasks import run_in_thread
 from licraft.core.product_version import covers_version
 from licraft.errors import (
     Denied,
@@ -337,7 +338,7 @@ class OfflineSeatManager:
     async def _follow_pool(self, checkout: HeldCheckout, seats: _LockedSeats) -> float | None:
         """Update `seats`, and return the time as of which. None means that the checkout ended."""
         now = self._clock()
-        seats.saved = saved = await asyncio.to_thread(self._save_current_time, seats.saved)
+        seats.saved = saved = await run_in_thread(partial(self._save_current_time, seats.saved))
         if saved.left_s < RENEWED_AT * saved.length_s or not self.files.is_held(saved):
             now = self._clock()
             try:
@@ -357,7 +358,7 @@ class OfflineSeatManager:
             return None
         now = self._clock()
         before = seats.saved.ticket
-        seats.saved = saved = await asyncio.to_thread(self._save_current_time, seats.saved)
+        seats.saved = saved = await run_in_thread(partial(self._save_current_time, seats.saved))
         if saved.activation.refusal and all(each.fault for each in activations):
             checkout.mark_lost(saved.activation.refusal, saved.activation.problem)
             return None

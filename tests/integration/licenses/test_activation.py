@@ -4,6 +4,8 @@ import json
 import os
 import re
 import socket
+import subprocess
+import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -108,7 +110,8 @@ class CApplication:
     def count_days_left(self):
         with self._start() as program:
             program.request("cad")
-            return program.next().license_days
+            days = program.next().license_days
+        return None if days < 0 else days
 
 
 @pytest.fixture
@@ -154,6 +157,7 @@ def age_ticket(days):
     store = OfflineSeatStore()
     saved = store.read(read_ticket().id)
     saved.asked_s -= days * DAY_S
+    saved.activation = replace(saved.activation, budget_s=0.0)
     store.save(saved)
 
 
@@ -164,16 +168,14 @@ def post(vendor, key, machine):
         return connection.getresponse().status
 
 
-@pytest.mark.parametrize(("key_days", "shown"), [(None, 200), (5, 5), (100, 100), (300, 200)])
-def test_an_application_sees_when_its_key_or_else_the_code_expires(
-    vendor, make_application, key_days, shown
-):
+@pytest.mark.parametrize("key_days", [None, 5, 300])
+def test_an_application_sees_the_day_that_was_paid_for(vendor, make_application, key_days):
     vendor.init(f"--feature cad --expires {today() + timedelta(200)}")
     key = vendor.sell(f"1 --expires {today() + timedelta(key_days)}" if key_days else "1")
     application = make_application(vendor)
     with vendor.serve():
         assert application.activate(key) == ""
-    assert application.count_days_left() == shown
+    assert application.count_days_left() == key_days
 
 
 def test_the_life_of_a_key(vendor, make_application, tmp_path, monkeypatch):
@@ -210,9 +212,12 @@ def test_the_life_of_a_key(vendor, make_application, tmp_path, monkeypatch):
 
             vendor.run("cancel 1")
             age_ticket(10)
-            assert application.use(until=lambda: read_ticket() is None) == ""
-            assert "no license for cad" in application.use()
+            assert application.use(until=lambda: OfflineSeatStore().all()[0].fault) == ""
+            assert re.fullmatch("not_licensed: .* activation key was canceled", application.use())
             assert "was canceled" in application.activate(key)
+            vendor.sell("2 --renews 1")
+            age_ticket(1)
+            assert application.use() == ""
     assert key[:11] not in (tmp_path / "nginx/access.log").read_text().upper()
 
 
@@ -247,6 +252,22 @@ def test_a_pool_stays_and_no_checkout_waits_for_a_hung_service(
             return True
 
         assert application.use(until=is_renewal_pending) == ""
+
+
+@pytest.mark.parametrize("ending", ["", "client.close()"])
+def test_a_script_that_exits_at_once_renews_its_ticket(vendor, ending):
+    vendor.url = vendor.url.replace("127.0.0.1", "localhost")
+    vendor.init()
+    script = (
+        "import sys; from licraft.client import Client; client = Client(vendor_key=sys.argv[1])"
+    )
+    script += f"; seat = client.checkout('cad'); {ending}"
+    with vendor.serve():
+        assert PythonApplication(vendor).activate(vendor.sell("1")) == ""
+        age_ticket(2)
+        done = subprocess.run([sys.executable, "-c", script, vendor.public], capture_output=True)
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert OfflineSeatStore().all()[0].saved.left_s > 29 * DAY_S
 
 
 def test_a_stolen_service_key_licenses_only_its_product(vendor, make_application):
