@@ -129,7 +129,7 @@ async def test_a_denial_waits_for_a_hung_service_once_a_minute(world):
     world.sleep(31 * DAY_S)
     assert [await measure_s(world, world.run()) for _ in range(3)] == [5, 0, 0]
     async with world.open_client() as client:
-        with pytest.raises(NotLicensed, match="expired on .* is not available") as denial:
+        with pytest.raises(NotLicensed, match=r"expired on .* is not available") as denial:
             await client.checkout("cad")
     assert denial.value.cause == "service_unavailable"
     world.service = "up"
