@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hmac
+import html
+import re
 import struct
 from base64 import urlsafe_b64encode
 from contextlib import suppress
@@ -11,10 +13,19 @@ from hashlib import sha256
 from licraft.activation.directory import ServiceDirectory
 from licraft.activation.store import Sale
 from licraft.errors import TextError
-from licraft.offline.base32_groups import decode_groups, encode_groups, find_group_candidates
+from licraft.offline.base32_groups import (
+    MAX_CHARS,
+    decode_groups,
+    encode_groups,
+    find_embedded_groups,
+    find_group_candidates,
+)
 from licraft.util.base64url import decode_base64url
 
 _KEY_BYTES = 15
+_KEY_GROUPS = 6
+_FULL_WIDTH = {0xFEE0 + code: code for code in range(0x21, 0x7F)}
+_TAG = re.compile(r"<[^<>]*>")
 _MAC_BYTES = 16
 _TERMS = struct.Struct("!12sIIH4s")
 """A sale's ID, time of change, last day, machines and product."""
@@ -26,21 +37,21 @@ def derive_key(directory: ServiceDirectory, order: str) -> str:
 
 
 def identify_sale(pasted: str) -> bytes:
-    """Return the sale ID of a key, which may have other words around it. Raises TextError."""
-    faults = []
-    # Web pages and editors add invisible characters.
-    visible = "".join(each for each in pasted if each.isprintable() or each.isspace())
-    for candidate in (visible, *find_group_candidates(visible)):
-        try:
-            key = decode_groups(candidate)
-        except TextError as error:
-            faults.append(str(error))
-        else:
-            if len(key) == _KEY_BYTES:
-                return sha256(key).digest()[:12]
-    if not pasted.strip():
-        raise TextError("it is empty")
-    raise TextError(faults[0] if faults else "expected six groups of five letters and digits")
+    """Return the sale ID of a key, which may have text around and marks in it. Raises TextError."""
+    if not pasted.strip() or len(pasted) > MAX_CHARS:
+        raise TextError("it is too long: paste only the key" if pasted.strip() else "it is empty")
+    text = pasted.translate(_FULL_WIDTH)
+    fault = ""
+    # What looks like an HTML tag may also be the key in angle brackets.
+    for reading in dict.fromkeys((text, html.unescape(_TAG.sub(" ", text)))):
+        groups = find_embedded_groups(reading, _KEY_GROUPS)
+        if "?" in groups:
+            fault = f"group {groups.index('?') + 1} is mistyped or missing"
+        elif groups:
+            return sha256(decode_groups(" ".join(groups))).digest()[:12]
+    if not fault:  # A missing or extra character shifts the later groups, but not the words.
+        decode_groups(next(find_group_candidates(re.sub(r"[\W_]", " ", text))))
+    raise TextError(fault or "expected six groups of five letters and digits")
 
 
 def write_ticket_secret(directory: ServiceDirectory, activation: str, sale: Sale) -> str:

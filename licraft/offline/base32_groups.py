@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import re
 from base64 import b32decode, b32encode
+from collections import Counter
 from collections.abc import Iterator
-from itertools import takewhile
 
 from licraft.errors import TextError
 
@@ -20,6 +20,8 @@ ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 MAX_CHARS = 4096
 GROUP_SIZE = 5
 _GROUPS_PER_LINE = 6
+_NUMBERS = len(ALPHABET)
+"""How many positions of a group its check character tells apart."""
 
 _RFC4648_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _SPELL = str.maketrans(_RFC4648_ALPHABET, ALPHABET)
@@ -69,11 +71,20 @@ def find_group_candidates(text: str) -> Iterator[str]:
     first.
     """
     words = _split_words(text)
-    begins = [at for at, word in enumerate(words) if _is_complete_group(1, word)]
-    begin = max(begins, key=lambda at: sum(_iter_group_validity(words[at:])), default=0)
+    numbers = [_find_group_number(word) for word in words]
+    # A correct group supports every earlier beginning that would give it its number.
+    votes: Counter[int] = Counter()
+    begin = most = 0
+    for at, number in reversed(list(enumerate(numbers))):
+        if number is not None:
+            votes[(at + 1 - number) % _NUMBERS] += 1
+        if number == 1 and votes[at % _NUMBERS] >= most:
+            begin, most = at, votes[at % _NUMBERS]
     likeliest = words[begin:]
     yield " ".join(likeliest)
-    groups = [number for number, fits in enumerate(_iter_group_validity(likeliest), 1) if fits]
+    groups = [
+        place for place, number in enumerate(numbers[begin:], 1) if number == place % _NUMBERS
+    ]
     for end in (groups[-1], groups[-1] + 1) if groups else ():
         yield " ".join(likeliest[:end])
 
@@ -81,9 +92,31 @@ def find_group_candidates(text: str) -> Iterator[str]:
 def find_valid_runs(text: str) -> Iterator[str]:
     """Yield every run of correct groups. A reply may quote a longer text, such as the request."""
     words = _split_words(text)
-    for at in (at for at, word in enumerate(words) if _is_complete_group(1, word)):
-        end = at + sum(takewhile(bool, _iter_group_validity(words[at:])))
-        yield from (" ".join(words[at : end + more]) for more in (0, 1, -1))
+    numbers = [_find_group_number(word) for word in words]
+    end = 0
+    for at, number in enumerate(numbers):
+        # Deep inside a run, a first group only shows that the numbers have wrapped around.
+        if number == 1 and end - at <= _NUMBERS:
+            end = at
+            while end < len(words) and numbers[end] == (end + 1 - at) % _NUMBERS:
+                end += 1
+            yield from (" ".join(words[at : end + more]) for more in (0, 1, -1))
+
+
+def find_embedded_groups(text: str, count: int) -> list[str]:
+    """Return the `count` groups with the most correct ones, whatever is between their characters.
+
+    A mistyped group among them is "?". If there is more than one, the result is empty.
+    """
+    letters = "".join(filter(str.isalnum, "".join(_split_words(text))))
+    numbers = [_find_group_number(letters[at : at + GROUP_SIZE]) for at in range(len(letters))]
+    correct = {at: number for at, number in enumerate(numbers) if number and number <= count}
+    votes = Counter(at - GROUP_SIZE * (number - 1) for at, number in correct.items())
+    begin = max(votes, key=votes.__getitem__, default=0)
+    if votes[begin] < count - 1:
+        return []
+    places = enumerate(range(begin, begin + count * GROUP_SIZE, GROUP_SIZE), 1)
+    return [letters[at : at + GROUP_SIZE] if correct.get(at) == n else "?" for n, at in places]
 
 
 def _split_words(text: str) -> list[str]:
@@ -93,13 +126,11 @@ def _split_words(text: str) -> list[str]:
     return [word for word in words if word] or [""]
 
 
-def _iter_group_validity(words: list[str]) -> Iterator[bool]:
-    """Yield for each word whether it is a full base32 group with a correct check character."""
-    return (_is_complete_group(number, word) for number, word in enumerate(words, start=1))
-
-
-def _is_complete_group(number: int, word: str) -> bool:
-    return len(word) == GROUP_SIZE and _has_valid_check_character(number, word)
+def _find_group_number(word: str) -> int | None:
+    """Return the position (modulo 32) at which a word is a correct full group, if there is one."""
+    if len(word) != GROUP_SIZE or word.strip(ALPHABET):
+        return None
+    return _NUMBER_BY_DIFFERENCE[_compute_check_value(0, word[:-1]) ^ ALPHABET.index(word[-1])]
 
 
 def _has_valid_check_character(number: int, group: str) -> bool:
@@ -113,7 +144,7 @@ def _has_valid_check_character(number: int, group: str) -> bool:
 
 def _compute_check_value(number: int, part: str) -> int:
     """Compute a group's checksum in GF(32), giving each character position a different weight."""
-    found = number % 32
+    found = number % _NUMBERS
     for letter in part:
         found = _double_in_gf32(found) ^ ALPHABET.index(letter)
     return _double_in_gf32(found)
@@ -121,6 +152,10 @@ def _compute_check_value(number: int, part: str) -> int:
 
 def _double_in_gf32(value: int) -> int:
     return value << 1 if value < 16 else (value << 1 & 31) ^ 5
+
+
+# The checksum is linear, so a group's position adds the checksum of zeros at that position.
+_NUMBER_BY_DIFFERENCE = {_compute_check_value(number, "0000"): number for number in range(_NUMBERS)}
 
 
 def _chunk_string(text: str, size: int) -> Iterator[str]:
