@@ -41,13 +41,15 @@ def compute_terms(events: list[Event]) -> Terms:
 
 def _apply_events(events: list[Event]) -> Terms:
     product, machines = "", 1
-    last_day = recovered_day = 0
+    last_day = first_last_day = recovered_day = 0
     paid_ms = canceled_ms = -1
     for event in events:
         if event.kind == CANCELLATION:
             canceled_ms = event.time_ms
             continue
-        # Renewals inherit the first order's product and machines, even after its refund.
+        # A renewal inherits the terms that it leaves out, even from a refunded first order.
+        if event.kind == FIRST_ORDER:
+            first_last_day = _find_last_day(event, 0)
         if not event.is_refunded or event.kind == FIRST_ORDER:
             product, machines = event.product or product, event.machines or machines
         if event.is_refunded:
@@ -55,7 +57,9 @@ def _apply_events(events: list[Event]) -> Terms:
         paid_ms = max(paid_ms, event.time_ms)
         if event.kind == RECOVERY:
             recovered_day = _find_last_day(event, 0)
-        elif event.expires:
+        elif not event.expires:
+            last_day = last_day or first_last_day
+        else:
             # An order without a time may be a repeat of one that the recovery includes.
             current = max(last_day, recovered_day) if event.is_timed else last_day
             last_day = _find_last_day(event, current)
@@ -65,7 +69,7 @@ def _apply_events(events: list[Event]) -> Terms:
                 recovered_day = 0
     last_day = max(last_day, recovered_day)
     is_canceled = canceled_ms > paid_ms or not last_day
-    return Terms(product, machines, last_day % _NO_END, is_canceled)
+    return Terms(product, machines, (last_day or first_last_day) % _NO_END, is_canceled)
 
 
 def _find_last_day(event: Event, current: int) -> int:

@@ -148,8 +148,8 @@ class ActivationService:
         if len(active) <= sale.machines:
             return False
         running = (each for each in active if each.renewed_s >= active[-1].since_s)
-        is_newest = machine.match(active[-1])
-        return not is_newest and sum(not machine.match(each) for each in running) >= sale.machines
+        others = {each.fingerprint for each in running if not machine.match(each)}
+        return len(others) >= sale.machines and not machine.match(active[-1])
 
     def _describe_end(self, sale: Sale) -> str:
         events = self.store.list_events(sale.id)

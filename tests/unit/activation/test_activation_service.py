@@ -2,70 +2,15 @@
 
 import json
 import shutil
-import time
-from contextlib import closing, suppress
-from datetime import UTC, datetime, timedelta
-from urllib.parse import urlencode
+from contextlib import suppress
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.real.activation import ActivationVendor
+from support.real.activation_routes import DAY_S, Shop, day
 
-from licraft.activation.directory import ServiceDirectory
 from licraft.activation.keys import identify_sale
-from licraft.activation.service import ActivationService
-from licraft.activation.store import Store
-from licraft.activation.web import respond
 from licraft.errors import TextError
-from licraft.offline.ticket import parse_ticket
-
-DAY_S = 86_400
-
-
-class Shop(ActivationVendor):
-    """Each request opens the database, so that a test can replace it."""
-
-    ahead_s = 0
-
-    def request(self, path, body):
-        with closing(Store(self.directory)) as store:
-            directory = ServiceDirectory(self.directory)
-            service = ActivationService(directory, store, lambda: time.time() + self.ahead_s)
-            return respond(service, "POST", path, body)
-
-    def post(self, path, **fields):
-        """Return a ticket, None for an empty response, or an error's code and text."""
-        response = self.request(path, json.dumps(fields).encode())
-        body = json.loads(response.body or "null")
-        if response.status >= 400:
-            return f"{body['code']}: {body['detail']}"
-        return body and parse_ticket(body["ticket"])[0]
-
-    def activate(self, key, host, feature="cad"):
-        machine = [f"disk-{host.encode().hex()[:20]}"]
-        return self.post("/v1/activations", key=key, feature=feature, machine=machine, host=host)
-
-    def renew(self, ticket, **changes):
-        fields = {"key": ticket.key, "machine": ticket.machine} | changes
-        return self.post(f"/v1/offline/{ticket.id}/renewal", **fields)
-
-    def deactivate(self, ticket):
-        return self.post(f"/v1/offline/{ticket.id}/return", key=ticket.key)
-
-    def submit(self, **fields):
-        return self.request("/", urlencode(fields).encode()).body.decode()
-
-
-@pytest.fixture
-def shop(tmp_path):
-    created = Shop(tmp_path)
-    created.init()
-    return created
-
-
-def day(offset):
-    return datetime.now(UTC).date() + timedelta(offset)
 
 
 def test_a_key_fits_its_machines_and_its_feature(shop):
@@ -94,6 +39,14 @@ def test_a_key_fits_its_machines_and_its_feature(shop):
         lambda key: key.replace("0", "O").replace("1", "l").replace("-", " "),
         lambda key: f'> Your key: "{key[:12]}\n> {key[12:]}". Thank you',
         lambda key: f"\ufeff{key[:9]}\u200b{key[9:]}\xa0",
+        lambda key: f"*{key}*",
+        lambda key: f"Key:[<{key}>](see_below)",
+        lambda key: "".join(chr(ord(each) + 0xFEE0) for each in key),
+        lambda key: f"{key[:14]}\r\n> > {key[14:20]}\u201d'{key[20:]}",
+        lambda key: key + key,
+        lambda key: f"{key[:20]} {key}",
+        lambda key: f"<td>{key[:8]}<wbr>{key[8:].replace('-', '&#8209;')}</td>",
+        lambda key: f"Dear Ann,\n\n{'Thanks for order 12345. ' * 80}\nKEY{key}\n{'Terms ' * 300}",
     ],
 )
 def test_a_key_works_as_people_paste_it(shop, paste):
@@ -104,7 +57,8 @@ def test_a_wrong_key_is_explained(shop, tmp_path):
     key = shop.sell("1")
     for at in (0, 13, 34):
         typo = key[:at] + ("A" if key[at] != "A" else "B") + key[at + 1 :]
-        assert f"group {at // 6 + 1} is mistyped" in shop.activate(typo, "a")
+        for text in (typo, f"Your key is *{typo}*. Enjoy", key[:at] + key[at + 1 :]):
+            assert f"group {at // 6 + 1} is mistyped" in shop.activate(text, "a")
     for text in ("", key[:-6], "LIC1.abc"):
         assert shop.activate(text, "a").startswith("invalid_request: this is not an activation key")
     other = Shop(tmp_path / "other")
