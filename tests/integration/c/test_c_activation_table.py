@@ -450,6 +450,16 @@ def test_a_hung_service_delays_no_covered_checkout_and_closing_by_two_seconds_a_
         customer.renewals.clear()
 
 
+def test_the_cause_follows_the_error_of_a_pool(customer):
+    customer.buy(1, f"--expires {day(1)}")
+    customer.wait(3)
+    with customer.start(servers=f"http://127.0.0.1:{customer.vendor.port}") as program:
+        report = program.take()
+    assert report.code == c.UNAVAILABLE
+    assert re.match("no license server could answer .*key expired on", report.text)
+    assert len(customer.renewals) == 1
+
+
 def test_a_service_of_1_0_gets_a_renewal_without_the_new_members(customer):
     customer.service = "1.0"
     customer.buy(1)
