@@ -124,6 +124,12 @@ async def test_a_loop_of_checkouts_sends_few_requests(world):
 
 
 @activated()
+async def test_programs_that_start_together_on_an_expired_ticket_all_run(world):
+    world.sleep(31 * DAY_S)
+    assert await asyncio.gather(*(world.run() for _ in range(20))) == ["basic"] * 20
+
+
+@activated()
 async def test_a_denial_waits_for_a_hung_service_once_a_minute(world):
     world.service = "hung"
     world.sleep(31 * DAY_S)

@@ -5,7 +5,7 @@
 * Before a ticket makes a checkout fail, the service is asked.
 * A refusal makes the ticket expire. Its file stays, so that a revived key needs no typing.
 
-`clients/c/src/activations.c` follows the same rules, and shares the state in the seat files.
+`clients/c/src/activation_renewals.c` follows the same rules, and shares the seat files.
 """
 
 from __future__ import annotations
@@ -225,29 +225,27 @@ class ActivationManager:
 
         For a ticket that the rate limit skips, that is its last problem, if it has one.
         """
-        ids = [seat.id for seat in seats]
-        problems = zip(ids, await asyncio.gather(*map(self._ask, ids)))
+        saved = {seat.id: seat.saved for seat in seats if seat.saved}
+        problems = zip(saved, await asyncio.gather(*map(self._ask, saved.values())))
         return {id: problem for id, problem in problems if problem is not None}
 
-    async def _ask(self, id: str) -> str | None:
+    async def _ask(self, saved: SavedSeat) -> str | None:
+        if _find_debt_s(saved.activation, saved.moment.seen_s) > _BURST_S:
+            return saved.activation.problem or None
         began_s = self._files.clock.now()
+        problem = ""
         try:
-            with self._files.edit(id) as saved:
-                now_s = saved.moment.advance(self._files.clock).seen_s
-                debt_s = saved.activation.budget_s - now_s
-                debt_s = debt_s if 0 < debt_s <= _MAX_DEBT_S else 0.0
-                if debt_s > _BURST_S:
-                    return saved.activation.problem or None
-                budget_s = now_s + debt_s + _REQUEST_COST_S
-                saved.activation = replace(saved.activation, budget_s=budget_s)
-            await self.renew(id)
+            await self.renew(saved.ticket.id)
         except LicraftError as error:
-            if UNAVAILABLE in str(error) and self._files.clock.now() - began_s >= _SLOW_S:
-                with suppress(TextError, InvalidRequest), self._files.edit(id) as saved:
-                    now_s = saved.moment.advance(self._files.clock).seen_s
-                    saved.activation = replace(saved.activation, budget_s=now_s + _SLOW_COST_S)
-            return str(error)
-        return ""
+            problem = str(error)
+        is_slow = UNAVAILABLE in problem and self._files.clock.now() - began_s >= _SLOW_S
+        # The cost is added afterward, so that programs that start together may all ask.
+        with suppress(TextError, InvalidRequest), self._files.edit(saved.ticket.id) as saved:
+            now_s = saved.moment.advance(self._files.clock).seen_s
+            debt_s = min(_find_debt_s(saved.activation, now_s) + _REQUEST_COST_S, _SLOW_COST_S)
+            budget_s = now_s + (_SLOW_COST_S if is_slow else debt_s)
+            saved.activation = replace(saved.activation, budget_s=budget_s)
+        return problem
 
     def explain(
         self, features: Collection[str], required: RequiredTerms, problems: dict[str, str]
@@ -368,3 +366,8 @@ class ActivationManager:
                 waited_s = max(0.0, saved.activation.waited_s - unused_s)
                 saved.activation = replace(saved.activation, waited_s=waited_s)
             self.report_problem(replace(saved, moment=saved.moment.advance(self._files.clock)))
+
+
+def _find_debt_s(state: ActivationState, now_s: float) -> float:
+    debt_s = state.budget_s - now_s
+    return debt_s if 0 < debt_s <= _MAX_DEBT_S else 0.0

@@ -9,22 +9,19 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 from datetime import timedelta
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 from integration.helpers import c_event_driver as c
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from msgspec.structs import replace
 from support.external.mock_proxy import run_mock_proxy
-from support.external.notifications import self_signed
-from support.external.static_site import run_nginx
 from support.external.tinyproxy import run_tinyproxy
-from support.network.loopback import free_ports
 from support.polling import wait_for
 from support.real.activation import ActivationVendor
+from support.real.activation_nginx import behind_nginx
 from support.real.bound_licenses import bound_code, license_request, vendor_key
 from support.runner.dates import today
 
@@ -37,7 +34,6 @@ from licraft.offline.ticket import sign_ticket
 pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
 
-SAMPLE = Path(__file__).parents[3] / "config/nginx/activation.conf"
 DAY_S = 86_400
 
 
@@ -129,25 +125,6 @@ def make_application(request):
     return lambda vendor: CApplication(vendor, request.getfixturevalue("claims"))
 
 
-@contextmanager
-def behind_nginx(vendor, directory, monkeypatch, host="127.0.0.1"):
-    (port,) = free_ports(1)
-    directory.mkdir()
-    cert, key = self_signed(directory, host)
-    text = SAMPLE.read_text()
-    for old, new in {
-        "443 ssl": f"{host}:{port} ssl",
-        "/etc/nginx/activation.crt": cert,
-        "/etc/nginx/activation.key": key,
-        ":7790": f":{vendor.port}",
-    }.items():
-        text = text.replace(old, str(new))
-    vendor.url = f"https://{host}:{port}"
-    monkeypatch.setenv("SSL_CERT_FILE", str(cert))
-    with run_nginx(directory, f"access_log access.log; {text}", host, port):
-        yield
-
-
 def read_ticket():
     """Return the only usable or expired ticket, or None."""
     return next((seat.saved.ticket for seat in OfflineSeatStore().all()), None)
@@ -213,7 +190,7 @@ def test_the_life_of_a_key(vendor, make_application, tmp_path, monkeypatch):
             vendor.run("cancel 1")
             age_ticket(10)
             assert application.use(until=lambda: OfflineSeatStore().all()[0].fault) == ""
-            assert re.fullmatch("not_licensed: .* activation key was canceled", application.use())
+            assert re.fullmatch("not_licensed: .*activation key was canceled", application.use())
             assert "was canceled" in application.activate(key)
             vendor.sell("2 --renews 1")
             age_ticket(1)
