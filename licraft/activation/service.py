@@ -71,8 +71,10 @@ class ActivationService:
                 if len(active) >= sale.machines:
                     raise Refusal(409, "no_seats", self._describe_full_key(active))
                 self._settle_moves(sale, machine)
-            self.store.save(activation)
-            return seat
+                self.store.save(activation)
+        if own:
+            self.store.record_renewal(own)
+        return seat
 
     @contextmanager
     def _record_refusal(self, sale: bytes, host: str) -> Iterator[None]:

@@ -28,6 +28,8 @@ T = TypeVar("T")
 MAX_REQUEST_BYTES = 32 * 1024
 _MAX_LINES = 1000
 """Each header and chunk takes time to parse, however short it is."""
+_LONG_BLANK = b" " * 64
+"""h11 takes quadratic time to reject a header or a chunk size with a long run of blanks."""
 _MAX_FORM_FIELDS = 16
 _TIMEOUT_S = 10.0
 _BACKLOG = 1024
@@ -74,13 +76,18 @@ async def _read_request(
 ) -> tuple[h11.Request, bytes]:
     body = bytearray()
     size = lines = 0
-    with suppress(h11.RemoteProtocolError):
+    is_framing = True
+    with suppress(h11.RemoteProtocolError, ValueError):
         while not isinstance(event := connection.next_event(), h11.ConnectionClosed):
             if event is h11.NEED_DATA:
-                connection.receive_data(data := await reader.read(MAX_REQUEST_BYTES))
-                size, lines = size + len(data), lines + data.count(b"\n")
+                data = await (reader.readline() if is_framing else reader.read(MAX_REQUEST_BYTES))
+                if is_framing and _LONG_BLANK in data.replace(b"\t", b" "):
+                    break
+                connection.receive_data(data)
+                size, lines = size + len(data), lines + is_framing
             elif isinstance(event, h11.Request):
                 request = event
+                is_framing = b"transfer-encoding" in dict(event.headers)
             elif isinstance(event, h11.Data):
                 body += event.data
             else:

@@ -108,7 +108,7 @@ def find_embedded_groups(text: str, count: int) -> list[str]:
 
     A mistyped group among them is "?". If there is more than one, the result is empty.
     """
-    letters = "".join(filter(str.isalnum, "".join(_split_words(text))))
+    letters = "".join(filter(str.isalnum, "".join(_split_words(text))))[:MAX_CHARS]
     numbers = [_find_group_number(letters[at : at + GROUP_SIZE]) for at in range(len(letters))]
     correct = {at: number for at, number in enumerate(numbers) if number and number <= count}
     votes = Counter(at - GROUP_SIZE * (number - 1) for at, number in correct.items())

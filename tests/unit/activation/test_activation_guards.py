@@ -161,9 +161,13 @@ def test_a_form_with_many_fields_is_refused(shop):
     [
         (b"a:\r\n" * 5000 + b"\r\n", b"413"),
         (b"transfer-encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 5000, b"413"),
-        (b"authorization: Bearer TOKEN\r\ncontent-length: 11\r\n\r\n" + b'{"order":1}', b"200"),
+        (b"a:" + b" " * 100 + b"b\r\n\r\n", b"400"),
+        (
+            b"authorization: Bearer TOKEN\r\ncontent-length: 99\r\n\r\n" + b'{"order":1}'.ljust(99),
+            b"200",
+        ),
     ],
-    ids=["headers", "chunks", "order"],
+    ids=["headers", "chunks", "blanks", "order"],
 )
 def test_the_server_reads_only_requests_of_a_usual_shape(shop, rest, status):
     rest = rest.replace(b"TOKEN", shop.run("token").stdout.strip().encode())

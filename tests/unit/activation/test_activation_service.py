@@ -17,6 +17,7 @@ def test_a_key_fits_its_machines_and_its_feature(shop):
     key = shop.sell("1 --machines 2")
     assert "is for cad, not for sim" in shop.activate(key, "a", "sim")
     first, again, _ = (shop.activate(key, host) for host in "aab")
+    shop.activate(key, "a")  # It stays the older one.
     assert (first.id, first.until - first.taken) == (again.id, 30 * DAY_S)
     assert shop.activate(key, "c").startswith(
         "no_seats: this activation key is in use on 2 machines"
