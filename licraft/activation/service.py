@@ -221,7 +221,7 @@ class ActivationService:
         codes = self.directory.read_products()
         unusable = (name for name in self.directory.list_products() if name not in codes)
         if not self.store.is_healthy():
-            detail = "the database has an error: see the service's log"
+            detail = "the database has an error: check the disk, and the service's log"
         elif any(map(self.store.is_sold, unusable)):
             detail = "a product's code cannot be used: run `licraft vendor activation list`"
         elif any(_has_expired(code, self.wall() + _ALARM_S) for code in codes.values()):

@@ -6,6 +6,7 @@ the same time. Later facts are therefore in tables of their own.
 
 from __future__ import annotations
 
+import logging
 import os
 import sqlite3
 import time
@@ -13,6 +14,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+
+log = logging.getLogger(__name__)
 
 DATABASE_NAME = "activations.db"
 _BUSY_TIMEOUT_S = 10.0
@@ -160,8 +163,11 @@ class Store:
             with self._db:
                 yield
         except sqlite3.Error as error:
-            if not (is_optional and _is_busy(error)):
-                self._failing_until_s = time.monotonic() + _FAILURE_MEMORY_S
+            if is_optional and _is_busy(error):
+                raise
+            if is_optional and not self._failing_until_s:
+                log.error("renewals and refusals cannot be recorded: %s", error)
+            self._failing_until_s = time.monotonic() + _FAILURE_MEMORY_S
             raise
         self._failing_until_s = 0.0
 
