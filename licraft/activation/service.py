@@ -71,8 +71,10 @@ class ActivationService:
                 if len(active) >= sale.machines:
                     raise Refusal(409, "no_seats", self._describe_full_key(active))
                 self._settle_moves(sale, machine)
-            self.store.save(activation)
-            return seat
+                self.store.save(activation)
+        if own:
+            self.store.record_renewal(own)
+        return seat
 
     @contextmanager
     def _record_refusal(self, sale: bytes, host: str) -> Iterator[None]:
@@ -219,7 +221,7 @@ class ActivationService:
         codes = self.directory.read_products()
         unusable = (name for name in self.directory.list_products() if name not in codes)
         if not self.store.is_healthy():
-            detail = "the database has an error: see the service's log"
+            detail = "the database has an error: check the disk, and the service's log"
         elif any(map(self.store.is_sold, unusable)):
             detail = "a product's code cannot be used: run `licraft vendor activation list`"
         elif any(_has_expired(code, self.wall() + _ALARM_S) for code in codes.values()):
