@@ -17,6 +17,7 @@ from licraft.util.clock import format_timestamp
 
 MAX_MACHINES = 1000
 _MAX_ORDER_CHARS = 128
+_MAX_CLOCK_SKEW_S = 600
 
 
 class OrderConflict(LicenseError):
@@ -111,8 +112,7 @@ class SalesDesk:
             sale = self.find_sale(name) if self._is_shop else self.search(name)
             events = self._load_history(sale)
             order = name if self._is_shop else ""  # The vendor may have given the key itself.
-            times = {e.time_ms for e in events if e.kind == CANCELLATION and e.name == order}
-            if not (self._is_shop and times and time_ms in (None, *times)):
+            if not (self._is_shop and _is_repeated_cancellation(events, order, time_ms)):
                 event = self._build_event(sale, CANCELLATION, order, events, time_ms)
                 self._record(sale, events, event)
             return sale
@@ -139,6 +139,8 @@ class SalesDesk:
         )
         if time_ms is None:
             event.time_ms = history.find_next_time_ms(events, self._now_s)
+        elif time_ms > (self._now_s + _MAX_CLOCK_SKEW_S) * 1000:  # It would outrank later events.
+            raise LicenseError("time is in the future: give the time when the event happened")
         else:
             event.time_ms, event.day = time_ms, _find_day(min(time_ms // 1000, self._now_s))
         return event
@@ -246,6 +248,15 @@ def _compute_terms(events: list[Event], newest: Event) -> history.Terms:
         return history.compute_terms(events)
     except (ValueError, OverflowError) as error:
         raise LicenseError(f"--expires {newest.expires}: expected {error}") from None
+
+
+def _is_repeated_cancellation(events: list[Event], order: str, time_ms: int | None) -> bool:
+    """One without a time is a repeat if the key was canceled after the order that it names."""
+    cancellations = [each for each in events if each.kind == CANCELLATION]
+    if time_ms is not None:
+        return any((each.name, each.time_ms) == (order, time_ms) for each in cancellations)
+    ordered_ms = max((e.time_ms for e in _select_orders(events) if e.name == order), default=0)
+    return any(each.time_ms > ordered_ms for each in cancellations)
 
 
 def _select_orders(events: list[Event]) -> list[Event]:

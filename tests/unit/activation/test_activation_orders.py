@@ -82,6 +82,7 @@ def test_a_shop_gives_dates_in_its_own_form(shop, expires, expected):
         ("orders", 400, {"expire": "1y"}),
         ("orders", 400, {"time": "yesterday"}),
         ("orders", 400, {"time": -1}),
+        ("cancellations", 400, {"order": 1, "time": "2999-01-01T00:00:00Z"}),
         ("orders", 400, {"machines": 0}),
         ("orders", 400, {"product": "../cad"}),
         ("orders", 409, {"renews": 3}),
@@ -107,7 +108,7 @@ def test_late_and_repeated_requests_neither_shorten_nor_end_a_key(shop):
     assert shop.send("cancellations", order=3)["canceled"]
     revived = shop.send("orders", order=4, renews=1, expires=str(day(1)))
     assert summarize(revived) == summarize(late)
-    assert shop.send("cancellations", order=3) == revived
+    assert [shop.send("cancellations", order=late) for late in (3, 2)] == [revived] * 2
     assert shop.send("refunds", order=4)["canceled"]
 
 
@@ -115,7 +116,8 @@ def test_late_and_repeated_requests_neither_shorten_nor_end_a_key(shop):
 def test_the_order_and_number_of_a_shops_requests_do_not_matter(shop, seed):
     rng = random.Random(seed)
     shop.init("--feature cad --product pro")
-    times = sorted(rng.choices(range(int(time.time()) - 90 * DAY_S, int(time.time()), DAY_S), k=6))
+    now_s = int(time.time())
+    times = sorted(rng.choices(range(now_s - 120 * DAY_S, now_s - 30 * DAY_S, DAY_S), k=6))
     requests = []
     for number, time_s in enumerate(times):
         terms = {
