@@ -28,6 +28,8 @@ from licraft.activation.store import Activation, Order, Sale, Store
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate
 
+_MACHINE_ID = "M1-S36C1F214-K728C2A5D-4F27"
+
 
 def _fill(path: Path, count: int) -> list[str]:
     directory = ServiceDirectory.create(path, "https://activate.example.com")
@@ -66,6 +68,7 @@ def _measure_cpu_ms(pid: int, port: int, keys: list[str]) -> float:
     before_ms = _read_cpu_ms(pid)
     for key in keys:
         body = {"key": key, "feature": "cad", "machine": [os.urandom(8).hex()], "host": "second"}
+        body["machine_id"] = _MACHINE_ID
         with closing(HTTPConnection("127.0.0.1", port)) as connection:
             connection.request("POST", "/v1/activations", json.dumps(body))
             if (response := connection.getresponse()).status != 201:

@@ -40,6 +40,9 @@ def identify_sale(pasted: str) -> bytes:
     """Return the sale ID of a key, which may have text around and marks in it. Raises TextError."""
     if not pasted.strip() or len(pasted) > MAX_CHARS:
         raise TextError("it is too long: paste only the key" if pasted.strip() else "it is empty")
+    with suppress(TextError):  # Most pastes are only the key, and need no search.
+        if len(key := decode_groups(pasted)) == _KEY_BYTES:
+            return sha256(key).digest()[:12]
     text = pasted.translate(_FULL_WIDTH)
     fault = ""
     # What looks like an HTML tag may also be the key in angle brackets.
