@@ -12,7 +12,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, TypeVar
 from uuid import uuid4
 
@@ -141,10 +141,14 @@ class OfflineSeatManager:
         self._clock = clock
         self._verifier = verifier
         self.files = OfflineSeatStore(_MonotonicAndWallClock(clock))
-        self.activations = ActivationManager(self.files, verifier, pool.info.host)
         self._locked_by_token: dict[str, _LockedSeats] = {}
         self._next_verify_at = -math.inf  # Set when the pool was unreachable on the last attempt.
         self._pool_key = ""  # the pool's public key, as of the last offline checkout
+
+    @cached_property
+    def activations(self) -> ActivationManager:
+        """The manager of those tickets that come from a vendor's activation service."""
+        return ActivationManager(self.files, self._verifier, self._pool.info.host)
 
     # -- checkouts --------------------------------------------------------------------------
 
