@@ -20,7 +20,7 @@ class Health(Struct):
 
 def _check_readiness(server: LicenseServer) -> tuple[int, Readiness]:
     readiness = server.admin.views.readiness()
-    return (200 if readiness.ready else 503), readiness
+    return (200 if readiness.ready or server.lease.is_last_resort() else 503), readiness
 
 
 ROUTES: tuple[Route, ...] = (
@@ -51,7 +51,8 @@ ROUTES: tuple[Route, ...] = (
         path="/readyz",
         access=AccessLevel.OPEN,
         summary="Readiness probe: check that this server holds a lease and may grant seats",
-        details="A witness is never ready.",
+        details="A witness is never ready. A drained server responds with 200, although `ready` is "
+        "false, while all servers that are not drained have failed.",
         handler=lambda server, *_: _check_readiness(server),
         responses={200: Readiness, 503: Readiness},
         problems={},

@@ -1,17 +1,17 @@
 """The checkout algorithm: try the servers in turn, and retry until the wait time runs out.
 
-Lost responses. A server may have granted seats even though its response was lost. Servers
-deduplicate requests by `id` and return the same checkout for a repeated request. Each server gets a
-different `id`, unless the application supplies one. If another server grants the seats, the client
-repeats the request to the first server to learn its checkout, and checks that in. If the first
-server is still unreachable, the orphaned checkout expires after its `ttl`, because nobody renews
-it.
+Lost responses. A server may have granted seats even though its response was lost. The request then
+goes to the next server with the same `id`, marked as a `retry`, and that server finds the grant or
+takes over the queue position. If the first server is silent to its peers too, its grant expires
+after its `ttl`. It is not checked in, because the pool would record that this `id` has ended.
 
 Hung servers. A server may accept connections and still hang. If it responds to neither the checkout
 nor a health check, the client also tries the next server, but keeps the first request open in case
 the server is merely slow or far away. The timeout doubles for each further server. The first grant
-wins. A "no seats" denial is accepted only after the slow servers have timed out, because one of
-them may have granted the last seat to this same request.
+wins. Both servers may grant seats, so the second request gets an `id` of its own, unless the
+application supplied one. The client then repeats the other request to learn its checkout, and
+checks that in. A "no seats" denial is accepted only after the slow servers have timed out, because
+one of them may have granted the last seat to this same request.
 
 Retries. The first round tries every server once. After that, while wait time remains, the client
 tries one server per round. The delay starts at 0.4 to 0.6 s and grows to 2.6 to 4.4 s, or roughly
@@ -20,15 +20,14 @@ follows the retry delay that the servers request.
 Queuing. A request waits in a server's queue for `SLICE_S` and is then sent again, because proxies
 and firewalls close connections that are idle for a minute. The request reports how long it has
 already waited, which preserves its queue position, even on another server or after a server
-restart. While it waits, the client checks every 20 s that the server still responds.
+restart. It leaves a silent server when the pool has marked that as down (see `server_watch`).
 
 Alternatives. A request may name further features, and the server grants the first that is
 available. A server of an earlier release is asked for one after another (see `alternatives`).
 
 Load balancers. At a URL that is not known to be direct (see `servers`), a request that failed is
 repeated a few times after the other URLs have been tried, and a silent one is hedged (see
-`checkout_hedging`). If an earlier request may have been executed, later ones are marked as a
-`retry`, so that the pool counts them once.
+`checkout_hedging`).
 
 Sites. After a denial that refers to the parent pool (see `parent_pool`), the rounds skip the site.
 If the parent is unavailable and the site may still get seats, the request waits there.
@@ -75,12 +74,21 @@ from licraft.client.checkouts.checkout_requests import (
 )
 from licraft.client.checkouts.grant_renewal import GrantRenewer
 from licraft.client.checkouts.held_seats import CheckoutManager
+from licraft.client.checkouts.orphaned_grants import MAX_ORPHAN_RETRY_S as MAX_ORPHAN_RETRY_S
+from licraft.client.checkouts.orphaned_grants import ORPHAN_RETRY_S as ORPHAN_RETRY_S
+from licraft.client.checkouts.orphaned_grants import OrphanedGrants
 from licraft.client.checkouts.seats import HeldCheckout
+from licraft.client.checkouts.server_watch import (
+    OUTAGE_PERIOD_S,
+    PERIOD_S,
+    ServerWatch,
+    find_period_s,
+    is_server_hung,
+)
 from licraft.client.clock import Clock
 from licraft.client.network.answers import (
     RetryableFailure,
     build_unavailable_error,
-    classify_response,
     extract_server_list,
 )
 from licraft.client.network.hedging import HANG_S, HedgedSender
@@ -104,8 +112,6 @@ from licraft.errors import (
 )
 from licraft.schema.checkouts import (
     Authorization,
-    CheckinAnswer,
-    CheckinRequest,
     CheckoutRequest,
 )
 from licraft.schema.fields import SLICE_S
@@ -122,11 +128,6 @@ _NEWER_FIELDS = ("waited", "booking", "instead_of", "project", "display")
 """Request fields that the oldest servers reject."""
 TELL_WAITED_S = 1.0
 """Omit `waited` from a request that has waited less than this, because older servers reject it."""
-ORPHAN_RETRY_S = 1.0
-"""The initial delay between attempts to check in an orphaned checkout."""
-
-MAX_ORPHAN_RETRY_S = 27.0
-"""The maximum delay between attempts to check in an orphaned checkout."""
 
 
 class _PendingCheckout(Struct):
@@ -136,10 +137,12 @@ class _PendingCheckout(Struct):
     * `unconfirmed_servers`: the servers that may have granted seats that the application never
       received, in request order.
     * `hung_servers`: the servers that appear to be hung. Their requests are still open.
+    * `queued_at`: the servers that have responded, and whose task is still running.
     * `renewing_at`: the servers whose late grant is being renewed. They are not asked again
       meanwhile, because they would return the same seats, which a failed renewal checks in.
     * `tried`: the servers that were already tried in the current pass through the server list.
-    * `maybe_executed`: the URLs at which further requests are marked as a `retry`.
+    * `successor_of`: the request whose ID and nonce the next server gets. None means new ones.
+    * `maybe_executed`: the IDs with which further requests are marked as a `retry`.
     * `repeats`: how often the request was repeated at each possible load balancer.
     * `to_repeat`: the possible load balancers to try again after the other servers.
     """
@@ -152,12 +155,15 @@ class _PendingCheckout(Struct):
     tasks: list[asyncio.Task[list[HeldCheckout] | None]] = []
     unconfirmed_servers: dict[str, None] = {}
     hung_servers: set[str] = set()
+    queued_at: set[str] = set()
     renewing_at: set[str] = set()
     tried: set[str] = set()
     refusals: dict[str, RetryableFailure] = {}
     older_servers: set[str] = set()  # servers that reject `_NEWER_FIELDS`
     rotations: dict[str, FeatureRotation] = {}  # for the servers that reject `alternatives`
-    maybe_executed: set[str] = set()
+    successor_of: Wish | None = None
+    maybe_executed: set[str | None] = set()
+    watch_period_s: float = PERIOD_S
     repeats: dict[str, int] = {}
     to_repeat: list[str] = []
     kept_id: str | None = None  # the ID of the request whose seats the application received
@@ -194,7 +200,7 @@ class _PendingCheckout(Struct):
         return min(self.remaining_wait_s(), SLICE_S)
 
     def is_patient(self) -> bool:
-        """Return whether the request stays with a silent server until the first periodic check.
+        """Return whether the request stays with a silent server until the pool marks it as down.
 
         After an outage, thousands of former holders and waiters arrive at once. If they took the
         busy servers for hung, each would join all queues, and might be granted several seats.
@@ -219,21 +225,41 @@ class _PendingCheckout(Struct):
         return UNSET if waited_s < TELL_WAITED_S or url in self.older_servers else waited_s
 
     def request_for_server(self, url: str) -> Wish:
-        """Return the checkout request to send to the server at `url`.
-
-        Each server gets its own request ID, and its own nonce for the license proof.
-        """
-        if url not in self.sent_requests:
-            self.assign_id(url, self.request.id or str(uuid4()))
+        """Return the checkout request to send to the server at `url`."""
         request = self.sent_requests[url]
         if url in self.rotations:
             request = replace(request, feature=self.rotations[url].feature, alternatives=UNSET)
         return _strip_newer_fields(request) if url in self.older_servers else request
 
+    def begin_attempt(self, url: str) -> None:
+        """Choose the request for `url`. A server that may have one gets that again."""
+        if url in self.unconfirmed_servers or url in self.queued_at:
+            return
+        if self.successor_of is None:
+            self.assign_id(url, self.request.id or str(uuid4()))
+        else:
+            self.sent_requests[url] = copy(self.successor_of)
+
     def assign_id(self, url: str, id: str) -> None:
-        """Set the ID, and a nonce to go with it, for further requests to `url`."""
-        nonce = self.verifier.make_nonce(self.nonce_cache_key(url)) if self.verifier else None
-        self.sent_requests[url] = replace(self.request, id=id, nonce=nonce)
+        """Set the ID, and a nonce to go with it, for further requests."""
+        # The nonce of an application's ID is kept, because a server signs only the first one.
+        nonce = self.verifier.make_nonce(self.request.id or "") if self.verifier else None
+        self.successor_of = replace(self.request, id=id, nonce=nonce)
+        self.sent_requests[url] = copy(self.successor_of)
+
+    def may_be_executed(self, url: str) -> bool:
+        """Return whether any server may have executed the request that `url` gets."""
+        return self.sent_requests[url].id in self.maybe_executed
+
+    def mark_maybe_executed(self, url: str) -> None:
+        """Record that the request to `url` may have been executed."""
+        self.maybe_executed.add(self.sent_requests[url].id)
+
+    def hand_over(self, url: str) -> None:
+        """Let the next server continue the request to `url`, whose outcome is unknown."""
+        sent = self.sent_requests[url]
+        self.successor_of = replace(self.request, id=sent.id, nonce=sent.nonce)
+        self.mark_maybe_executed(url)
 
     def skip_feature(self, url: str, denial: NotLicensed) -> None:
         """Try the next alternative, after `url` granted seats without the required options.
@@ -245,15 +271,6 @@ class _PendingCheckout(Struct):
         self.rotations[url].advance(denial, self.remaining_wait_s())
         # The old ID is in use until the checkin of those seats arrives.
         self.assign_id(url, str(uuid4()))
-
-    def nonce_cache_key(self, url: str) -> str:
-        """Return the cache key for the nonce that is sent to the server at `url`.
-
-        The nonce is the random challenge with which the client verifies the server's license. It is
-        cached so that a retry with the same request ID sends the same nonce. The key is empty if
-        the application did not supply a request ID.
-        """
-        return f"{url} {self.request.id}" if self.request.id else ""
 
     def record_failure(self, refusal: RetryableFailure) -> None:
         """Record why a server most recently failed to handle this checkout request."""
@@ -272,6 +289,8 @@ class _CheckoutAttempt(Struct):
     walk: Iterator[str]
     given_up: asyncio.Future[None]
     slice_end_s: float = 0.0
+    url: str = ""  # set once a server has responded
+    hedged: HedgedCheckout | None = None
 
     def allow_next_attempt(self) -> None:
         """Signal that the checkout request may now be sent to the next server."""
@@ -362,7 +381,7 @@ class CheckoutRequester:
         pending.unreached = unreached
         if request.id is not None:
             if request.id in self._used_ids:
-                pending.maybe_executed.update(self._server_selector.failover_order(self._clock()))
+                pending.maybe_executed.add(request.id)
             earlier = self._used_ids.get(request.id)
             if earlier and not earlier[0].current_validity().has_ended:
                 pending.referral = earlier[1]  # The site would not recognize the repetition.
@@ -421,6 +440,8 @@ class CheckoutRequester:
                 raise _build_checkout_error(self._list_failures(pending), pending.referral)
             if returns_to_site:
                 pending.referral = None
+            elif said and servers > 1:
+                pending.watch_period_s = OUTAGE_PERIOD_S
             servers = 1
             pause_s = min(pause_s * 1.5, MAX_PAUSE_S)
 
@@ -505,15 +526,15 @@ class CheckoutRequester:
             while (outcome := await self._send_to_reachable_server(attempt)) is not None:
                 url = outcome.url
                 pending.tried.add(url)
-                attempt.walk = iter([url])
+                pending.queued_at.add(url)
+                attempt.walk, attempt.url = iter([url]), url
                 granted = self._sender.process_response(outcome, response_type_for(pending.request))
                 pending.unconfirmed_servers[url] = None
                 if isinstance(granted, RetryableFailure):
                     pending.record_failure(granted)
-                    is_unsure = (
-                        url in pending.maybe_executed and not self._server_selector.is_direct(url)
-                    )
-                    if granted.was_not_executed and not is_unsure:
+                    if not granted.was_not_executed:
+                        pending.hand_over(url)
+                    elif self._server_selector.is_direct(url) or not pending.may_be_executed(url):
                         pending.unconfirmed_servers.pop(url, None)
                     if self._should_repeat_now(attempt, granted, outcome.sent_at):
                         continue
@@ -537,6 +558,7 @@ class CheckoutRequester:
                     return None
             return None
         finally:
+            pending.queued_at.discard(attempt.url)
             attempt.allow_next_attempt()
 
     def _should_repeat_now(
@@ -596,6 +618,7 @@ class CheckoutRequester:
             return True
         if isinstance(denial, TEMPORARY_DENIALS) and attempt.should_keep_waiting():
             pending.repeats.pop(url, None)
+            pending.watch_period_s = find_period_s(denial.waiting or 0)
             if self._server_selector.is_indirect(url):  # The next slice may reach a newer server.
                 pending.older_servers.discard(url)
             return True
@@ -639,6 +662,10 @@ class CheckoutRequester:
                 attempt.pending.record_failure(refusal)
                 if refusal.url not in reached.slower:
                     attempt.pending.tried.add(refusal.url)
+                    if self._server_selector.failover_order(self._clock()) == (refusal.url,):
+                        # A TCP load balancer passes on the refusal or silence of a dead server.
+                        failure = replace(refusal, is_repeatable=True)
+                        self._should_repeat_now(attempt, failure, self._clock())
             outcome = reached.outcome
             if not isinstance(outcome, NoResponse) or not outcome.broken:
                 return outcome
@@ -666,7 +693,7 @@ class CheckoutRequester:
         verifier = self._verifier
         required = required_terms(pending.request)
         if verifier:
-            verifier.discard_nonce(pending.nonce_cache_key(url))
+            verifier.discard_nonce(pending.request.id or "")
         for each in granted if verifier else ():
             if verifier and (
                 fault := verifier.verify_checkout(
@@ -730,7 +757,9 @@ class CheckoutRequester:
         If it hangs, the request stays open and the next server is tried in parallel.
         """
         pending = attempt.pending
-        wait_s = attempt.pending.next_slice_s()
+        if not attempt.url:
+            pending.begin_attempt(url)
+        wait_s = pending.next_slice_s()
         asking = asyncio.create_task(self._send_one_slice(url, attempt, gate))
         try:
             # At a load balancer, a failed health check could put the request in a second queue.
@@ -740,21 +769,13 @@ class CheckoutRequester:
             if has_others and not attempt.given_up.done() and not stays:
                 await wait_for_any_task([gate.entered, asking], None)
                 patience_s = HANG_S * 2 ** len(pending.hung_servers)
-                if gate.owner == url and await self._is_server_hung(
-                    url, asking, patience_s, patience_s
+                if gate.owner == url and await is_server_hung(
+                    self._transport, url, asking, patience_s, patience_s
                 ):
                     self._handle_silent_server(url, attempt)
-            while wait_s > WATCH_S and not await wait_for_any_task([asking], WATCH_S):
-                if self._server_selector.is_direct(url) and await self._is_server_hung(
-                    url, asking, 0.0, self._read_timeout_s
-                ):
-                    if has_others:
-                        # The server may only be busy, and a grant that nobody received would keep
-                        # the client's own seat from it for a `ttl`.
-                        self._handle_silent_server(url, attempt)
-                        break
-                    detail = "stopped responding while the request was waiting"
-                    return NoResponse(url, 0.0, detail, may_have_arrived=True)
+            if wait_s and await self._is_server_lost(url, attempt, asking):
+                detail = "stopped responding while the request was waiting"
+                return NoResponse(url, 0.0, detail, may_have_arrived=True)
             return await asking
         finally:
             if url in pending.hung_servers:
@@ -763,10 +784,24 @@ class CheckoutRequester:
                     self._server_selector.record_failure(url, self._clock())
             await end([asking])
 
+    async def _is_server_lost(
+        self, url: str, attempt: _CheckoutAttempt, asking: asyncio.Task[Any]
+    ) -> bool:
+        """Wait for a request, or until its server fails. A load balancer gets a retry instead."""
+        parts = self._transport, self._server_selector, self._sender, self._clock
+        watch = ServerWatch(*parts, url, attempt.pending.watch_period_s)
+        while await watch.wait_for_failure(asking):
+            if attempt.hedged is None or self._server_selector.is_direct(url):
+                return True
+            attempt.hedged.report_failure()
+        return False
+
     def _handle_silent_server(self, url: str, attempt: _CheckoutAttempt) -> None:
         """Let the checkout try the next server while its request to `url` stays open."""
         self._server_selector.record_failure(url, self._clock())
         attempt.pending.hung_servers.add(url)
+        attempt.pending.successor_of = None
+        attempt.pending.mark_maybe_executed(url)
         attempt.allow_next_attempt()
 
     async def _send_one_slice(
@@ -793,11 +828,12 @@ class CheckoutRequester:
                 pending.asked_for_referral = True
             return self._post_checkout_request(url, sent_request, wait_s, gate, prefer)
 
-        if self._server_selector.is_direct(url):
+        attempt.hedged = None
+        if self._server_selector.is_direct(url) and not pending.may_be_executed(url):
             wait_s = pending.next_slice_s()
             attempt.set_wait_slice(asyncio.get_running_loop().time(), wait_s)
             return await post(wait_s, is_retry=False)
-        sent = await HedgedCheckout(
+        attempt.hedged = HedgedCheckout(
             self._transport,
             self._server_selector,
             url,
@@ -805,29 +841,10 @@ class CheckoutRequester:
             post=post,
             on_silent=lambda: self._handle_silent_server(url, attempt),
             read_timeout_s=self._read_timeout_s,
-        ).send(gate)
+        )
+        sent = await attempt.hedged.send(gate)
         attempt.set_wait_slice(sent.started_s, sent.wait_s)
         return sent.task.result()
-
-    async def _is_server_hung(
-        self, url: str, task: asyncio.Task[Any], quiet_s: float, timeout_s: float
-    ) -> bool:
-        """Return whether a server that was sent a checkout request appears to be hung.
-
-        If the request gets no response within `quiet_s`, a health check is sent too. The server is
-        considered hung if it responds to neither within a further `timeout_s`.
-        """
-        if await wait_for_any_task([task], quiet_s):
-            return False
-        looking = asyncio.create_task(
-            self._transport.request("GET", url, "/healthz", read_timeout_s=timeout_s, repeat=True)
-        )
-        try:
-            await wait_for_any_task([task, looking], timeout_s)
-            lives = looking.done() and isinstance(looking.result(), ReceivedResponse)
-            return not lives and not task.done()
-        finally:
-            await end([looking])
 
     async def _post_checkout_request(
         self, url: str, sent_request: Wish, wait_s: float, gate: SingleServerLatch, prefer: str = ""
@@ -850,81 +867,20 @@ class CheckoutRequester:
         A server may have granted seats that the application never received. If `disowned` is true,
         the application will not use such seats, so they are checked in.
 
-        A duplicate of the checkout that the application received is left to expire if it is behind
-        a load balancer. Both have the same ID, so the checkin could end the wrong one.
+        A duplicate with the ID of the application's checkout is left to expire. Its checkin would
+        mark that ID as ended, and the application would lose its seats in the next failover.
         """
         await asyncio.gather(*pending.tasks, return_exceptions=True)
         if disowned:
+            parts = self._transport, self._server_selector, self._checkout_manager
+            orphans = OrphanedGrants(*parts, self._post_checkout_request, self._read_timeout_s)
             await asyncio.gather(
                 *(
-                    self._check_in_orphaned_grant(url, pending.request_for_server(url))
+                    orphans.check_in(url, pending.request_for_server(url))
                     for url in pending.unconfirmed_servers
-                    if self._server_selector.is_direct(url)
-                    or pending.request_for_server(url).id != pending.kept_id
+                    if pending.request_for_server(url).id != pending.kept_id
                 )
             )
-
-    async def _check_in_orphaned_grant(self, url: str, sent_request: Wish) -> None:
-        """Check in any seats that the server at `url` granted to an abandoned request.
-
-        The server may be unreachable for a while, so retry with exponential backoff.
-        """
-        pause_s = ORPHAN_RETRY_S
-        patience_s = HANG_S
-        while (
-            not await self._try_check_in_orphaned_grant(url, sent_request, patience_s)
-            and pause_s <= MAX_ORPHAN_RETRY_S
-        ):
-            if not await self._checkout_manager.sleep_unless_closed(pause_s):
-                return
-            pause_s = 3 * pause_s
-            patience_s = 3 * patience_s
-
-    async def _try_check_in_orphaned_grant(
-        self, url: str, sent_request: Wish, timeout_s: float
-    ) -> bool:
-        """Try once to check in any seats that a server granted to an abandoned request.
-
-        The request is repeated with the same ID to find out which seats were granted. Return
-        whether the server responded. Give up if the server hangs, so that the application can still
-        exit.
-        """
-        asking = asyncio.create_task(self._repeat_abandoned_request(url, sent_request))
-        try:
-            if await self._is_server_hung(url, asking, HANG_S, timeout_s):
-                return False
-            response = classify_response(await asking, response_type_for(sent_request))
-        finally:
-            await end([asking])
-        if isinstance(response, (RetryableFailure, LicraftError)):
-            return isinstance(response, LicraftError)
-        tokens = [
-            each.token
-            for each in extract_checkouts(response)
-            if self._checkout_manager.find_by_token(each.token) is None
-        ]
-        if not tokens:
-            return True
-        # Do not fail over: another server may have a different checkout with the same ID.
-        body = msgspec.json.encode(CheckinRequest(tokens=tokens))
-        wait_s = self._read_timeout_s
-        outcome = await self._transport.request(
-            "POST", url, "/v1/checkins", body, read_timeout_s=wait_s, repeat=True
-        )
-        return not isinstance(classify_response(outcome, CheckinAnswer), RetryableFailure)
-
-    async def _repeat_abandoned_request(
-        self, url: str, sent_request: Wish
-    ) -> ReceivedResponse | NoResponse:
-        """Send a request again without waiting, as a `retry` if `url` may be a load balancer."""
-        if not self._server_selector.is_direct(url):
-            self._transport.drop_idle_connections(url)
-            retry = replace(sent_request, retry=True)
-            outcome = await self._post_checkout_request(url, retry, 0.0, SingleServerLatch())
-            response = classify_response(outcome, response_type_for(sent_request))
-            if not (isinstance(response, LicraftError) and rejects_field(response, "retry")):
-                return outcome
-        return await self._post_checkout_request(url, sent_request, 0.0, SingleServerLatch())
 
 
 def is_unknown_field_error(error: LicraftError) -> bool:

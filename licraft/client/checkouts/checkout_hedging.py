@@ -9,8 +9,9 @@ one open. The server that receives the retry asks its peers about the request:
   request is answered with `superseded`. That response proves that the retry reached a working
   server.
 
-Until there is such a proof, more retries follow at doubling intervals. Afterward, one retry every
-`WATCH_S` detects a server that hangs later. The request never leaves the queue meanwhile.
+Until there is such a proof, more retries follow at doubling intervals. Afterward, a retry follows
+when the pool reports a failure (see `server_watch`), and every `WATCH_S`, because the pool cannot
+see that a load balancer has lost a server. The request never leaves the queue meanwhile.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from licraft.errors import LicraftError
 from licraft.schema.checkouts import HeartbeatAnswer, HeartbeatRequest
 
 WATCH_S = 20.0
-"""The interval between checks that the server at which a request waits still responds."""
+"""The longest interval between the retries of a waiting request."""
 FIRST_RETRY_S = 2 * HANG_S
 """How long a request may be silent before it is sent again. A retry can take 0.5 s."""
 _SUSPECT_AFTER = 3
@@ -49,8 +50,11 @@ Outcome = Union[ReceivedResponse, NoResponse]
 class CheckoutProgress(Protocol):
     """What `HedgedCheckout` needs to know about the checkout for which it sends requests."""
 
-    maybe_executed: set[str]
-    """The URLs at which an earlier request may have been executed."""
+    def may_be_executed(self, url: str) -> bool:
+        """Return whether any server may have executed the request that `url` gets."""
+
+    def mark_maybe_executed(self, url: str) -> None:
+        """Record that the request to `url` may have been executed."""
 
     def remaining_wait_s(self) -> float:
         """Return how many more seconds the application is willing to wait for seats."""
@@ -101,11 +105,17 @@ class HedgedCheckout:
         self._silent = 0  # requests sent since any response arrived
         self._repeats = 0
         self._due_s = 0.0
+        self._failure_reported: asyncio.Future[None] = self._loop.create_future()
+
+    def report_failure(self) -> None:
+        """Retry at once, because the server that has the request may have failed."""
+        if not self._failure_reported.done():
+            self._failure_reported.set_result(None)
 
     async def send(self, gate: SingleServerLatch) -> SentRequest:
         """Return the finished request whose outcome counts. `gate` is the latch of `post`."""
         try:
-            first = self._start_request(is_retry=self._url in self._progress.maybe_executed)
+            first = self._start_request(is_retry=self._progress.may_be_executed(self._url))
             await wait_for_any_task([gate.entered, first.task], None)
             self._due_s = self._loop.time() + FIRST_RETRY_S
             is_known = self._server_selector.has_server_list(self._url)
@@ -118,10 +128,16 @@ class HedgedCheckout:
                 if self._denied and (not self._open or self._loop.time() >= self._due_s):
                     return self._denied
                 wait_s = max(0.0, self._due_s - self._loop.time())
-                if not await wait_for_any_task([sent.task for sent in self._open], wait_s):
+                news = [self._failure_reported, *(sent.task for sent in self._open)]
+                if not await wait_for_any_task(news, wait_s):
                     if self._denied:
                         return self._denied
                     self._handle_silence()
+                elif self._failure_reported.done():
+                    self._failure_reported = self._loop.create_future()
+                    if not (self._denied or any(sent.task.done() for sent in self._open)):
+                        self._unproven = 0
+                        self._handle_silence()
         finally:
             await end(self._tasks)
 
@@ -137,7 +153,7 @@ class HedgedCheckout:
         return self._open[-1]
 
     def _retry_on_new_connection(self) -> None:
-        self._progress.maybe_executed.add(self._url)
+        self._progress.mark_maybe_executed(self._url)
         self._transport.drop_idle_connections(self._url)
         self._start_request(is_retry=True)
 
@@ -195,7 +211,7 @@ class HedgedCheckout:
 
     def _is_final_failure(self, failure: RetryableFailure) -> bool:
         if not failure.was_not_executed:
-            self._progress.maybe_executed.add(self._url)
+            self._progress.mark_maybe_executed(self._url)
         if self._denied or not self._open:
             return self._denied is None
         self._server_selector.update_server_list(failure.servers, self._url)

@@ -55,12 +55,6 @@ from licraft.util.text_input import to_safe_line
 BATCH_TOKENS = 500
 BATCH_BYTES = 128 * 1024
 LEAST_WAIT_S = 0.25
-LAST_PART = 0.4
-"""A checkout may fail over to a draining server only once this fraction of its TTL remains.
-
-A draining server would soon move the checkout again. If the checkout's own server is draining too,
-that server renews it when half of the TTL remains.
-"""
 OVERLOADED = "overloaded"
 _LOSS_MESSAGES_BY_CAUSE = {
     SITE_LEASE: "the site's lease from its parent pool has ended",
@@ -239,14 +233,7 @@ class HeartbeatSender:
             urls = self._server_selector.iter_servers(
                 self._clock, owner_url, trust_home=not failures, suspect_s=ttl_s
             )
-            first_end = min(renewal.hold.valid_until for renewal in batch)
-            hurry = first_end - self._clock() < LAST_PART * ttl_s
-            urls = (url for url in urls if not only or url in only)
-            return self._sender.start_walk(
-                url
-                for url in urls
-                if hurry or url == owner_url or not self._server_selector.is_draining(url)
-            )
+            return self._sender.start_walk(url for url in urls if not only or url in only)
 
         attempt = _RenewalAttempt(self._clock, owner_url, walk(set()), dict.fromkeys(batch), ttl_s)
         tasks: list[asyncio.Task[_HeartbeatOutcome]] = []
@@ -655,3 +642,4 @@ def _is_token_from_other_pool(result: HeartbeatResult) -> bool:
 Renewal = HeartbeatSchedule
 Renewer = HeartbeatSender
 batches = split_into_batches
+LAST_PART = 0.4

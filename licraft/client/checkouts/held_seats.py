@@ -16,6 +16,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import cached_property, partial
+from itertools import chain
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -603,7 +604,8 @@ class CheckoutManager:
         A request to a slow server stays open while the next server is tried.
         """
         body = msgspec.json.encode(CheckinRequest(tokens=tokens))
-        walk = self._server_selector.iter_servers(self._clock, owner_url, trust_home=True)
+        servers = self._server_selector.iter_servers(self._clock, owner_url, trust_home=True)
+        walk = chain(servers, [owner_url])  # The first request may have met a dead connection.
         wait_s = min(self._read_timeout_s, CHECKIN_WAIT_S)
 
         def send(

@@ -124,14 +124,15 @@ def _parse_flexnet_servers(text: str) -> list[str]:
 class KnownServerList(Struct, frozen=True):
     """A pool's list of its own servers, as received and validated by the client.
 
-    `named` maps server names to URLs. `direct` holds the URLs that belong to only one server.
+    `named` maps server names to URLs. `direct` holds the URLs that belong to only one server, and
+    `down` the names of the servers that the pool has marked as down.
     """
 
     version: int = 0
     urls: tuple[str, ...] = ()
     named: dict[str, str] = {}
-    drained: frozenset[str | None] = frozenset()
     direct: frozenset[str] = frozenset()
+    down: frozenset[str] = frozenset()
 
 
 class ServerSelector:
@@ -216,10 +217,6 @@ class ServerSelector:
         """Return whether the server list from `url` is known, and does not show it to be direct."""
         return url in self._list_by_url and not self.is_direct(url)
 
-    def is_draining(self, url: str) -> bool:
-        """Return whether the server at `url` is draining: moving its seats to other servers."""
-        return url in self.server_list_for(url).drained
-
     def update_server_list(self, servers: ServerList | None, sender: str) -> bool:
         """Store the server list received from `sender`, and return whether it is the newest.
 
@@ -237,8 +234,8 @@ class ServerSelector:
         counts = Counter(usable.values())
         urls = tuple(counts)
         direct = frozenset(url for url in counts if counts[url] == 1)
-        drained = direct & {usable.get(e.name) for e in servers.list if e.state == "draining"}
-        listed = KnownServerList(servers.version, urls, usable, drained, direct)
+        down = frozenset(e.name for e in servers.list if e.state == "down" and e.name in usable)
+        listed = KnownServerList(servers.version, urls, usable, direct, down)
         for server in (sender, *urls):
             if self._known_list_version(server) < listed.version:
                 self._list_by_url.pop(server, None)

@@ -158,6 +158,16 @@ class ServerLease:
         me = self._config.server
         return any(s.may_grant for s in self.state.servers.values() if s.name != me)
 
+    def is_last_resort(self) -> bool:
+        """Return whether this server is drained, and all servers that should grant have failed.
+
+        It then still renews checkouts, so load balancers must send it the heartbeats.
+        """
+        if not (self.draining and self.is_valid()) or self.stopping or self.leaving:
+            return False
+        undrained = [server for server in self.state.servers.values() if not server.drained]
+        return bool(undrained) and not (self.is_witness or any(s.is_active for s in undrained))
+
     @property
     def lease_until_s(self) -> float:
         """When the lease expires, on this server's monotonic clock."""

@@ -81,7 +81,6 @@ async def test_checkout_gets_past_a_drained_server_without_becoming_a_retry(tcp,
         sent = front.requests(CHECKOUT)
         assert [each.status for each in sent] == [503, 503, 201]
         assert not any("retry" in each.body for each in sent)
-        assert not client._server_selector.is_draining(URL)
 
 
 @any_balancing
