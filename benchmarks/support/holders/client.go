@@ -43,7 +43,7 @@ var checkoutSlots = make(chan bool, 8)
 
 type serverList struct {
 	Version int64
-	List    []struct{ Name, URL string }
+	List    []struct{ Name, URL, State string }
 }
 
 // result is a granted checkout, or the result of a heartbeat.

@@ -18,6 +18,12 @@ const (
 	firstPauseS = 0.5
 	maxPauseS   = 3.5
 	oldSeatS    = 0.5
+
+	// as in licraft/client/checkouts/server_watch.py
+	periodS       = 3.0
+	outagePeriodS = 15.0
+	maxPeriodS    = 20.0
+	requestsPerS  = 50.0
 )
 
 // A wait is one checkout. Its request stays open at a server that seems hung, and goes to the next.
@@ -27,27 +33,35 @@ type wait struct {
 	beganAt     float64
 	oldToken    string
 	requests    map[string]map[string]any // by server, with the ID and the nonce that retries repeat
+	successorOf map[string]any            // the request whose ID the next server gets
+	retried     map[any]bool              // the IDs that may have been executed
+	periodS     float64
 	hung        map[string]bool
 	unsure      map[string]bool // the servers that may have granted a seat unnoticed
 	retryAfterS float64
 	granted     bool
+	keptID      any
 }
 
 func (c *client) waitForSeat() {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &wait{
-		client: c, ctx: ctx, beganAt: now(), oldToken: c.token,
+		client: c, ctx: ctx, beganAt: now(), oldToken: c.token, periodS: periodS, retried: map[any]bool{},
 		requests: map[string]map[string]any{}, hung: map[string]bool{}, unsure: map[string]bool{},
 	}
 	oldHome, isGranted := c.home, func() bool { return w.granted }
 	for servers, pauseS := len(c.URLs), firstPauseS; !w.granted; servers, pauseS = 1, min(1.5*pauseS, maxPauseS) {
 		w.runRound(servers)
+		if servers > 1 {
+			w.periodS = outagePeriodS
+		}
 		c.waitFor(max(pauseS, min(w.retryAfterS, maxPauseS))*(0.75+0.5*rand.Float64()), isGranted)
 	}
 	cancel()
 	for url := range w.unsure {
-		url := url
-		c.spawn(func() { w.checkInOrphan(url) })
+		if url := url; w.requests[url]["id"] != w.keptID {
+			c.spawn(func() { w.checkInOrphan(url) })
+		}
 	}
 	if w.oldToken != "" {
 		w.postJSON(context.Background(), oldHome, "/v1/checkins", tokens(w.oldToken), oldSeatS, nil)
@@ -82,9 +96,6 @@ func (w *wait) runRound(servers int) {
 }
 
 func (w *wait) buildRequest(url string, waitS float64) map[string]any {
-	if w.requests[url] == nil {
-		w.requests[url] = w.describeCheckout(randomID(), 0)
-	}
 	fields := map[string]any{}
 	for name, value := range w.requests[url] {
 		fields[name] = value
@@ -102,8 +113,17 @@ func (w *wait) buildRequest(url string, waitS float64) map[string]any {
 // ask waits at one server, one long poll after another.
 func (w *wait) ask(url string, isSent *bool) {
 	defer delete(w.hung, url)
+	if !w.unsure[url] {
+		if w.successorOf == nil || config.Released {
+			w.successorOf = w.describeCheckout(randomID(), 0)
+		}
+		w.requests[url] = w.successorOf
+	}
 	for !w.granted {
 		fields, hasLeft := w.buildRequest(url, sliceS), false
+		if w.retried[fields["id"]] && !config.Released {
+			fields["retry"] = true
+		}
 		var got response
 		ctx, cancel := context.WithCancel(w.ctx)
 		done := w.spawn(func() { got = w.postJSON(ctx, url, "/v1/authorizations", fields, sliceS+readS, &hasLeft) })
@@ -113,18 +133,18 @@ func (w *wait) ask(url string, isSent *bool) {
 		}
 		patienceS := hangS * float64(int(1)<<len(w.hung))
 		isSilent := !w.hung[url] && !w.isPatient() && w.isHung(url, done, patienceS, patienceS)
-		for !isSilent && !*done && !config.Released {
-			isSilent = w.isHung(url, done, watchS, readS)
-		}
 		if isSilent {
-			w.hung[url] = true
+			w.hung[url], w.retried[fields["id"]], w.successorOf = true, true, nil
 			w.changed.Broadcast()
 			record(func(r *Report) { r.Hedges++ })
 		}
-		for !*done && !(w.isHung(url, done, watchS, readS) && config.Released) {
+		for !*done && !w.isLost(url, done) {
 		}
 		isDone := *done
 		if cancel(); !isDone || got.status == 0 || w.granted {
+			if hasLeft {
+				w.successorOf, w.retried[fields["id"]] = w.requests[url], true
+			}
 			return
 		}
 		delete(w.unsure, url)
@@ -132,9 +152,16 @@ func (w *wait) ask(url string, isSent *bool) {
 			w.acceptGrant(got, fields)
 			return
 		}
-		var denial result
+		var denial struct {
+			result
+			Waiting float64
+		}
 		json.Unmarshal(got.body, &denial) // an unreadable response has no code
-		if got.status != 409 && got.status != 403 {
+		if got.status == 400 && fields["retry"] != nil {
+			delete(w.retried, fields["id"])
+			continue
+		}
+		if (got.status != 409 && got.status != 403) || denial.Code == "superseded" {
 			record(func(r *Report) { r.Problems[denial.Code]++ })
 			w.retryAfterS = denial.RetryAfter
 			return
@@ -143,7 +170,43 @@ func (w *wait) ask(url string, isSent *bool) {
 			w.lose("denied: " + denial.Code) // The library would give up too.
 			return
 		}
+		w.periodS = min(max(periodS, denial.Waiting/requestsPerS), maxPeriodS)
 	}
+}
+
+// isLost waits for one period, and returns whether the pool then lists the server as down.
+func (w *wait) isLost(url string, done *bool) bool {
+	if config.Released {
+		return w.isHung(url, done, watchS, readS)
+	}
+	if w.waitFor(w.periodS*(0.8+0.4*rand.Float64()), func() bool { return *done }) {
+		return false
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	isAnswered, open := false, 0
+	isOver := func() bool { return *done || isAnswered || open == 0 }
+	next := w.walk(url, true, nil)
+	for to := next(); to != "" && !*done && !isAnswered; to = next() {
+		to := to
+		open++
+		w.spawn(func() {
+			body := map[string]any{"tokens": []string{}, "servers_version": w.servers.Version}
+			got := w.postJSON(ctx, to, "/v1/heartbeats", body, w.periodS, nil)
+			var answer grant
+			json.Unmarshal(got.body, &answer) // an unreadable response has no list
+			w.updateServers(answer.Servers)
+			isAnswered, open = isAnswered || got.status == 200, open-1
+		})
+		w.waitFor(w.periodS/3, isOver)
+	}
+	w.waitFor(forever, isOver)
+	for _, server := range w.servers.List {
+		if server.URL == url && server.State == "down" {
+			return isAnswered && !*done
+		}
+	}
+	return false
 }
 
 func (w *wait) isPatient() bool {
@@ -183,11 +246,11 @@ func (w *wait) acceptGrant(got response, fields map[string]any) {
 	delete(w.unsure, got.url)
 	if problem != "" {
 		record(func(r *Report) { r.Problems[problem]++ })
-		delete(w.requests, got.url)
+		w.successorOf = nil
 		w.spawn(func() { w.postJSON(context.Background(), got.url, "/v1/checkins", tokens(grant.Token), readS, nil) })
 		return
 	}
-	w.granted, w.failures = true, 0
+	w.granted, w.keptID, w.failures = true, fields["id"], 0
 	w.takeSeat(grant, got)
 }
 
