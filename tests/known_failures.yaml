@@ -55,12 +55,6 @@ consistency --sites:
     fault: A later request is served first after a renewal.
     error: served out of turn
 
-simulation --scenario outages:
-  - seed: 20270147
-    class: lost_seat
-    fault: Two servers still hang after an outage. A paused job needs longer than the ttl of 30 s to leave both.
-    error: a waiter has got a holder's seat
-
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
 tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
   - seed: 20270101

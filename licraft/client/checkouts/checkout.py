@@ -255,6 +255,12 @@ class _PendingCheckout(Struct):
         """Record that the request to `url` may have been executed."""
         self.maybe_executed.add(self.sent_requests[url].id)
 
+    def separate(self, url: str) -> None:
+        """Give `url` an ID of its own, so that another server's grant can be checked in."""
+        is_known_there = url in self.unconfirmed_servers or url in self.queued_at
+        if self.request.id is None and self.unconfirmed_servers and not is_known_there:
+            self.assign_id(url, str(uuid4()))
+
     def hand_over(self, url: str) -> None:
         """Let the next server continue the request to `url`, whose outcome is unknown."""
         sent = self.sent_requests[url]

@@ -56,6 +56,9 @@ class CheckoutProgress(Protocol):
     def mark_maybe_executed(self, url: str) -> None:
         """Record that the request to `url` may have been executed."""
 
+    def separate(self, url: str) -> None:
+        """Stop continuing another URL's request at `url`, whose server cannot look that up."""
+
     def remaining_wait_s(self) -> float:
         """Return how many more seconds the application is willing to wait for seats."""
 
@@ -104,6 +107,7 @@ class HedgedCheckout:
         self._unproven = 0  # requests sent since a server was last known to be working on one
         self._silent = 0  # requests sent since any response arrived
         self._repeats = 0
+        self._has_repeated = False
         self._due_s = 0.0
         self._failure_reported: asyncio.Future[None] = self._loop.create_future()
 
@@ -153,6 +157,7 @@ class HedgedCheckout:
         return self._open[-1]
 
     def _retry_on_new_connection(self) -> None:
+        self._has_repeated = True
         self._progress.mark_maybe_executed(self._url)
         self._transport.drop_idle_connections(self._url)
         self._start_request(is_retry=True)
@@ -193,6 +198,8 @@ class HedgedCheckout:
         ):
             # An older server cannot take over a queue position, so the request would wait twice.
             if not self._denied and not (self._open and self._progress.remaining_wait_s()):
+                if not self._has_repeated:
+                    self._progress.separate(self._url)
                 self._start_request(is_retry=False)
             return False
         return True

@@ -177,11 +177,12 @@ def test_checkout_with_a_lost_response_is_retried_with_the_same_id(pool):
         assert len(alpha.granted) == 1
 
 
-def test_another_server_gets_another_id(pool):
+def test_another_server_gets_the_same_id_as_a_retry(pool):
     alpha, beta = pool.members[:2]
     alpha.plan(GRANT, Lose(), Lose())
     with Client(pool.urls) as client, client.checkout("cad"):
-        assert alpha.calls(GRANT)[0]["id"] != beta.calls(GRANT)[0]["id"]
+        (retry,) = beta.calls(GRANT)
+        assert (retry["id"], retry["retry"]) == (alpha.calls(GRANT)[0]["id"], True)
 
 
 def test_a_checkout_that_is_repeated_by_its_id_is_one_seat(pool, clock):
@@ -214,7 +215,6 @@ def test_abandoned_duplicate_request_does_not_check_in_the_original(pool):
         alpha.plan(GRANT, Hang())
         second = client.checkout("cad", id="job-7")
         assert (first.server, second.server) == ("alpha", "beta")
-        wait_for(lambda: len(alpha.calls(GRANT)) == 3)
         assert second.checkin()
         assert first.valid
         assert list(alpha.granted) == ["job-7"]

@@ -26,7 +26,6 @@ from licraft.client import (
     PoolUnavailable,
     SeatState,
     boottime,
-    checkout,
 )
 from licraft.client.network.liveness import SocketRegistry
 from licraft.schema.fields import MAX_TOKENS
@@ -192,9 +191,15 @@ def test_thousand_seats_fail_over_in_a_few_requests(pool, clock):
 # Checkouts whose response is lost
 
 
+def reject_retries(server):
+    """Imitate a server that is too old to ask its peers about a request."""
+    server.plan(GRANT, problem(400, "invalid_request", field="retry"))
+
+
 def test_orphaned_grant_is_recovered_by_id_and_checked_in(pool):
-    """Another server granted the retry, so the first server's seat is checked in."""
+    """An older server granted the repeated request, so the first server's seat is checked in."""
     alpha, beta = pool.members[:2]
+    reject_retries(beta)
     alpha.plan(GRANT, Lose(), Lose())
     with Client(pool.urls) as client:
         seat = client.checkout("cad")
@@ -215,6 +220,7 @@ def test_orphaned_grant_is_never_renewed(pool, clock):
     """
     alpha, beta = pool.members[:2]
     alpha.plan(GRANT, Lose(), Lose(), Lose())
+    reject_retries(beta)
     with Client(pool.urls, clock=clock) as client, client.checkout("cad") as seat:
         unheard = alpha.calls(GRANT)[0]["id"]
         assert unheard in alpha.granted
@@ -257,21 +263,10 @@ def test_failed_request_with_an_explicit_id_is_not_checked_in(pool):
         assert not alpha.calls(CHECKIN)
 
 
-def test_orphaned_grant_with_an_explicit_id_is_checked_in_after_failover(pool):
-    """Only the first server gets the checkin: the second has its own seat under the same id."""
-    alpha, beta = pool.members[:2]
-    alpha.plan(GRANT, Lose(), Lose())
-    with Client(pool.urls) as client, client.checkout("cad", id="job-7") as seat:
-        assert seat.server == "beta"
-        wait_for(lambda: not alpha.granted)
-        assert list(beta.granted) == ["job-7"]
-        assert seat.valid
-        assert not beta.calls(CHECKIN)
-
-
 def test_unanswered_checkout_fails_over_and_is_cleaned_up(pool):
     alpha, beta = pool.members[:2]
     alpha.plan(GRANT, Hang())
+    reject_retries(beta)
     with Client(pool.urls, read_timeout_s=0.3) as client, client.checkout("cad") as seat:
         assert seat.server == "beta"
         wait_for(lambda: len(alpha.calls(GRANT)) == 2 and not alpha.granted)
@@ -333,15 +328,15 @@ def test_grant_lost_in_a_proxy_is_checked_in(pool):
         return b"<html>504 Gateway Time-out"
 
     alpha.plan(GRANT, Reply(504, grant_and_say_nothing))
+    reject_retries(pool.members[1])
     with Client(pool.urls) as client, client.checkout("cad") as seat:
         assert seat.server == "beta"
         wait_for(lambda: alpha.calls(CHECKIN))
         assert not alpha.granted
 
 
-def test_waiting_request_fails_over_when_its_server_hangs(pool, monkeypatch):
+def test_waiting_request_fails_over_when_its_server_hangs(pool):
     """The server has accepted the request and could otherwise hold it for the whole wait time."""
-    monkeypatch.setattr(checkout, "WATCH_S", 0.2)
     alpha = pool.members[0]
     for path in (GRANT, "/healthz"):
         alpha.always[path] = Hang()
@@ -349,8 +344,7 @@ def test_waiting_request_fails_over_when_its_server_hangs(pool, monkeypatch):
         assert seat.server == "beta"
 
 
-def test_waiting_request_stays_at_a_healthy_server(pool, monkeypatch):
-    monkeypatch.setattr(checkout, "WATCH_S", 0.2)
+def test_waiting_request_stays_at_a_healthy_server(pool):
     alpha = pool.members[0]
     alpha.plan(GRANT, Reply(201, alpha.authorization, after_s=1.0))
     with Client(pool.urls, read_timeout_s=0.5) as client, client.checkout("cad", wait=60) as seat:

@@ -1,12 +1,15 @@
 """A client gets the last free seats however slow the first server or the network is."""
 
 import asyncio
+from unittest.mock import AsyncMock, patch
 
 import pytest
-from unit.client.whole_pool import CAD, WholePool
+from unit.client.whole_pool import CAD, TTL_S, WholePool
 
 from licraft.client import NoSeatsAvailable
 from licraft.client.checkouts.checkout import WATCH_S
+from licraft.client.checkouts.server_watch import find_period_s
+from licraft.server.checkout.retries import RetryResolver
 from licraft.testing import run_virtual
 
 
@@ -127,3 +130,66 @@ async def test_a_grant_that_arrives_after_a_failed_health_check_is_used():
         await checkin
         await pool.advance(5)
         assert pool.in_use() == {seat.id}
+
+
+@pytest.mark.parametrize("id", [None, "job-7"])
+def test_a_duplicate_at_a_stalled_server_costs_no_seat_in_a_later_failover(id):
+    """Checking in a duplicate with the same ID would record that the checkout has ended."""
+
+    async def run():
+        async with WholePool(3, ttl_s=60.0, lease_s=3.0) as pool, pool.client() as client:
+            pool.line.takes_s = 1.5
+            with patch.object(RetryResolver, "_ask_peers", AsyncMock(return_value=[])):
+                seat = await client.checkout("cad", id=id)
+                pool.line.takes_s = 0.0
+                await pool.advance(8)
+            assert seat.server == "beta"
+            pool.crash("beta")
+            await pool.advance(70)
+            assert seat.valid
+            assert sum(len(pool.server(name).grants.ledger) for name in pool.running) == 1
+
+    run_virtual(run())
+
+
+async def test_a_slow_servers_grant_is_found_for_an_applications_id():
+    async with WholePool() as pool, pool.client() as client:
+        pool.line.takes_s = 1.5
+        seat = await client.checkout("cad", id="job-7")
+        assert (seat.server, len(pool.server("beta").grants.ledger)) == ("alpha", 0)
+
+
+async def test_another_client_with_the_same_id_neither_gets_nor_ends_a_seat():
+    async with WholePool() as pool, pool.client() as first, pool.client() as second:
+        kept = await first.checkout("cad", id="job-7")
+        pool.line.takes_s = 1.5
+        other = await second.checkout("cad", id="job-7")
+        pool.line.takes_s = 0.0
+        assert other.token != kept.token
+        await other.checkin()
+        await pool.advance(2 * TTL_S)
+        assert (kept.valid, pool.in_use()) == (True, {kept.id})
+
+
+@pytest.mark.parametrize(("queue", "period_s"), [(0, 3), (150, 3), (500, 10), (10_000, 20)])
+def test_a_long_queue_asks_the_pool_less_often(queue, period_s):
+    assert find_period_s(queue) == period_s
+
+
+async def test_a_waiter_asks_the_pool_later_after_an_outage():
+    async with WholePool(ttl_s=600.0) as pool, pool.client() as holder, pool.client() as client:
+        held = await holder.checkout("cad", CAD)
+        pool.line.cut = True
+        waiting = asyncio.create_task(client.checkout("cad", wait=300))
+        await asyncio.sleep(5)
+        pool.line.cut = False
+        await asyncio.sleep(5)
+        with patch.object(pool.line, "request", wraps=pool.line.request) as request:
+            counts = []
+            for _ in range(2):
+                await asyncio.sleep(35)
+                counts.append(sum(call.args[2] == "/v1/heartbeats" for call in request.mock_calls))
+                request.reset_mock()
+        assert counts[0] <= 3 < 8 <= counts[1]
+        await held.checkin()
+        await waiting
