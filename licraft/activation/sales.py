@@ -165,7 +165,7 @@ class SalesDesk:
             newest.last_day = sale.last_day
             self._store.save(newest)
         if sale.machines < before:  # The newest machines lose their places.
-            self._end(self._store.list_machines(sale.id)[sale.machines :])
+            self._end(self._store.list_machines(sale.id)[sale.machines :], is_undoable=True)
 
     def release(self, name: str, machine: str) -> Activation:
         """End the activation with this ID or host name. That does not count as a move."""
@@ -178,9 +178,9 @@ class SalesDesk:
             self._end(found)
             return found[0]
 
-    def _end(self, activations: list[Activation]) -> None:
+    def _end(self, activations: list[Activation], *, is_undoable: bool = False) -> None:
         for each in activations:
-            each.ended_s = self._now_s
+            each.ended_s, each.is_undoable = self._now_s, is_undoable
             self._store.save(each)
 
     def find_sale(self, name: str) -> Sale:

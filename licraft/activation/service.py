@@ -119,6 +119,8 @@ class ActivationService:
                     self.store.save(activation)
         traits = machine.match(activation)
         with self._record_refusal(sale.id, machine.host or activation.host):
+            if traits and activation.is_undoable and not (activation.is_move or sale.is_canceled):
+                self._readmit(activation)
             # A client of 1.0 sends no machine ID, and never again accepts an ID that was removed.
             is_given_up = sale.is_canceled and not request.machine_id
             if (
@@ -139,6 +141,18 @@ class ActivationService:
             seat = self._issue_ticket(sale, code, activation, traits)
         self.store.record_renewal(activation)
         return seat
+
+    def _readmit(self, activation: Activation) -> None:
+        """Give a machine that has lost its place in a downgrade a free one, or raise Refusal."""
+        with self.store.transaction():
+            sale = self.store.find_sale(activation.sale)
+            assert sale is not None
+            if len(active := self.store.list_machines(sale.id)) >= sale.machines:
+                detail = f"this machine has lost its place, and {self._describe_full_key(active)}"
+                raise Refusal(409, "removed", detail)
+            if not any(each.fingerprint == activation.fingerprint for each in active):
+                activation.ended_s, activation.is_undoable = 0, False
+                self.store.save(activation)
 
     def _is_surplus(self, sale: Sale, machine: Requester) -> bool:
         """Return whether other machines use all of a key's places.
@@ -175,6 +189,8 @@ class ActivationService:
 
     def _move(self, sale: Sale, activation: Activation) -> None:
         if activation.ended_s:
+            if activation.is_undoable and not activation.is_move:
+                self.store.confirm_moves([activation])  # It does not want its place back.
             return
         if not self.count_moves_left(sale):
             detail = "this activation key was moved too often in the past year: contact the vendor"

@@ -94,7 +94,7 @@ class Activation:
     machine_id: str = ""
     renewed_s: int = 0
     is_undoable: bool = False
-    """Whether it was moved, and no new machine has been activated since."""
+    """For a move: no machine has been activated since. Otherwise: its key has lost places."""
 
 
 @dataclass(slots=True)

@@ -212,6 +212,23 @@ async def test_the_key_that_was_entered_last_wins(world):
 
 
 @activated()
+async def test_an_expired_second_key_delays_only_one_checkout(world):
+    assert await world.activate(world.command("sell 2 --product pro --expires 2d")) == ""
+    world.service = "hung"
+    for wait_s in (5, 0, 0):
+        world.sleep(3 * DAY_S)
+        began_s = world.elapsed_s
+        async with world.open_client() as client, client.checkout("cad"):
+            assert round(world.elapsed_s - began_s) == wait_s
+
+
+@activated()
+async def test_an_odd_paste_works_or_is_explained(world):
+    assert await world.activate(f"\udcff {world.key}") == ""
+    assert "paste only the key" in await world.activate(world.key * 200)
+
+
+@activated()
 async def test_another_machine_in_a_shared_home_does_no_harm(world):
     own = dict(world.hardware)
     world.change_hardware(name="other", system="d4" * 16, disk="other", card="3c:52:82:00:00:02")

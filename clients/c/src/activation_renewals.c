@@ -160,6 +160,16 @@ static int renew_for_checkout(struct offline_search *search, struct session *ses
     return !code;
 }
 
+static int count_own_activations(const struct client *client, const char *feature,
+                                 const struct traits *traits) {
+    struct saved_walk walk = {client, ".seat", {0}, 0};
+    struct saved_seat saved = {0};
+    int count = 0;
+    while (next_saved(&walk, &saved))
+        count += is_for_feature(&saved, feature) && is_own_activation(client, &saved, traits);
+    return count;
+}
+
 /* Like `use_saved`, but renew a ticket that does not cover the request if nothing else does. The
    expired ticket of the preferred key is renewed at once, before a pool or an older key is used. */
 static int use_activation(struct offline_search *search, const struct acquire_request *acquire,
@@ -178,6 +188,9 @@ static int use_activation(struct offline_search *search, const struct acquire_re
     int is_own = is_own_activation(client, saved, traits);
     int is_urgent = is_preferred && is_own && !*state->refusal &&
                     (saved->moment.unsure || offline_time_left(saved) <= 0);
+    /* With several keys, only the first failure delays a checkout. */
+    if (is_urgent && *state->problem.text)
+        is_urgent = count_own_activations(client, seat->feature, traits) < 2;
     if (is_renewable && (is_urgent || search->is_last_resort) &&
         renew_for_checkout(search, &session, saved, is_own) &&
         !(code = reload_saved(saved, seat, traits, &why)))

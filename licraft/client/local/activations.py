@@ -31,6 +31,7 @@ from licraft.client.proofs.proof import NOT_PROVED
 from licraft.client.tasks import end, run_in_thread
 from licraft.core.product_version import covers_version
 from licraft.errors import Denied, InvalidRequest, LicraftError, NotProved, TextError
+from licraft.offline.base32_groups import MAX_CHARS
 from licraft.offline.machine_id import read_machine_id
 from licraft.offline.saved_seats import (
     GIVEN_BACK,
@@ -98,6 +99,10 @@ class ActivationManager:
     async def activate(self, feature: str, key: str, url: str) -> SavedSeat:
         """Get this machine's ticket for a key, and save it as the preferred one."""
         self._files.create_directory()
+        if isinstance(key, str):
+            if len(key) > MAX_CHARS:
+                raise InvalidRequest("this text is too long: paste only the key", "invalid_request")
+            key = key.encode(errors="replace").decode()  # A terminal can yield lone surrogates.
         fields = {"key": key, "feature": feature, "machine": self._files.machine}
         fields.update(host=self._host, machine_id=read_machine_id())
         try:
@@ -208,16 +213,17 @@ class ActivationManager:
     async def renew_expired(self, features: Collection[str]) -> dict[str, str]:
         """Renew each feature's preferred ticket if it has expired, before a pool is used instead.
 
-        Return the same as `ask`.
+        With several keys, only the first failure delays a checkout. Return the same as `ask`.
         """
-        preferred: dict[str, SeatFileStatus] = {}
+        by_feature: dict[str, list[SeatFileStatus]] = {}
         for seat in await asyncio.to_thread(self.find, features):
             if seat.ours and seat.saved:
-                preferred.setdefault(seat.saved.ticket.feature, seat)
+                by_feature.setdefault(seat.saved.ticket.feature, []).append(seat)
         return await self.ask(
             seat
-            for seat in preferred.values()
+            for seat, *others in by_feature.values()
             if seat.fault and seat.saved and not seat.saved.activation.refusal
+            if not (others and seat.saved.activation.problem)
         )
 
     async def ask(self, seats: Iterable[SeatFileStatus]) -> dict[str, str]:

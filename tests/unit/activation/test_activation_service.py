@@ -97,7 +97,11 @@ def test_a_canceled_key_stays_so_until_it_is_renewed(shop):
     assert shop.renew(ticket).startswith("removed")  # A client of 1.0 has given its ticket up.
     kept, surplus = (shop.activate(key, host) for host in "ab")
     shop.sell("3 --renews 1 --machines 1")
-    assert (shop.renew(kept).id, shop.renew(surplus)[:7]) == (kept.id, "removed")
+    assert shop.renew(kept).id == kept.id
+    assert shop.renew(surplus).startswith("removed: this machine has lost its place")
+    shop.sell("4 --renews 1 --machines 2")
+    assert shop.renew(surplus).id == surplus.id
+    assert shop.activate(key, "c").startswith("no_seats")
 
 
 def test_moves_are_limited_but_not_the_vendors(shop):
@@ -196,3 +200,9 @@ def test_a_bad_request_gets_a_clear_error(shop, body):
     for path in ("/v1/activations", "/v1/offline/a/renewal", "/v1/offline/a/return", "/"):
         assert shop.request(path, body).status == 400
     assert shop.request("/v1/pool", body).status == 404
+
+
+def test_init_warns_of_another_vendor_key(shop, tmp_path):
+    Shop(tmp_path / "other")
+    done = shop.run(f"init --feature cad --key {tmp_path / 'other/vendor.key'}")
+    assert "another vendor key" in done.stderr
