@@ -34,7 +34,7 @@ RETURN_S = 6.0
 CONTESTED_S = 20.0
 """How long former holders are awaited if requests from before the outage's end want their seats."""
 HUNG_SERVER_S = 35.0
-"""How long they are awaited for each down server. If it hangs, they take 25 s to leave it."""
+"""How long they are awaited for each down server. Clients of 1.0 take 25 s to leave a hung one."""
 PRIORITY_TTLS = 3
 """For how many `ttl` they come first. A down server's seats take one, or more after an election."""
 _FETCH_INTERVAL_S = 2.0

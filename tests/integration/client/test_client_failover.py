@@ -193,7 +193,8 @@ def test_thousand_seats_fail_over_in_a_few_requests(pool, clock):
 
 def reject_retries(server):
     """Imitate a server that is too old to ask its peers about a request."""
-    server.plan(GRANT, problem(400, "invalid_request", field="retry"))
+    detail = "Object contains unknown field `retry`"
+    server.plan(GRANT, Reply(400, {"status": 400, "code": "invalid_request", "detail": detail}))
 
 
 def test_orphaned_grant_is_recovered_by_id_and_checked_in(pool):

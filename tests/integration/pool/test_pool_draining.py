@@ -97,3 +97,29 @@ def test_rolling_restart_keeps_every_seat_valid(make_pool, how):
         held = sum(len(each) for each in seats.values())
         wait_for(lambda: pool.feature("alpha")["in_use"] == held, 20, "every seat is in a ledger")
         assert pool.unbalanced() == []
+
+
+@pytest.mark.gate
+def test_a_drained_server_is_ready_only_while_the_others_have_failed(make_pool):
+    pool = make_pool({"cad": SEATS}, lease_s=SHORT_LEASE_S)
+    *drained, last = pool.names
+
+    def wait_for_status(status):
+        def has_status():
+            replies = [pool.get(name, "/readyz") for name in drained]
+            found = {(each.status, each.body["ready"], each.body["state"]) for each in replies}
+            return found == {(status, False, "draining")}
+
+        wait_for(has_status, 30, f"the drained servers respond with {status}")
+
+    for name in drained:
+        assert pool.licraft("server", "drain", name, at=last).returncode == 0
+    wait_for_status(503)
+    pool.kill(last)
+    wait_for_status(200)
+    pool.start(last)
+    wait_for_status(503)
+    wait_for(lambda: pool.get(last, "/readyz").status == 200, 30, "it is back")
+    pool.licraft("server", "drain", last, "--no-wait", at=last)
+    wait_for(lambda: pool.state_of(last, by=drained[0]) == "draining", 30, "all are drained")
+    assert {pool.get(name, "/readyz").status for name in pool.names} == {503}
