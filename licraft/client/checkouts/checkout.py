@@ -576,11 +576,10 @@ class CheckoutRequester:
         """
         pending = attempt.pending
         url = failure.url
-        if (
-            not failure.is_repeatable
-            or self._server_selector.is_direct(url)
-            or pending.is_overdue()
-        ):
+        # Two TLS handshakes with a hung server can use up the time.
+        is_owed = not failure.may_have_arrived and pending.repeats.get(url, 0) < 2
+        is_late = pending.is_overdue() and not is_owed
+        if not failure.is_repeatable or self._server_selector.is_direct(url) or is_late:
             return False
         was_queued = pending.remaining_wait_s() > 0 and self._clock() - sent_at >= QUEUED_S
         pending.repeats[url] = 1 if was_queued else pending.repeats.get(url, 0) + 1
@@ -670,7 +669,7 @@ class CheckoutRequester:
                     attempt.pending.tried.add(refusal.url)
                     if self._server_selector.failover_order(self._clock()) == (refusal.url,):
                         # A TCP load balancer passes on the refusal or silence of a dead server.
-                        failure = replace(refusal, is_repeatable=True)
+                        failure = replace(refusal, is_repeatable=True, may_have_arrived=False)
                         self._should_repeat_now(attempt, failure, self._clock())
             outcome = reached.outcome
             if not isinstance(outcome, NoResponse) or not outcome.broken:

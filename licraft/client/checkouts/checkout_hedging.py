@@ -10,8 +10,9 @@ one open. The server that receives the retry asks its peers about the request:
   server.
 
 Until there is such a proof, more retries follow at doubling intervals. Afterward, a retry follows
-when the pool reports a failure (see `server_watch`), and every `WATCH_S`, because the pool cannot
-see that a load balancer has lost a server. The request never leaves the queue meanwhile.
+when the pool reports a failure (see `server_watch`), and in every third period of that watch,
+because the pool cannot see that a load balancer has lost a server. The request never leaves the
+queue meanwhile.
 """
 
 from __future__ import annotations
@@ -49,6 +50,9 @@ Outcome = Union[ReceivedResponse, NoResponse]
 
 class CheckoutProgress(Protocol):
     """What `HedgedCheckout` needs to know about the checkout for which it sends requests."""
+
+    watch_period_s: float
+    """How often the request asks the pool which servers are down."""
 
     def may_be_executed(self, url: str) -> bool:
         """Return whether any server may have executed the request that `url` gets."""
@@ -100,6 +104,7 @@ class HedgedCheckout:
         self._post = post
         self._on_silent = on_silent
         self._read_timeout_s = read_timeout_s
+        self._period_s = min(3 * progress.watch_period_s, WATCH_S)
         self._loop = asyncio.get_running_loop()
         self._open: list[SentRequest] = []  # oldest first
         self._tasks: list[asyncio.Task[Any]] = []
@@ -151,7 +156,7 @@ class HedgedCheckout:
         task = self._loop.create_task(self._post(wait_s, is_retry))
         self._tasks = [*(each for each in self._tasks if not each.done()), task]
         self._open.append(SentRequest(task, now, wait_s, is_retry))
-        self._due_s = now + min(FIRST_RETRY_S * 2 ** min(self._unproven, 8), WATCH_S)
+        self._due_s = now + min(FIRST_RETRY_S * 2 ** min(self._unproven, 8), self._period_s)
         self._unproven += 1
         self._silent += 1
         return self._open[-1]
@@ -167,7 +172,7 @@ class HedgedCheckout:
 
     def _handle_silence(self) -> None:
         if not self._may_repeat():
-            self._due_s = self._loop.time() + WATCH_S
+            self._due_s = self._loop.time() + self._period_s
             return
         if self._silent >= _SUSPECT_AFTER:
             self._on_silent()
@@ -214,7 +219,7 @@ class HedgedCheckout:
         del self._open[:position]
         self._unproven = self._silent = self._repeats = 0
         if self._denied is None:
-            self._due_s = self._loop.time() + WATCH_S
+            self._due_s = self._loop.time() + self._period_s
 
     def _is_final_failure(self, failure: RetryableFailure) -> bool:
         if not failure.was_not_executed:

@@ -58,6 +58,7 @@ WATCH_S = 1.0
 """The maximum interval between clock readings. Timers stop while the machine is suspended."""
 CHECKIN_WAIT_S = 2.0
 """The response timeout for a checkin."""
+_CHECKIN_REPEATS = 3
 SUSPENDED_S = 1.0
 """How overdue a heartbeat must be before `on_suspended` is called. A failover takes less time."""
 IDLE_WARNING_S = 60.0
@@ -604,8 +605,11 @@ class CheckoutManager:
         A request to a slow server stays open while the next server is tried.
         """
         body = msgspec.json.encode(CheckinRequest(tokens=tokens))
-        servers = self._server_selector.iter_servers(self._clock, owner_url, trust_home=True)
-        walk = chain(servers, [owner_url])  # The first request may have met a dead connection.
+        selector = self._server_selector
+        servers = selector.iter_servers(self._clock, owner_url, trust_home=True)
+        # The first request may meet a dead connection, or a dead server behind a TCP balancer.
+        balancers = filter(selector.is_indirect, selector.failover_order(self._clock(), owner_url))
+        walk = chain(servers, [owner_url], [*balancers] * _CHECKIN_REPEATS)
         wait_s = min(self._read_timeout_s, CHECKIN_WAIT_S)
 
         def send(

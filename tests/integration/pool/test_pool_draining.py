@@ -121,5 +121,6 @@ def test_a_drained_server_is_ready_only_while_the_others_have_failed(make_pool):
     wait_for_status(503)
     wait_for(lambda: pool.get(last, "/readyz").status == 200, 30, "it is back")
     pool.licraft("server", "drain", last, "--no-wait", at=last)
-    wait_for(lambda: pool.state_of(last, by=drained[0]) == "draining", 30, "all are drained")
+    for name in pool.names:
+        wait_for(lambda by=name: pool.state_of(last, by=by) == "draining", 30, "all are drained")
     assert {pool.get(name, "/readyz").status for name in pool.names} == {503}
