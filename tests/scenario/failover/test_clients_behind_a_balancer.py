@@ -212,8 +212,8 @@ async def test_request_leaves_a_server_that_hangs_while_it_waits():
             await front.pool.advance(3)
             assert front.requests(CHECKOUT)[-1].server == "gamma"
             front.hang("gamma")
-            front.route = ["alpha"]
-            await front.pool.advance(20)
+            front.route = ["alpha"] * 9
+            await front.pool.advance(8)
             assert front.requests(CHECKOUT)[-1].server == "alpha"
         async with asyncio.timeout(5):
             assert await (await waiting).checkin()
@@ -225,17 +225,19 @@ async def test_request_is_denied_when_its_wait_is_over():
         with pytest.raises(NoSeatsAvailable):
             await client.checkout("cad", wait=100)
         assert 100 <= front.pool.now() - began_s < 102
-        assert len(front.requests(CHECKOUT)) <= 8
+        assert len(front.requests(CHECKOUT)) <= 14  # A retry every 9 s.
 
 
 @pytest.mark.parametrize("fault", ["none", "hung", "draining", "crashed"])
-async def test_seats_granted_after_a_long_wait_are_renewed_through_any_server(fault):
+async def test_seats_granted_after_a_long_wait_are_renewed_through_any_server(fault, monkeypatch):
+    # In a long queue, a request can wait for more than a heartbeat interval without a retry.
+    monkeypatch.setattr("licraft.client.checkouts.checkout.find_period_s", lambda _: 20.0)
     async with balanced_pool(1) as front, front.client() as holder, front.client() as client:
         pool = front.pool
-        front.route = ["beta"] * 4
+        front.route = ["beta"] * 99
         seat = await holder.checkout("cad")
         waiting = asyncio.create_task(client.checkout("cad", wait=600))
-        await pool.advance(15)
+        await pool.advance(55)  # Its first slice ends after 40 s, and tells it the queue's length.
 
         def after_the_grant(forwarded):
             if (forwarded.path, forwarded.status) == (CHECKOUT, 201):
