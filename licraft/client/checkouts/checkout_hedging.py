@@ -11,8 +11,8 @@ one open. The server that receives the retry asks its peers about the request:
 
 Until there is such a proof, more retries follow at doubling intervals. Afterward, a retry follows
 when the pool reports a failure (see `server_watch`), and in every third period of that watch,
-because the pool cannot see that a load balancer has lost a server. The request never leaves the
-queue meanwhile.
+because the pool cannot see that a load balancer has lost a server. The request keeps its queue
+position meanwhile.
 """
 
 from __future__ import annotations
