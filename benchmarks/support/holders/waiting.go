@@ -23,6 +23,7 @@ const (
 	periodS       = 3.0
 	outagePeriodS = 15.0
 	maxPeriodS    = 20.0
+	maxSilenceS   = 3.0
 	requestsPerS  = 50.0
 )
 
@@ -198,7 +199,7 @@ func (w *wait) isLost(url string, done *bool) bool {
 			w.updateServers(answer.Servers)
 			isAnswered, open = isAnswered || got.status == 200, open-1
 		})
-		w.waitFor(w.periodS/3, isOver)
+		w.waitFor(min(w.periodS/3, maxSilenceS), isOver)
 	}
 	w.waitFor(forever, isOver)
 	for _, server := range w.servers.List {

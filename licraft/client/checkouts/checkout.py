@@ -164,6 +164,7 @@ class _PendingCheckout(Struct):
     successor_of: Wish | None = None
     maybe_executed: set[str | None] = set()
     watch_period_s: float = PERIOD_S
+    lost_servers: int = 0
     repeats: dict[str, int] = {}
     to_repeat: list[str] = []
     kept_id: str | None = None  # the ID of the request whose seats the application received
@@ -458,8 +459,9 @@ class CheckoutRequester:
         # A server that failed stays last for the whole wait, so that every server gets tried.
         suspect_s = SUSPECT_S + pending.request.wait
         pending.tried.clear()
+        lost_before = pending.lost_servers  # A server that the watch has left needs no backoff.
         for count in range(2 * MAX_SERVERS):
-            if count >= servers and not pending.referral:
+            if count >= servers + pending.lost_servers - lost_before and not pending.referral:
                 break
             but = pending.tried | pending.hung_servers | pending.renewing_at
             if pending.referral:
@@ -779,6 +781,7 @@ class CheckoutRequester:
                 ):
                     self._handle_silent_server(url, attempt)
             if wait_s and await self._is_server_lost(url, attempt, asking):
+                pending.lost_servers += 1
                 detail = "stopped responding while the request was waiting"
                 return NoResponse(url, 0.0, detail, may_have_arrived=True)
             return await asking

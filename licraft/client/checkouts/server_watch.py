@@ -32,6 +32,8 @@ PERIOD_S = 3.0
 OUTAGE_PERIOD_S = 15.0
 """The same after an outage, when all clients return at once. Asking needs a second connection."""
 MAX_PERIOD_S = 20.0
+_MAX_SILENCE_S = 3.0
+"""When the next server is asked at the latest. Jobs must pass two hung servers within 30 s."""
 _REQUESTS_PER_S = 50
 """How often the requests in one queue ask in total."""
 
@@ -100,7 +102,8 @@ class ServerWatch:
             return True if is_answered and selector.is_same_pool(outcome.url, url) else None
 
         urls = selector.iter_servers(self._clock, url, trust_home=True)
-        if not await self._sender.send_with_failover(urls, send, read, [], self._period_s / 3):
+        silence_s = min(self._period_s / 3, _MAX_SILENCE_S)
+        if not await self._sender.send_with_failover(urls, send, read, [], silence_s):
             return is_disconnected
         servers = selector.server_list_for(url)
         if selector.is_direct(url):
