@@ -1,0 +1,86 @@
+"""A fixed part of the table passes, reaches every known cause, and fails without any one fix.
+
+`make soak` plays the whole table. The mutants are cheap, so they run in the gate too.
+"""
+
+from functools import partial
+
+import pytest
+from support.runner.mutants import Mutant, assert_killed
+
+from failover import mutants
+from failover.causes import CAUSES, find_cause, list_problems
+from failover.table import Run, play
+from failover.variants import VARIANTS
+from failover.world import App
+
+pytestmark = pytest.mark.gate
+
+DIRECT, NGINX, SERVICE = ("direct",), ("nginx",), ("service",)
+
+FIXES = [
+    (mutants.NO_WATCH, Run("plain", "freeze-follower", paths=DIRECT, rows=("waiter",))),
+    (mutants.NEW_ID, Run("plain", "cut_clients-follower", paths=DIRECT, rows=("waiter",))),
+    (mutants.ONE_CONNECTION, Run("plain", "kill-follower", paths=SERVICE, rows=("newcomer",))),
+    (mutants.SKIPS_DRAINED, Run("plain", "freeze-last_ready", paths=DIRECT)),
+    (mutants.NEVER_READY, Run("plain", "freeze-last_ready", paths=SERVICE)),
+    (mutants.ONE_CHECKIN, Run("plain", "single-address", paths=DIRECT, rows=("waiter",))),
+]
+RUNS_BY_CAUSE = {
+    "F": (Run("plain", "power-all", "long", DIRECT), 0),
+    "G": (Run("plain", "license_in_recovery", paths=DIRECT, rows=("newcomer-wait",)), 0),
+    "H": (Run("plain", "freeze-leader"), 0),
+    "I": (Run("plain", "freeze-two_of_five", "after"), 2),
+    "J": (Run("plain", "cut_clients-leader", paths=NGINX, rows=("waiter", "waiter-early")), 0),
+    "K": (Run("plain", "power-all", paths=SERVICE, rows=("newcomer",)), 0),
+}
+"""A run and a seed that show each cause. If timing changes, I, J and K may need another seed."""
+
+
+def check(run, seed=0):
+    result = play(run, seed)
+    problems = list_problems(result)
+    assert result.cells
+    assert not problems, "\n".join(problems)
+    return result
+
+
+@pytest.mark.parametrize(("mutant", "run"), FIXES, ids=[mutant.name for mutant, _ in FIXES])
+def test_a_cell_fails_without_each_fix(mutant, run):
+    assert_killed(mutant, partial(check, run))
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+def test_each_known_cause_still_occurs_within_its_bound(cause):
+    cells = check(*RUNS_BY_CAUSE[cause]).cells
+    assert cause in {find_cause(cell) for cell in cells if cell.verdict != "ok"}
+
+
+@pytest.mark.parametrize("fault", ["freeze-follower", "kill-follower", "address"])
+@pytest.mark.parametrize("variant", [name for name in VARIANTS if name != "plain"])
+def test_each_variant_fails_over_in_time(variant, fault):
+    rows = ("holder", "newcomer", "waiter")
+    cells = check(Run(variant, fault, paths=DIRECT, rows=rows)).cells
+    assert {cell.row: cell.verdict for cell in cells} == dict.fromkeys(rows, "ok")
+
+
+@pytest.mark.parametrize("fault", ["kill-leader", "unplug-follower", "rolling_restart", "address"])
+def test_every_path_fails_over_in_time(fault):
+    check(Run("plain", fault))
+
+
+def test_a_duplicate_that_is_kept_alive_fails_the_run():
+    checkout = App.checkout
+
+    async def check_out_twice(self, feature, wait=0.0, grace=0.0):
+        if feature == "free":
+            self.surplus = await self.clients[0].checkout(feature)
+        await checkout(self, feature, wait, grace)
+
+    mutant = Mutant("two seats", {(App, "checkout"): check_out_twice}, killed_by="duplicate")
+    assert_killed(mutant, partial(check, Run("plain", "none", paths=DIRECT, rows=("woken",))))
+
+
+def test_a_seed_repeats_its_run():
+    run = Run("plain", "freeze-leader", paths=SERVICE, rows=("newcomer", "waiter"))
+    assert play(run, 1) == play(run, 1) != play(run, 2)
