@@ -26,7 +26,7 @@ jobs:
         # A job may take six hours, so four share the parts of .ci/soak. The gate has no parts.
         parts: >-
           ${{ fromJSON(github.event_name == 'schedule'
-          && '["seeds consistency terms properties scenarios model", "chaos proxies leaks", "marked", "pythons newest"]'
+          && '["seeds consistency terms failover properties scenarios model", "chaos proxies leaks", "marked", "pythons newest"]'
           || '[""]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ github.event_name == 'schedule' && 355 || 90 }}
