@@ -71,8 +71,8 @@
 #define HANG_S 0.35    /* how long to wait for a response before suspecting the server */
 #define RESPONSE_S 5.0 /* the longest that a healthy server may take to respond */
 #define QUEUED_S 2.0   /* a request that has lasted this long was probably in a queue */
-/* Interval between health checks of a server where a request is queued. */
-#define HEALTH_CHECK_S 15.0
+/* Interval between checks that a request which waits behind a load balancer is still queued. */
+#define QUEUE_CHECK_S 15.0
 /* Interval between clock reads, because timers stop while the machine is suspended. */
 #define CLOCK_POLL_S 1.0
 
@@ -1463,7 +1463,8 @@ struct server {
     struct route *route;
     /* `place` is the priority order: servers listed by a pool, then configured ones. */
     int number, place;
-    int given, drained;
+    int given;
+    int is_down, down_count; /* by its pool's list: whether it is down, and how many servers are */
     int uses_system_cas; /* they verified it last time, instead of the connection file's CA */
     int is_site; /* known to be a site's; other servers may then be those of its parent pool */
     /* How many servers of the pool's list have this URL. The URL is *direct* if that is exactly
@@ -2213,7 +2214,7 @@ static void clear_server_list(struct route *route, int pool, const struct server
         server->place = server->given ? UNLISTED / 2 + server->number : UNLISTED;
         server->pool = from->pool;
         server->version = from->version;
-        server->drained = server->listed = 0;
+        server->is_down = server->listed = 0;
         *server->name = 0;
     }
 }
@@ -2225,12 +2226,14 @@ static int learn_servers(struct server *from, const char *list) {
     double version = json_number(json_member(list, "version"), 0);
     const char *entry = json_first(json_member(list, "list"));
     char url[URL_SIZE], text[URL_SIZE];
-    int place = 0;
+    int place = 0, down_count = 0;
     if (!entry || version <= from->version || version > 1e15) return 0;
     if (!from->pool) from->pool = ++route->pools;
     from->version = version;
     clear_server_list(route, from->pool, from);
     for (; entry && place < MAX_LISTED; entry = json_next(entry)) {
+        int is_down = json_equals(json_member(entry, "state"), "down");
+        down_count += is_down;
         /* If the pool was configured with HTTPS, never send the access token unencrypted. */
         if (!json_string(json_member(entry, "url"), text, sizeof text) ||
             !server_url(text, strlen(text), url) || (route->secure && strncmp(url, "https", 5)))
@@ -2241,18 +2244,20 @@ static int learn_servers(struct server *from, const char *list) {
         if (server->pool && server->pool != from->pool)
             clear_server_list(route, server->pool, from);
         if (server->listed++) { /* a shared URL has no single server's name or state */
-            server->drained = *server->name = 0;
+            server->is_down = *server->name = 0;
             continue;
         }
         server->place = MAX_LISTED * from->pool + place++;
         server->pool = from->pool;
         server->version = version;
-        server->drained = json_equals(json_member(entry, "state"), "draining");
+        server->is_down = is_down;
         json_string(json_member(entry, "name"), server->name, sizeof server->name);
     }
-    /* Forget the servers of a saved list that have left the pool. */
-    for (struct server *server = route->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next) {
+        if (server->pool == from->pool) server->down_count = down_count;
+        /* Forget the servers of a saved list that have left the pool. */
         if (!server->given && !server->pool) server->place = UNLISTED;
+    }
     return 1;
 }
 
@@ -2285,6 +2290,15 @@ static int may_be_balancer(const struct server *server) {
     int listed = server->listed;
     unlock();
     return listed != 1;
+}
+
+static int is_only_url(const struct server *own) {
+    int others = 0;
+    lock();
+    for (const struct server *server = own->route->servers; server; server = server->next)
+        others += server != own && server->place != UNLISTED;
+    unlock();
+    return !others;
 }
 
 static int is_https(const char *url) {
@@ -4793,6 +4807,8 @@ struct session {
     /* Called repeatedly while a request waits in a server's queue. */
     void (*on_poll)(struct session *, struct server *);
     void *with;
+    double polled_at; /* when `on_poll` sent a request that is still unanswered, or 0 */
+    struct server_watch *watch; /* not NULL while a checkout request may wait in a queue */
 };
 
 /* A server's response. If none arrived, `status` is 0 and `failure` has the reason. */
@@ -4805,6 +4821,7 @@ struct response {
     /* `arrived`: the server may have received the request. `broken`: the connection then closed. */
     int arrived, broken;
     int alive;      /* a health check at the same URL got a response meanwhile */
+    int was_lost;   /* the request was abandoned because its server or its connection has failed */
     int superseded; /* another attempt with the same ID has replaced this queued request */
     int refers;     /* a site has denied the request, and its parent pool may grant it */
     char failure[ERROR_SIZE];
@@ -4926,9 +4943,12 @@ static int lists_no_request(const struct request *queue) {
 static int replace_token(struct route *route, const char *rejected, const char *problem);
 static void reload_servers(struct route *route);
 
+enum failure { NO_FAILURE, CONNECTION_FAILED, SERVER_FAILED };
+static enum failure watch_server(struct session *session, struct server_watch *watch);
+
 /* Send a request to one server, with a timeout of `timeout_s`. If `wait_s` is 0 or more, the server
    may queue the request. In that case the timeout triggers a health check, and the request is
-   abandoned if that check fails too.
+   abandoned if that check fails too. After that, the session's watch decides.
 
    Behind a load balancer, a healthy server may answer that check while the request is stuck at a
    hung one. There, an overdue request is abandoned sooner, and the later checks ask whether the
@@ -4944,7 +4964,7 @@ static void call_server(struct session *session, struct server *server, const ch
     double overdue_s = balancer ? clamp(1.5, 4 * timeout_s, RESPONSE_S) : RESPONSE_S;
     double now = clock_s(), probe_at = now + timeout_s, overdue_at = now + wait_s + overdue_s;
     double connect_by = now + session->connect_s;
-    int is_patient = session->is_patient && !balancer;
+    enum failure failure = NO_FAILURE;
     memset(response, 0, sizeof *response);
     response->sent_at = now;
     int begun = request_begin(session, &request, server, path, body, ca_check.needs_certificate);
@@ -4955,9 +4975,11 @@ static void call_server(struct session *session, struct server *server, const ch
             if (is_looking_up(&request)) connect_by = now + session->connect_s;
             if (now > connect_by) break;
         }
-        if (is_patient && has_arrived(&request)) {
-            request_end(session, &probe);
-            is_patient = 0, probe_at = now + HEALTH_CHECK_S, timeout_s = RESPONSE_S;
+        if (session->watch) {
+            if ((failure = watch_server(session, session->watch))) break;
+            balancer = may_be_balancer(server);
+            if (!balancer && (response->alive || (session->is_patient && has_arrived(&request))))
+                request_end(session, &probe), probe_at = overdue_at;
         }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */
@@ -4977,7 +4999,7 @@ static void call_server(struct session *session, struct server *server, const ch
             int lives = probe.status && !(checks_queue && lists_no_request(&probe));
             request_end(session, &probe);
             if (!lives && !request.done) break;
-            probe_at = clock_s() + (wait_s > 0 ? HEALTH_CHECK_S : timeout_s);
+            probe_at = clock_s() + (wait_s > 0 ? QUEUE_CHECK_S : timeout_s);
             if (balancer && wait_s > 0 && !checks_queue)
                 checks_queue = 1, probe_at = response->sent_at + overdue_s;
             response->alive = 1, missed = 0;
@@ -4993,10 +5015,12 @@ static void call_server(struct session *session, struct server *server, const ch
         request.response.data = NULL;
         response->body = json_validate(response->text);
     } else {
-        response->broken = request.done && response->arrived;
+        response->broken = (request.done || failure == CONNECTION_FAILED) && response->arrived;
+        response->was_lost = failure != NO_FAILURE;
     }
     /* A TCP load balancer sends all requests of a connection to the same server. */
-    if (balancer && is_worth_repeating(response)) transport_disconnect(session->transport);
+    if (failure || (balancer && is_worth_repeating(response)))
+        transport_disconnect(session->transport);
     end_ca_check(&ca_check, session->client, &request);
     request_end(session, &probe);
     int has_new_token = request.status == 401 &&
@@ -5138,7 +5162,6 @@ struct server_walk {
     enum side side;
     double suspect_s;
     double deadline;
-    int spare_drained; /* skip draining servers */
     char asked[MAX_SERVERS], repeats[MAX_SERVERS];
     double repeat_until[MAX_SERVERS]; /* 0 if no repeat is planned */
 };
@@ -5193,7 +5216,6 @@ static struct server *next_server(const struct session *session, struct server_w
         if (!is_on_side(server, walk->side)) continue;
         /* A new request starts at the site, even if the parent has granted the previous one. */
         if (!walk->home && server->is_site && !suspected) rank -= 2 * UNLISTED;
-        if (walk->spare_drained && server->drained && server != home) continue;
         /* Only the pool that granted a seat can renew it or check it in. */
         if (walk->home && walk->home->pool && server->pool && server->pool != walk->home->pool)
             continue;
@@ -5282,6 +5304,96 @@ static void remember_route(struct client *client, const char *feature, struct ro
     struct pool_choice **at = find_choice(client, feature);
     if (*at || (*at = calloc(1, sizeof **at)))
         strcpy((*at)->feature, feature), (*at)->route = route;
+}
+
+
+/* ---- Watching the server at which a request waits ----
+   A client cannot tell a hung server from a busy one. The pool can, because a busy server keeps its
+   lease. Servers of every release answer a heartbeat without tokens with their list. The periods
+   are those of licraft/client/checkouts/server_watch.py. */
+
+#ifndef WATCH_S
+#define WATCH_S 3.0
+#endif
+#define OUTAGE_WATCH_S 15.0
+#define MAX_WATCH_S 20.0
+#define WATCHES_PER_S 50 /* how often the requests in one queue ask in total */
+#define MAX_WATCH_REQUESTS 4
+
+struct server_watch {
+    struct server *server;
+    double period_s, round_at, next_at; /* the next round, and the next request of this round */
+    struct server_walk walk;
+    /* The first request goes to `server`. If it is not answered, it outlasts its round. */
+    struct request asked[MAX_WATCH_REQUESTS];
+    double first_sent_at;
+    int count, down_count;
+    char body[64];
+};
+
+static void end_watch_requests(struct session *session, struct server_watch *watch, int kept) {
+    while (watch->count > kept) request_end(session, &watch->asked[--watch->count]);
+}
+
+static void begin_watch_round(struct session *session, struct server_watch *watch) {
+    end_watch_requests(session, watch, has_arrived(watch->asked));
+    watch->walk = (struct server_walk){.home = watch->server, .trusted = 1, .suspect_s = SUSPECT_S};
+    watch->next_at = watch->round_at > 0 ? clock_s() : FOREVER_S; /* the first round only waits */
+    lock();
+    if (watch->round_at <= 0) watch->down_count = watch->server->down_count;
+    watch->round_at = clock_s() + watch->period_s * (0.8 + 0.4 * random_fraction(session->client));
+    snprintf(watch->body, sizeof watch->body, "{\"tokens\":[],\"servers_version\":%.0f}",
+             watch->server->version);
+    unlock();
+}
+
+/* Return what the outcome of one of the watch's requests shows. Silence alone proves nothing. */
+static enum failure read_watch_response(struct session *session, struct server_watch *watch,
+                                        const struct request *asked) {
+    struct server *own = watch->server, *from = asked->server;
+    struct response response = {.status = 200, .body = json_validate(asked->response.data)};
+    if (!asked->status && from == own && has_arrived(asked)) return CONNECTION_FAILED;
+    if (asked->status != 200 ||
+        classify_response(session->client, from, &response, "results", NULL) != DONE)
+        return NO_FAILURE;
+    lock();
+    int is_same_pool = !own->pool || own->pool == from->pool, is_down = own->is_down;
+    int is_direct = own->listed == 1, down_count = from->down_count;
+    unlock();
+    if (!is_same_pool) return NO_FAILURE;
+    if (is_down) return SERVER_FAILED;
+    /* Behind a load balancer, any server that has just failed may have the request. */
+    if (!is_direct && down_count > watch->down_count) return CONNECTION_FAILED;
+    watch->down_count = down_count, watch->next_at = FOREVER_S;
+    /* An open connection that has been silent since the previous round is dead if a newer one
+       works, or if the pool is reachable and no new one can be opened. */
+    double long_ago = clock_s() - 0.8 * watch->period_s;
+    int is_silent = !watch->asked->done && has_arrived(watch->asked);
+    is_silent = (is_silent && watch->first_sent_at < long_ago) ||
+                (session->polled_at > 0 && session->polled_at < long_ago);
+    if (!is_silent) return NO_FAILURE;
+    if (from == own) return CONNECTION_FAILED;
+    const struct request *newer = &watch->asked[1];
+    return newer->server == own && !has_arrived(newer) ? SERVER_FAILED : NO_FAILURE;
+}
+
+/* Once per period, ask the server, or else its peers. Call this often: it does not block. */
+static enum failure watch_server(struct session *session, struct server_watch *watch) {
+    for (struct request *asked = watch->asked; asked < watch->asked + watch->count; asked++) {
+        if (!asked->done) continue;
+        enum failure failure = read_watch_response(session, watch, asked);
+        request_end(session, asked);
+        if (failure) return failure;
+    }
+    if (clock_s() >= watch->round_at) begin_watch_round(session, watch);
+    if (clock_s() < watch->next_at || watch->count == MAX_WATCH_REQUESTS) return NO_FAILURE;
+    struct server *next = next_server(session, &watch->walk);
+    if (!next && !may_be_balancer(watch->server)) return NO_FAILURE;
+    if (!watch->count) watch->first_sent_at = clock_s();
+    request_begin(session, &watch->asked[watch->count++], next ? next : watch->server,
+                  "/v1/heartbeats", watch->body, 0);
+    watch->next_at = clock_s() + watch->period_s / 3;
+    return NO_FAILURE;
 }
 
 
@@ -6410,8 +6522,6 @@ static void renew_batch(struct session *session, struct seat **batch, int count)
         int is_other_due = 0;
         double limit_s = limit_for_other_routes(client, home->route, &is_other_due);
         if (attempt && is_other_due) break;
-        /* While there is time, skip draining servers, which would soon move the seats again. */
-        walk.spare_drained = ends_at - clock_s() > 0.4 * batch[0]->ttl;
         server = left <= 0 ? NULL
                  : balancer && attempt
                      ? next_reachable(session, &walk, clamp(0.25, batch[0]->ttl / 12, 1), NULL)
@@ -6486,6 +6596,7 @@ static int check_in(struct session *session, struct server *home, const char *bo
         .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
     struct server *server = next_server(session, &walk);
     licraft_error why;
+    int may_repeat = !may_be_balancer(home);
     while (server && !is_canceled(session)) {
         struct response response;
         call_server(session, server, "/v1/checkins", body, timeout_s, -1, &response);
@@ -6496,7 +6607,10 @@ static int check_in(struct session *session, struct server *home, const char *bo
         free(response.text);
         if (outcome != TRY_NEXT) return outcome == DONE ? LICRAFT_OK : why.code;
         plan_repeat(&walk, server, &response);
+        if (server == home && response.silent) transport_disconnect(session->transport);
         server = next_attempt(session, &walk, response.silent, timeout_s, NULL);
+        /* The first request may have met a dead connection. */
+        if (!server && may_repeat) server = home, may_repeat = 0;
     }
     return LICRAFT_UNAVAILABLE;
 }
@@ -6662,13 +6776,16 @@ struct acquire_request {
     int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
     int omits_options; /* a server rejected the `options` field, so only the client checks them */
     int over;          /* the caller has stopped waiting */
-    int retry;         /* an earlier attempt at this URL may have reached another server */
+    int retry;         /* an earlier attempt with this ID may have been executed */
     int omits_retry;   /* the current URL rejected the `retry` field */
     /* For each URL, when the first attempt was sent that may have granted seats in a response that
        was lost, or 0. */
     double unanswered_at[MAX_SERVERS];
-    int returned[MAX_SERVERS]; /* how many grants of each URL were checked in unused */
-    double place_at;           /* when to poll for the queue position; 0 for never */
+    /* The suffixes of `id`: the one that each URL was sent, the one for the next URL, and the
+       highest so far. */
+    int suffixes[MAX_SERVERS], next_suffix, last_suffix;
+    double watch_s;  /* the period of the watch (see server_watch.c) */
+    double place_at; /* when to poll for the queue position; 0 for never */
     struct request place;
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
@@ -6685,14 +6802,21 @@ static const char *checkout_path(const struct acquire_request *acquire) {
     return acquire->features > 1 ? SEVERAL_PATH : ONE_PATH;
 }
 
-/* Write the request ID for one server into REQUEST_ID_SIZE bytes. Each URL gets a different ID,
-   because each may grant seats. An ID whose seats were checked in is not used again. */
+/* Write the request ID for one server into REQUEST_ID_SIZE bytes. */
 static void format_request_id(const struct acquire_request *acquire, const struct server *server,
                               char *into) {
     if (acquire->repeated_id) strcpy(into, acquire->repeated_id);
-    else
-        snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id,
-                 server->number + MAX_SERVERS * acquire->returned[server->number]);
+    else snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id, acquire->suffixes[server->number]);
+}
+
+/* Return when the ID of `server` was first sent, to any URL, with an unknown outcome, or 0. */
+static double find_unanswered(const struct acquire_request *acquire, const struct server *server) {
+    double first_at = FOREVER_S;
+    for (int i = 0; i < MAX_SERVERS; i++)
+        if (acquire->unanswered_at[i] > 0 &&
+            acquire->suffixes[i] == acquire->suffixes[server->number])
+            first_at = min_of(first_at, acquire->unanswered_at[i]);
+    return first_at < FOREVER_S ? first_at : 0;
 }
 
 /* Append the members of the `client` object that 0.1 servers reject. */
@@ -6742,6 +6866,26 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
     add(&body, "}");
     add(&body, acquire->retry && !acquire->omits_retry ? RETRY_ENDING : "}");
     return body.data;
+}
+
+/* Check in, in the background, what unanswered attempts with another ID than that of `spared` may
+   have been granted. `spared` may be NULL. Those IDs are never used again. */
+static void check_in_orphans(struct client *client, struct acquire_request *acquire,
+                             const struct server *spared) {
+    int over = acquire->over, omits_retry = acquire->omits_retry;
+    lock();
+    for (struct server *server = acquire->route->servers; server; server = server->next) {
+        int at = server->number;
+        if (acquire->unanswered_at[at] <= 0 ||
+            (spared && acquire->suffixes[at] == acquire->suffixes[spared->number]))
+            continue;
+        acquire->unanswered_at[at] = acquire->omits_retry = 0;
+        acquire->over = 1, acquire->retry = server->listed != 1;
+        queue_cleanup(client, server, checkout_path(acquire),
+                      build_checkout_body(client, acquire, server, 0), 60);
+    }
+    unlock();
+    acquire->over = over, acquire->omits_retry = omits_retry;
 }
 
 /* Verify the proof of a granted seat, and apply the signed terms. Returns a result code and sets
@@ -6888,7 +7032,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         /* A renewal may have replaced the tokens. */
         for (int i = 0; renews && i < count; i++) queue_checkin(batch[i]);
         if (!renews) check_in_granted(client, server, granted);
-        acquire->returned[server->number]++;
+        acquire->next_suffix = ++acquire->last_suffix; /* the checkin ends the old ID */
         free_seats(seats);
     } else {
         add_seats(claim, seats);
@@ -6925,11 +7069,11 @@ static int omit_rejected_fields(struct acquire_request *acquire) {
     return acquire->omits_options = 1;
 }
 
-/* Return whether a request stays with a silent server until the first periodic health check. After
+/* Return whether a request stays with a silent server until the pool marks it as down. After
    an outage, thousands of former holders and waiters arrive at once. If they took the busy servers
    for hung, they would keep all of them busy with requests that are then abandoned. */
 static int is_patient(const struct acquire_request *acquire, double slice_s) {
-    return slice_s > HEALTH_CHECK_S + RESPONSE_S &&
+    return slice_s > MAX_WATCH_S &&
            (acquire->instead_of || clock_s() - acquire->began >= QUEUED_S);
 }
 
@@ -6939,14 +7083,24 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
                                   struct response *response) {
     const char *path = checkout_path(acquire);
     double *unanswered_at = &acquire->unanswered_at[server->number];
-    acquire->retry = *unanswered_at > 0 && may_be_balancer(server);
+    struct server_watch watch = {.server = server, .period_s = acquire->watch_s};
+    if (*unanswered_at <= 0) acquire->suffixes[server->number] = acquire->next_suffix;
+    acquire->next_suffix = acquire->suffixes[server->number];
+    /* A seat that a slow server has granted under another ID may be the one to wait for. */
+    int has_time = clock_s() + RESPONSE_S < acquire->began + acquire->wait_s;
+    if (has_time) check_in_orphans(session->client, acquire, server);
+    double first_at = find_unanswered(acquire, server);
+    acquire->retry = first_at > 0;
     char *body = build_checkout_body(session->client, acquire, server, slice_s);
     if (!body) return set_error(&acquire->why, LICRAFT_FAILED, "no memory for a request"), FINAL;
     if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(server))
         session->header = "Prefer: referral";
     session->is_patient = is_patient(acquire, slice_s);
+    session->watch = slice_s > 0 ? &watch : NULL;
     call_server(session, server, path, body, timeout_s, slice_s, response);
-    session->header = NULL, session->is_patient = 0;
+    end_watch_requests(session, &watch, 0);
+    if (response->was_lost) request_end(session, &acquire->place); /* it may hang too */
+    session->header = NULL, session->is_patient = 0, session->watch = NULL;
     free(body);
     enum outcome outcome =
         classify_response(session->client, server, response, expected_member(path), &acquire->why);
@@ -6955,18 +7109,32 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     const char *denial = json_member(response->body, "code");
     acquire->may_become_free =
         json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
+    double queue_length = json_number(json_member(response->body, "waiting"), 0);
+    if (acquire->may_become_free)
+        acquire->watch_s = clamp(WATCH_S, queue_length / WATCHES_PER_S, MAX_WATCH_S);
     if (response->refers)
         acquire->may_wait_at_site =
             acquire->may_become_free || json_member(response->body, "opens");
     if (outcome == DONE) {
         /* 200 means that an earlier attempt got these seats, so their TTL may have begun then. */
-        if (response->status == 200 && *unanswered_at > 0) response->sent_at = *unanswered_at;
-        /* No cleanup may repeat this ID, because it would check in these very seats. If another
-           server behind the URL has granted the ID too, that checkout expires. */
+        if (response->status == 200 && first_at > 0) response->sent_at = first_at;
         *unanswered_at = 0;
         outcome = accept_grant(session, acquire, server, response);
+        if (outcome != DONE) check_in_orphans(session->client, acquire, NULL);
+        /* A duplicate of the seats that are kept must expire. Its checkin would mark the ID as
+           ended on all servers, and the application would lose its seats in the next failover. */
+        for (int i = 0; i < MAX_SERVERS; i++)
+            if (acquire->suffixes[i] == acquire->next_suffix) acquire->unanswered_at[i] = 0;
     } else if (outcome == TRY_NEXT && response->arrived) {
         if (*unanswered_at <= 0) *unanswered_at = response->sent_at;
+        /* A server that is left this early may only be slow, and then its peers miss its grant.
+           With an ID of its own, that can be checked in, but not during a wait in manual mode. */
+        if (response->silent && !response->alive && !response->was_lost && first_at <= 0 &&
+            response->took_s < RESPONSE_S && !(has_time && session->client->by_hand))
+            acquire->next_suffix = ++acquire->last_suffix;
+    } else if (outcome == FINAL && *unanswered_at <= 0 && is_retry_rejection(&acquire->why)) {
+        /* An older server cannot find another server's grant either. */
+        acquire->next_suffix = ++acquire->last_suffix;
     } else if (outcome == TRY_NEXT && response->status && !may_be_balancer(server)) {
         *unanswered_at = 0;
     }
@@ -6995,7 +7163,8 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         enum outcome outcome =
             send_checkout(session, acquire, server, timeout_s, slice_s, &response);
         /* The server may have granted the seats. The request ID makes the retry idempotent. */
-        if (response.broken && !was_broken++) continue;
+        acquire->was_queued |= response.was_lost;
+        if (response.broken && (response.was_lost || !was_broken++)) continue;
         if (outcome == FINAL && omit_rejected_fields(acquire)) continue;
         if (outcome == FINAL && response.refers) {
             int is_first = !acquire->was_referred++;
@@ -7015,6 +7184,9 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         if (outcome == FINAL && !is_alternatives_rejection(&acquire->why))
             acquire->unanswered_at[server->number] = 0;
         plan_repeat(walk, server, &response);
+        /* A TCP load balancer passes on the refusal of a dead server. */
+        if (!response.status && !response.silent && is_only_url(server) && may_be_balancer(server))
+            walk->repeat_until[server->number] = walk->deadline + RESPONSE_S;
         return outcome;
     }
 }
@@ -7042,8 +7214,7 @@ static enum outcome try_servers(struct session *session, struct acquire_request 
             continue;
         }
         /* During a long wait, each poll may reach a bad server, so those failures do not add up. */
-        if (acquire->was_queued && may_be_balancer(server))
-            walk.repeats[server->number] = 0, each = 1;
+        if (acquire->was_queued) walk.repeats[server->number] = 0, each = 1;
         silent |= acquire->silent;
         acquire->unproved += acquire->why.code == LICRAFT_NOT_PROVED;
         add_reason(acquire->reasons, acquire->why.text);
@@ -7067,8 +7238,9 @@ static void poll_queue_position(struct session *session, struct server *server) 
         unlock();
         request_end(session, &acquire->place);
     }
+    if (!acquire->place.call) session->polled_at = 0;
     if (clock_s() < acquire->place_at) return;
-    acquire->place_at = clock_s() + PLACE_S;
+    acquire->place_at = clock_s() + PLACE_S, session->polled_at = clock_s();
     request_end(session, &acquire->place);
     request_begin(session, &acquire->place, server, format_queue_path(session->client, path), NULL,
                   0);
@@ -7079,7 +7251,7 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
     struct client *client = session->client;
     double pause = 0.5, timeout_s = HANG_S;
     enum outcome outcome = TRY_NEXT;
-    session->claim = acquire->claim;
+    session->claim = acquire->claim, acquire->watch_s = WATCH_S;
     if (acquire->place_at > 0) session->on_poll = poll_queue_position, session->with = acquire;
     /* Retries reuse the ID and the nonce, because a server signs only a request's first nonce. */
     if (!make_nonce(acquire->id) || (client->proves && !make_proof_nonce(client, acquire->nonce)))
@@ -7089,12 +7261,14 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         outcome = try_servers(session, acquire, timeout_s, round < 2);
         /* Increase the timeout, because distant or busy servers need longer. */
         double left_s = acquire->began + acquire->wait_s - clock_s();
-        timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), HEALTH_CHECK_S);
+        timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), QUEUE_CHECK_S);
         if (outcome != TRY_NEXT || (!round && acquire->silent)) continue;
         for (int i = 0; i < MAX_SERVERS; i++)
             if (acquire->unanswered_at[i] > 0) acquire->may_move_on = 0;
         if (acquire->may_move_on && !acquire->referral.code) break;
         if (is_canceled(session) || acquire->unproved || pause > left_s) break;
+        /* After an outage, all clients return at once, and a watch needs a second connection. */
+        if (round < 2 && !acquire->referral.code) acquire->watch_s = OUTAGE_WATCH_S;
         if (acquire->may_wait_at_site) acquire->referral.code = LICRAFT_OK;
         else if (acquire->unauthorized) break;
         lock();
@@ -7105,14 +7279,7 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
     }
     acquire->over = 1;
     request_end(session, &acquire->place);
-    lock();
-    for (struct server *server = acquire->route->servers; server; server = server->next) {
-        if (acquire->unanswered_at[server->number] <= 0) continue;
-        acquire->retry = server->listed != 1, acquire->omits_retry = 0;
-        queue_cleanup(client, server, checkout_path(acquire),
-                      build_checkout_body(client, acquire, server, 0), 60);
-    }
-    unlock();
+    check_in_orphans(client, acquire, NULL);
     if (outcome != TRY_NEXT) return outcome == DONE ? LICRAFT_OK : acquire->why.code;
     if (is_canceled(session))
         return set_error(&acquire->why, LICRAFT_UNAVAILABLE, "the client is being closed");

@@ -71,8 +71,8 @@
 #define HANG_S 0.35    /* how long to wait for a response before suspecting the server */
 #define RESPONSE_S 5.0 /* the longest that a healthy server may take to respond */
 #define QUEUED_S 2.0   /* a request that has lasted this long was probably in a queue */
-/* Interval between health checks of a server where a request is queued. */
-#define HEALTH_CHECK_S 15.0
+/* Interval between checks that a request which waits behind a load balancer is still queued. */
+#define QUEUE_CHECK_S 15.0
 /* Interval between clock reads, because timers stop while the machine is suspended. */
 #define CLOCK_POLL_S 1.0
 
@@ -170,6 +170,8 @@ enum lock_access { MUST_BE_WRITABLE, MAY_BE_READ_ONLY };
 #include "requests.c"
 
 #include "failover.c"
+
+#include "server_watch.c"
 
 #include "proofs.c"
 

@@ -22,13 +22,16 @@ struct acquire_request {
     int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
     int omits_options; /* a server rejected the `options` field, so only the client checks them */
     int over;          /* the caller has stopped waiting */
-    int retry;         /* an earlier attempt at this URL may have reached another server */
+    int retry;         /* an earlier attempt with this ID may have been executed */
     int omits_retry;   /* the current URL rejected the `retry` field */
     /* For each URL, when the first attempt was sent that may have granted seats in a response that
        was lost, or 0. */
     double unanswered_at[MAX_SERVERS];
-    int returned[MAX_SERVERS]; /* how many grants of each URL were checked in unused */
-    double place_at;           /* when to poll for the queue position; 0 for never */
+    /* The suffixes of `id`: the one that each URL was sent, the one for the next URL, and the
+       highest so far. */
+    int suffixes[MAX_SERVERS], next_suffix, last_suffix;
+    double watch_s;  /* the period of the watch (see server_watch.c) */
+    double place_at; /* when to poll for the queue position; 0 for never */
     struct request place;
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
@@ -45,14 +48,21 @@ static const char *checkout_path(const struct acquire_request *acquire) {
     return acquire->features > 1 ? SEVERAL_PATH : ONE_PATH;
 }
 
-/* Write the request ID for one server into REQUEST_ID_SIZE bytes. Each URL gets a different ID,
-   because each may grant seats. An ID whose seats were checked in is not used again. */
+/* Write the request ID for one server into REQUEST_ID_SIZE bytes. */
 static void format_request_id(const struct acquire_request *acquire, const struct server *server,
                               char *into) {
     if (acquire->repeated_id) strcpy(into, acquire->repeated_id);
-    else
-        snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id,
-                 server->number + MAX_SERVERS * acquire->returned[server->number]);
+    else snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id, acquire->suffixes[server->number]);
+}
+
+/* Return when the ID of `server` was first sent, to any URL, with an unknown outcome, or 0. */
+static double find_unanswered(const struct acquire_request *acquire, const struct server *server) {
+    double first_at = FOREVER_S;
+    for (int i = 0; i < MAX_SERVERS; i++)
+        if (acquire->unanswered_at[i] > 0 &&
+            acquire->suffixes[i] == acquire->suffixes[server->number])
+            first_at = min_of(first_at, acquire->unanswered_at[i]);
+    return first_at < FOREVER_S ? first_at : 0;
 }
 
 /* Append the members of the `client` object that 0.1 servers reject. */
@@ -102,6 +112,26 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
     add(&body, "}");
     add(&body, acquire->retry && !acquire->omits_retry ? RETRY_ENDING : "}");
     return body.data;
+}
+
+/* Check in, in the background, what unanswered attempts with another ID than that of `spared` may
+   have been granted. `spared` may be NULL. Those IDs are never used again. */
+static void check_in_orphans(struct client *client, struct acquire_request *acquire,
+                             const struct server *spared) {
+    int over = acquire->over, omits_retry = acquire->omits_retry;
+    lock();
+    for (struct server *server = acquire->route->servers; server; server = server->next) {
+        int at = server->number;
+        if (acquire->unanswered_at[at] <= 0 ||
+            (spared && acquire->suffixes[at] == acquire->suffixes[spared->number]))
+            continue;
+        acquire->unanswered_at[at] = acquire->omits_retry = 0;
+        acquire->over = 1, acquire->retry = server->listed != 1;
+        queue_cleanup(client, server, checkout_path(acquire),
+                      build_checkout_body(client, acquire, server, 0), 60);
+    }
+    unlock();
+    acquire->over = over, acquire->omits_retry = omits_retry;
 }
 
 /* Verify the proof of a granted seat, and apply the signed terms. Returns a result code and sets
@@ -248,7 +278,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         /* A renewal may have replaced the tokens. */
         for (int i = 0; renews && i < count; i++) queue_checkin(batch[i]);
         if (!renews) check_in_granted(client, server, granted);
-        acquire->returned[server->number]++;
+        acquire->next_suffix = ++acquire->last_suffix; /* the checkin ends the old ID */
         free_seats(seats);
     } else {
         add_seats(claim, seats);
@@ -285,11 +315,11 @@ static int omit_rejected_fields(struct acquire_request *acquire) {
     return acquire->omits_options = 1;
 }
 
-/* Return whether a request stays with a silent server until the first periodic health check. After
+/* Return whether a request stays with a silent server until the pool marks it as down. After
    an outage, thousands of former holders and waiters arrive at once. If they took the busy servers
    for hung, they would keep all of them busy with requests that are then abandoned. */
 static int is_patient(const struct acquire_request *acquire, double slice_s) {
-    return slice_s > HEALTH_CHECK_S + RESPONSE_S &&
+    return slice_s > MAX_WATCH_S &&
            (acquire->instead_of || clock_s() - acquire->began >= QUEUED_S);
 }
 
@@ -299,14 +329,24 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
                                   struct response *response) {
     const char *path = checkout_path(acquire);
     double *unanswered_at = &acquire->unanswered_at[server->number];
-    acquire->retry = *unanswered_at > 0 && may_be_balancer(server);
+    struct server_watch watch = {.server = server, .period_s = acquire->watch_s};
+    if (*unanswered_at <= 0) acquire->suffixes[server->number] = acquire->next_suffix;
+    acquire->next_suffix = acquire->suffixes[server->number];
+    /* A seat that a slow server has granted under another ID may be the one to wait for. */
+    int has_time = clock_s() + RESPONSE_S < acquire->began + acquire->wait_s;
+    if (has_time) check_in_orphans(session->client, acquire, server);
+    double first_at = find_unanswered(acquire, server);
+    acquire->retry = first_at > 0;
     char *body = build_checkout_body(session->client, acquire, server, slice_s);
     if (!body) return set_error(&acquire->why, LICRAFT_FAILED, "no memory for a request"), FINAL;
     if (slice_s > 0 && !acquire->was_referred && may_list_other_pool(server))
         session->header = "Prefer: referral";
     session->is_patient = is_patient(acquire, slice_s);
+    session->watch = slice_s > 0 ? &watch : NULL;
     call_server(session, server, path, body, timeout_s, slice_s, response);
-    session->header = NULL, session->is_patient = 0;
+    end_watch_requests(session, &watch, 0);
+    if (response->was_lost) request_end(session, &acquire->place); /* it may hang too */
+    session->header = NULL, session->is_patient = 0, session->watch = NULL;
     free(body);
     enum outcome outcome =
         classify_response(session->client, server, response, expected_member(path), &acquire->why);
@@ -315,18 +355,32 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     const char *denial = json_member(response->body, "code");
     acquire->may_become_free =
         json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
+    double queue_length = json_number(json_member(response->body, "waiting"), 0);
+    if (acquire->may_become_free)
+        acquire->watch_s = clamp(WATCH_S, queue_length / WATCHES_PER_S, MAX_WATCH_S);
     if (response->refers)
         acquire->may_wait_at_site =
             acquire->may_become_free || json_member(response->body, "opens");
     if (outcome == DONE) {
         /* 200 means that an earlier attempt got these seats, so their TTL may have begun then. */
-        if (response->status == 200 && *unanswered_at > 0) response->sent_at = *unanswered_at;
-        /* No cleanup may repeat this ID, because it would check in these very seats. If another
-           server behind the URL has granted the ID too, that checkout expires. */
+        if (response->status == 200 && first_at > 0) response->sent_at = first_at;
         *unanswered_at = 0;
         outcome = accept_grant(session, acquire, server, response);
+        if (outcome != DONE) check_in_orphans(session->client, acquire, NULL);
+        /* A duplicate of the seats that are kept must expire. Its checkin would mark the ID as
+           ended on all servers, and the application would lose its seats in the next failover. */
+        for (int i = 0; i < MAX_SERVERS; i++)
+            if (acquire->suffixes[i] == acquire->next_suffix) acquire->unanswered_at[i] = 0;
     } else if (outcome == TRY_NEXT && response->arrived) {
         if (*unanswered_at <= 0) *unanswered_at = response->sent_at;
+        /* A server that is left this early may only be slow, and then its peers miss its grant.
+           With an ID of its own, that can be checked in, but not during a wait in manual mode. */
+        if (response->silent && !response->alive && !response->was_lost && first_at <= 0 &&
+            response->took_s < RESPONSE_S && !(has_time && session->client->by_hand))
+            acquire->next_suffix = ++acquire->last_suffix;
+    } else if (outcome == FINAL && *unanswered_at <= 0 && is_retry_rejection(&acquire->why)) {
+        /* An older server cannot find another server's grant either. */
+        acquire->next_suffix = ++acquire->last_suffix;
     } else if (outcome == TRY_NEXT && response->status && !may_be_balancer(server)) {
         *unanswered_at = 0;
     }
@@ -355,7 +409,8 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         enum outcome outcome =
             send_checkout(session, acquire, server, timeout_s, slice_s, &response);
         /* The server may have granted the seats. The request ID makes the retry idempotent. */
-        if (response.broken && !was_broken++) continue;
+        acquire->was_queued |= response.was_lost;
+        if (response.broken && (response.was_lost || !was_broken++)) continue;
         if (outcome == FINAL && omit_rejected_fields(acquire)) continue;
         if (outcome == FINAL && response.refers) {
             int is_first = !acquire->was_referred++;
@@ -375,6 +430,9 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         if (outcome == FINAL && !is_alternatives_rejection(&acquire->why))
             acquire->unanswered_at[server->number] = 0;
         plan_repeat(walk, server, &response);
+        /* A TCP load balancer passes on the refusal of a dead server. */
+        if (!response.status && !response.silent && is_only_url(server) && may_be_balancer(server))
+            walk->repeat_until[server->number] = walk->deadline + RESPONSE_S;
         return outcome;
     }
 }
@@ -402,8 +460,7 @@ static enum outcome try_servers(struct session *session, struct acquire_request 
             continue;
         }
         /* During a long wait, each poll may reach a bad server, so those failures do not add up. */
-        if (acquire->was_queued && may_be_balancer(server))
-            walk.repeats[server->number] = 0, each = 1;
+        if (acquire->was_queued) walk.repeats[server->number] = 0, each = 1;
         silent |= acquire->silent;
         acquire->unproved += acquire->why.code == LICRAFT_NOT_PROVED;
         add_reason(acquire->reasons, acquire->why.text);
@@ -427,8 +484,9 @@ static void poll_queue_position(struct session *session, struct server *server) 
         unlock();
         request_end(session, &acquire->place);
     }
+    if (!acquire->place.call) session->polled_at = 0;
     if (clock_s() < acquire->place_at) return;
-    acquire->place_at = clock_s() + PLACE_S;
+    acquire->place_at = clock_s() + PLACE_S, session->polled_at = clock_s();
     request_end(session, &acquire->place);
     request_begin(session, &acquire->place, server, format_queue_path(session->client, path), NULL,
                   0);
@@ -439,7 +497,7 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
     struct client *client = session->client;
     double pause = 0.5, timeout_s = HANG_S;
     enum outcome outcome = TRY_NEXT;
-    session->claim = acquire->claim;
+    session->claim = acquire->claim, acquire->watch_s = WATCH_S;
     if (acquire->place_at > 0) session->on_poll = poll_queue_position, session->with = acquire;
     /* Retries reuse the ID and the nonce, because a server signs only a request's first nonce. */
     if (!make_nonce(acquire->id) || (client->proves && !make_proof_nonce(client, acquire->nonce)))
@@ -449,12 +507,14 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         outcome = try_servers(session, acquire, timeout_s, round < 2);
         /* Increase the timeout, because distant or busy servers need longer. */
         double left_s = acquire->began + acquire->wait_s - clock_s();
-        timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), HEALTH_CHECK_S);
+        timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), QUEUE_CHECK_S);
         if (outcome != TRY_NEXT || (!round && acquire->silent)) continue;
         for (int i = 0; i < MAX_SERVERS; i++)
             if (acquire->unanswered_at[i] > 0) acquire->may_move_on = 0;
         if (acquire->may_move_on && !acquire->referral.code) break;
         if (is_canceled(session) || acquire->unproved || pause > left_s) break;
+        /* After an outage, all clients return at once, and a watch needs a second connection. */
+        if (round < 2 && !acquire->referral.code) acquire->watch_s = OUTAGE_WATCH_S;
         if (acquire->may_wait_at_site) acquire->referral.code = LICRAFT_OK;
         else if (acquire->unauthorized) break;
         lock();
@@ -465,14 +525,7 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
     }
     acquire->over = 1;
     request_end(session, &acquire->place);
-    lock();
-    for (struct server *server = acquire->route->servers; server; server = server->next) {
-        if (acquire->unanswered_at[server->number] <= 0) continue;
-        acquire->retry = server->listed != 1, acquire->omits_retry = 0;
-        queue_cleanup(client, server, checkout_path(acquire),
-                      build_checkout_body(client, acquire, server, 0), 60);
-    }
-    unlock();
+    check_in_orphans(client, acquire, NULL);
     if (outcome != TRY_NEXT) return outcome == DONE ? LICRAFT_OK : acquire->why.code;
     if (is_canceled(session))
         return set_error(&acquire->why, LICRAFT_UNAVAILABLE, "the client is being closed");

@@ -7,6 +7,7 @@ static int check_in(struct session *session, struct server *home, const char *bo
         .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
     struct server *server = next_server(session, &walk);
     licraft_error why;
+    int may_repeat = !may_be_balancer(home);
     while (server && !is_canceled(session)) {
         struct response response;
         call_server(session, server, "/v1/checkins", body, timeout_s, -1, &response);
@@ -17,7 +18,10 @@ static int check_in(struct session *session, struct server *home, const char *bo
         free(response.text);
         if (outcome != TRY_NEXT) return outcome == DONE ? LICRAFT_OK : why.code;
         plan_repeat(&walk, server, &response);
+        if (server == home && response.silent) transport_disconnect(session->transport);
         server = next_attempt(session, &walk, response.silent, timeout_s, NULL);
+        /* The first request may have met a dead connection. */
+        if (!server && may_repeat) server = home, may_repeat = 0;
     }
     return LICRAFT_UNAVAILABLE;
 }

@@ -7,7 +7,8 @@ struct server {
     struct route *route;
     /* `place` is the priority order: servers listed by a pool, then configured ones. */
     int number, place;
-    int given, drained;
+    int given;
+    int is_down, down_count; /* by its pool's list: whether it is down, and how many servers are */
     int uses_system_cas; /* they verified it last time, instead of the connection file's CA */
     int is_site; /* known to be a site's; other servers may then be those of its parent pool */
     /* How many servers of the pool's list have this URL. The URL is *direct* if that is exactly

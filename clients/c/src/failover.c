@@ -17,7 +17,6 @@ struct server_walk {
     enum side side;
     double suspect_s;
     double deadline;
-    int spare_drained; /* skip draining servers */
     char asked[MAX_SERVERS], repeats[MAX_SERVERS];
     double repeat_until[MAX_SERVERS]; /* 0 if no repeat is planned */
 };
@@ -72,7 +71,6 @@ static struct server *next_server(const struct session *session, struct server_w
         if (!is_on_side(server, walk->side)) continue;
         /* A new request starts at the site, even if the parent has granted the previous one. */
         if (!walk->home && server->is_site && !suspected) rank -= 2 * UNLISTED;
-        if (walk->spare_drained && server->drained && server != home) continue;
         /* Only the pool that granted a seat can renew it or check it in. */
         if (walk->home && walk->home->pool && server->pool && server->pool != walk->home->pool)
             continue;

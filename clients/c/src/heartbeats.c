@@ -373,8 +373,6 @@ static void renew_batch(struct session *session, struct seat **batch, int count)
         int is_other_due = 0;
         double limit_s = limit_for_other_routes(client, home->route, &is_other_due);
         if (attempt && is_other_due) break;
-        /* While there is time, skip draining servers, which would soon move the seats again. */
-        walk.spare_drained = ends_at - clock_s() > 0.4 * batch[0]->ttl;
         server = left <= 0 ? NULL
                  : balancer && attempt
                      ? next_reachable(session, &walk, clamp(0.25, batch[0]->ttl / 12, 1), NULL)

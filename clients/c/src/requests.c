@@ -18,6 +18,8 @@ struct session {
     /* Called repeatedly while a request waits in a server's queue. */
     void (*on_poll)(struct session *, struct server *);
     void *with;
+    double polled_at; /* when `on_poll` sent a request that is still unanswered, or 0 */
+    struct server_watch *watch; /* not NULL while a checkout request may wait in a queue */
 };
 
 /* A server's response. If none arrived, `status` is 0 and `failure` has the reason. */
@@ -30,6 +32,7 @@ struct response {
     /* `arrived`: the server may have received the request. `broken`: the connection then closed. */
     int arrived, broken;
     int alive;      /* a health check at the same URL got a response meanwhile */
+    int was_lost;   /* the request was abandoned because its server or its connection has failed */
     int superseded; /* another attempt with the same ID has replaced this queued request */
     int refers;     /* a site has denied the request, and its parent pool may grant it */
     char failure[ERROR_SIZE];
@@ -151,9 +154,12 @@ static int lists_no_request(const struct request *queue) {
 static int replace_token(struct route *route, const char *rejected, const char *problem);
 static void reload_servers(struct route *route);
 
+enum failure { NO_FAILURE, CONNECTION_FAILED, SERVER_FAILED };
+static enum failure watch_server(struct session *session, struct server_watch *watch);
+
 /* Send a request to one server, with a timeout of `timeout_s`. If `wait_s` is 0 or more, the server
    may queue the request. In that case the timeout triggers a health check, and the request is
-   abandoned if that check fails too.
+   abandoned if that check fails too. After that, the session's watch decides.
 
    Behind a load balancer, a healthy server may answer that check while the request is stuck at a
    hung one. There, an overdue request is abandoned sooner, and the later checks ask whether the
@@ -169,7 +175,7 @@ static void call_server(struct session *session, struct server *server, const ch
     double overdue_s = balancer ? clamp(1.5, 4 * timeout_s, RESPONSE_S) : RESPONSE_S;
     double now = clock_s(), probe_at = now + timeout_s, overdue_at = now + wait_s + overdue_s;
     double connect_by = now + session->connect_s;
-    int is_patient = session->is_patient && !balancer;
+    enum failure failure = NO_FAILURE;
     memset(response, 0, sizeof *response);
     response->sent_at = now;
     int begun = request_begin(session, &request, server, path, body, ca_check.needs_certificate);
@@ -180,9 +186,11 @@ static void call_server(struct session *session, struct server *server, const ch
             if (is_looking_up(&request)) connect_by = now + session->connect_s;
             if (now > connect_by) break;
         }
-        if (is_patient && has_arrived(&request)) {
-            request_end(session, &probe);
-            is_patient = 0, probe_at = now + HEALTH_CHECK_S, timeout_s = RESPONSE_S;
+        if (session->watch) {
+            if ((failure = watch_server(session, session->watch))) break;
+            balancer = may_be_balancer(server);
+            if (!balancer && (response->alive || (session->is_patient && has_arrived(&request))))
+                request_end(session, &probe), probe_at = overdue_at;
         }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */
@@ -202,7 +210,7 @@ static void call_server(struct session *session, struct server *server, const ch
             int lives = probe.status && !(checks_queue && lists_no_request(&probe));
             request_end(session, &probe);
             if (!lives && !request.done) break;
-            probe_at = clock_s() + (wait_s > 0 ? HEALTH_CHECK_S : timeout_s);
+            probe_at = clock_s() + (wait_s > 0 ? QUEUE_CHECK_S : timeout_s);
             if (balancer && wait_s > 0 && !checks_queue)
                 checks_queue = 1, probe_at = response->sent_at + overdue_s;
             response->alive = 1, missed = 0;
@@ -218,10 +226,12 @@ static void call_server(struct session *session, struct server *server, const ch
         request.response.data = NULL;
         response->body = json_validate(response->text);
     } else {
-        response->broken = request.done && response->arrived;
+        response->broken = (request.done || failure == CONNECTION_FAILED) && response->arrived;
+        response->was_lost = failure != NO_FAILURE;
     }
     /* A TCP load balancer sends all requests of a connection to the same server. */
-    if (balancer && is_worth_repeating(response)) transport_disconnect(session->transport);
+    if (failure || (balancer && is_worth_repeating(response)))
+        transport_disconnect(session->transport);
     end_ca_check(&ca_check, session->client, &request);
     request_end(session, &probe);
     int has_new_token = request.status == 401 &&

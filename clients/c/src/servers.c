@@ -67,7 +67,7 @@ static void clear_server_list(struct route *route, int pool, const struct server
         server->place = server->given ? UNLISTED / 2 + server->number : UNLISTED;
         server->pool = from->pool;
         server->version = from->version;
-        server->drained = server->listed = 0;
+        server->is_down = server->listed = 0;
         *server->name = 0;
     }
 }
@@ -79,12 +79,14 @@ static int learn_servers(struct server *from, const char *list) {
     double version = json_number(json_member(list, "version"), 0);
     const char *entry = json_first(json_member(list, "list"));
     char url[URL_SIZE], text[URL_SIZE];
-    int place = 0;
+    int place = 0, down_count = 0;
     if (!entry || version <= from->version || version > 1e15) return 0;
     if (!from->pool) from->pool = ++route->pools;
     from->version = version;
     clear_server_list(route, from->pool, from);
     for (; entry && place < MAX_LISTED; entry = json_next(entry)) {
+        int is_down = json_equals(json_member(entry, "state"), "down");
+        down_count += is_down;
         /* If the pool was configured with HTTPS, never send the access token unencrypted. */
         if (!json_string(json_member(entry, "url"), text, sizeof text) ||
             !server_url(text, strlen(text), url) || (route->secure && strncmp(url, "https", 5)))
@@ -95,18 +97,20 @@ static int learn_servers(struct server *from, const char *list) {
         if (server->pool && server->pool != from->pool)
             clear_server_list(route, server->pool, from);
         if (server->listed++) { /* a shared URL has no single server's name or state */
-            server->drained = *server->name = 0;
+            server->is_down = *server->name = 0;
             continue;
         }
         server->place = MAX_LISTED * from->pool + place++;
         server->pool = from->pool;
         server->version = version;
-        server->drained = json_equals(json_member(entry, "state"), "draining");
+        server->is_down = is_down;
         json_string(json_member(entry, "name"), server->name, sizeof server->name);
     }
-    /* Forget the servers of a saved list that have left the pool. */
-    for (struct server *server = route->servers; server; server = server->next)
+    for (struct server *server = route->servers; server; server = server->next) {
+        if (server->pool == from->pool) server->down_count = down_count;
+        /* Forget the servers of a saved list that have left the pool. */
         if (!server->given && !server->pool) server->place = UNLISTED;
+    }
     return 1;
 }
 
@@ -139,6 +143,15 @@ static int may_be_balancer(const struct server *server) {
     int listed = server->listed;
     unlock();
     return listed != 1;
+}
+
+static int is_only_url(const struct server *own) {
+    int others = 0;
+    lock();
+    for (const struct server *server = own->route->servers; server; server = server->next)
+        others += server != own && server->place != UNLISTED;
+    unlock();
+    return !others;
 }
 
 static int is_https(const char *url) {

@@ -172,9 +172,8 @@ def test_late_grant_is_renewed_before_the_application_gets_it(pool, begin):
 
 def test_orphaned_grant_is_checked_in(pool, begin):
     pool.members[0].plan(GRANT, Lose(), Lose())
-    program = begin()
-    assert program.do("checkout 0 cad") == "checkout 0"
-    assert len(pool.members[1].granted) == 1
+    pool.members[1].plan(GRANT, problem(409, "no_seats"))
+    assert begin().do("checkout 0 cad").startswith(f"checkout {NO_SEATS}")
     wait_for(lambda: pool.members[0].calls(CHECKIN) and not pool.members[0].granted)
 
 
