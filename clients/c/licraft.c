@@ -4978,8 +4978,10 @@ static void call_server(struct session *session, struct server *server, const ch
         if (session->watch) {
             if ((failure = watch_server(session, session->watch))) break;
             balancer = may_be_balancer(server);
-            if (!balancer && (response->alive || (session->is_patient && has_arrived(&request))))
-                request_end(session, &probe), probe_at = overdue_at;
+            if (!balancer && (response->alive || (session->is_patient && has_arrived(&request)))) {
+                request_end(session, &probe);
+                probe_at = overdue_at = response->sent_at + wait_s + RESPONSE_S;
+            }
         }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */
@@ -5373,7 +5375,7 @@ static enum failure read_watch_response(struct session *session, struct server_w
                 (session->polled_at > 0 && session->polled_at < long_ago);
     if (!is_silent) return NO_FAILURE;
     if (from == own) return CONNECTION_FAILED;
-    const struct request *newer = &watch->asked[1];
+    const struct request *newer = &watch->asked[watch->asked[1].server == own];
     return newer->server == own && !has_arrived(newer) ? SERVER_FAILED : NO_FAILURE;
 }
 
@@ -6791,7 +6793,7 @@ struct acquire_request {
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
     int may_become_free; /* the latest response was a denial that waiting could overcome */
-    int was_queued;      /* the current URL has kept the request waiting for a whole long poll */
+    int was_queued;      /* it has waited at the current URL until a timeout or a failure */
     /* A site's denial. While it has a code, the request goes only to the parent pool. */
     licraft_error referral;
     int was_referred, may_wait_at_site;
@@ -7162,8 +7164,8 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         struct response response = {0};
         enum outcome outcome =
             send_checkout(session, acquire, server, timeout_s, slice_s, &response);
-        /* The server may have granted the seats. The request ID makes the retry idempotent. */
         acquire->was_queued |= response.was_lost;
+        /* The server may have granted the seats. The request ID makes the retry idempotent. */
         if (response.broken && (response.was_lost || !was_broken++)) continue;
         if (outcome == FINAL && omit_rejected_fields(acquire)) continue;
         if (outcome == FINAL && response.refers) {

@@ -37,7 +37,7 @@ struct acquire_request {
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
     int may_become_free; /* the latest response was a denial that waiting could overcome */
-    int was_queued;      /* the current URL has kept the request waiting for a whole long poll */
+    int was_queued;      /* it has waited at the current URL until a timeout or a failure */
     /* A site's denial. While it has a code, the request goes only to the parent pool. */
     licraft_error referral;
     int was_referred, may_wait_at_site;
@@ -408,8 +408,8 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         struct response response = {0};
         enum outcome outcome =
             send_checkout(session, acquire, server, timeout_s, slice_s, &response);
-        /* The server may have granted the seats. The request ID makes the retry idempotent. */
         acquire->was_queued |= response.was_lost;
+        /* The server may have granted the seats. The request ID makes the retry idempotent. */
         if (response.broken && (response.was_lost || !was_broken++)) continue;
         if (outcome == FINAL && omit_rejected_fields(acquire)) continue;
         if (outcome == FINAL && response.refers) {

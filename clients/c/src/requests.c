@@ -189,8 +189,10 @@ static void call_server(struct session *session, struct server *server, const ch
         if (session->watch) {
             if ((failure = watch_server(session, session->watch))) break;
             balancer = may_be_balancer(server);
-            if (!balancer && (response->alive || (session->is_patient && has_arrived(&request))))
-                request_end(session, &probe), probe_at = overdue_at;
+            if (!balancer && (response->alive || (session->is_patient && has_arrived(&request)))) {
+                request_end(session, &probe);
+                probe_at = overdue_at = response->sent_at + wait_s + RESPONSE_S;
+            }
         }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */

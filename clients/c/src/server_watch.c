@@ -64,7 +64,7 @@ static enum failure read_watch_response(struct session *session, struct server_w
                 (session->polled_at > 0 && session->polled_at < long_ago);
     if (!is_silent) return NO_FAILURE;
     if (from == own) return CONNECTION_FAILED;
-    const struct request *newer = &watch->asked[1];
+    const struct request *newer = &watch->asked[watch->asked[1].server == own];
     return newer->server == own && !has_arrived(newer) ? SERVER_FAILED : NO_FAILURE;
 }
 
