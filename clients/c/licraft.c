@@ -5320,6 +5320,7 @@ static void remember_route(struct client *client, const char *feature, struct ro
 #define OUTAGE_WATCH_S 15.0
 #define MAX_WATCH_S 20.0
 #define WATCHES_PER_S 50 /* how often the requests in one queue ask in total */
+#define MAX_SILENCE_S 3.0
 #define MAX_WATCH_REQUESTS 4
 
 struct server_watch {
@@ -5394,7 +5395,7 @@ static enum failure watch_server(struct session *session, struct server_watch *w
     if (!watch->count) watch->first_sent_at = clock_s();
     request_begin(session, &watch->asked[watch->count++], next ? next : watch->server,
                   "/v1/heartbeats", watch->body, 0);
-    watch->next_at = clock_s() + watch->period_s / 3;
+    watch->next_at = clock_s() + min_of(watch->period_s / 3, MAX_SILENCE_S);
     return NO_FAILURE;
 }
 

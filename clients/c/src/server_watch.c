@@ -9,6 +9,7 @@
 #define OUTAGE_WATCH_S 15.0
 #define MAX_WATCH_S 20.0
 #define WATCHES_PER_S 50 /* how often the requests in one queue ask in total */
+#define MAX_SILENCE_S 3.0
 #define MAX_WATCH_REQUESTS 4
 
 struct server_watch {
@@ -83,6 +84,6 @@ static enum failure watch_server(struct session *session, struct server_watch *w
     if (!watch->count) watch->first_sent_at = clock_s();
     request_begin(session, &watch->asked[watch->count++], next ? next : watch->server,
                   "/v1/heartbeats", watch->body, 0);
-    watch->next_at = clock_s() + watch->period_s / 3;
+    watch->next_at = clock_s() + min_of(watch->period_s / 3, MAX_SILENCE_S);
     return NO_FAILURE;
 }
