@@ -16,8 +16,7 @@ CAUSES = {
     "G": "an edition that is added during a recovery blocks its feature until the recovery ends",
     "H": "a failed server may hold the seat, so the pool must wait for it to expire",
     "I": "a server fails just after it has fetched a paused application's checkout",
-    "J": "a waiter's connection through a load balancer is dead, but the pool sees no failure",
-    "K": "a load balancer's health checks lag, and a request without `wait` gives up first",
+    "J": "a load balancer's health checks lag, and a request without `wait` gives up first",
 }
 
 _RECLAIM_S = 70.0
@@ -75,18 +74,10 @@ RULES = (
     # The same, but the server returns after 10 s and passes the seat on.
     Rule("H", ("waiter-early",), ("stall-*",), 13.0),
     Rule("I", ("paused",), ("*-two_of_five",), _RECLAIM_S, "after", max_samples=1, min_s=60.0),
-    # Only the retry every 20 s finds the grant.
-    Rule(
-        "J",
-        ("waiter", "waiter-early", "waiter-stranded"),
-        ("cut_clients-*", "sleep"),
-        21.0,
-        paths=_BALANCED,
-    ),
     # The Service has no ready pod until the first probe after an outage, which takes up to 2.5 s.
-    Rule("K", ("newcomer",), ("power-all",), 1.0, "steady", ("service",), "refused", 9),
+    Rule("J", ("newcomer",), ("power-all",), 1.0, "steady", ("service",), "refused", 9),
     # Each attempt reaches a frozen server, until the request is overdue and the last one times out.
-    Rule("K", ("newcomer",), ("freeze-*", "stall-*"), 10.0, "steady", _BALANCED, "refused", 1),
+    Rule("J", ("newcomer",), ("freeze-*", "stall-*"), 10.0, "steady", _BALANCED, "refused", 1),
 )
 
 

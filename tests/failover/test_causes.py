@@ -26,7 +26,7 @@ def make_cell(fault, row, path, seconds, outcome="ok", count=1, story="steady"):
         (make_cell("kill-leader", "waiter-early", "direct", 11), None),
         (make_cell("power-all", "paused", "direct", 60, story="long"), "F"),
         (make_cell("power-all", "paused", "direct", 60, story="after"), None),
-        (make_cell("freeze-leader", "newcomer", "service", 8, "refused"), "K"),
+        (make_cell("freeze-leader", "newcomer", "service", 8, "refused"), "J"),
         (make_cell("freeze-leader", "newcomer", "service", 8, "refused", count=3), None),
         (make_cell("freeze-leader", "newcomer", "direct", 8, "refused"), None),
     ],

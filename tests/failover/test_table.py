@@ -16,7 +16,7 @@ from failover.world import App
 
 pytestmark = pytest.mark.gate
 
-DIRECT, NGINX, SERVICE = ("direct",), ("nginx",), ("service",)
+DIRECT, SERVICE = ("direct",), ("service",)
 
 FIXES = [
     (mutants.NO_WATCH, Run("plain", "freeze-follower", paths=DIRECT, rows=("waiter",))),
@@ -31,10 +31,9 @@ RUNS_BY_CAUSE = {
     "G": (Run("plain", "license_in_recovery", paths=DIRECT, rows=("newcomer-wait",)), 0),
     "H": (Run("plain", "freeze-leader"), 0),
     "I": (Run("plain", "freeze-two_of_five", "after"), 2),
-    "J": (Run("plain", "cut_clients-leader", paths=NGINX, rows=("waiter", "waiter-early")), 0),
-    "K": (Run("plain", "power-all", paths=SERVICE, rows=("newcomer",)), 0),
+    "J": (Run("plain", "power-all", paths=SERVICE, rows=("newcomer",)), 0),
 }
-"""A run and a seed that show each cause. If timing changes, I, J and K may need another seed."""
+"""A run and a seed that show each cause. If timing changes, I and J may need another seed."""
 
 
 def check(run, seed=0):
@@ -64,9 +63,29 @@ def test_each_variant_fails_over_in_time(variant, fault):
     assert {cell.row: cell.verdict for cell in cells} == dict.fromkeys(rows, "ok")
 
 
-@pytest.mark.parametrize("fault", ["kill-leader", "unplug-follower", "rolling_restart", "address"])
-def test_every_path_fails_over_in_time(fault):
-    check(Run("plain", fault))
+@pytest.mark.parametrize(
+    ("run", "seed"),
+    [
+        (Run("plain", "kill-leader"), 0),
+        (Run("plain", "unplug-follower"), 0),
+        (Run("plain", "rolling_restart"), 0),
+        (Run("plain", "address"), 0),
+        # A load balancer loses a server that the pool still sees. Waiters and checkins must retry.
+        (Run("plain", "cut_clients-leader"), 0),
+        (Run("plain", "sleep"), 0),
+        # Two handshakes in a row reach the frozen pod.
+        (Run("https", "freeze-leader"), 1),
+        # A paused application must pass both frozen servers.
+        (Run("plain", "freeze-two_of_five", "after"), 6),
+    ],
+    ids=str,
+)
+def test_every_path_fails_over_in_time(run, seed):
+    check(run, seed)
+
+
+def test_the_duplicates_of_a_stalled_server_expire():
+    assert check(Run("site", "short_stall")).duplicates
 
 
 def test_a_duplicate_that_is_kept_alive_fails_the_run():
