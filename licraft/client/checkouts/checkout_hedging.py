@@ -137,7 +137,8 @@ class HedgedCheckout:
                 if self._denied and (not self._open or self._loop.time() >= self._due_s):
                     return self._denied
                 wait_s = max(0.0, self._due_s - self._loop.time())
-                news = [self._failure_reported, *(sent.task for sent in self._open)]
+                news: list[asyncio.Future[Any]] = [sent.task for sent in self._open]
+                news.append(self._failure_reported)
                 if not await wait_for_any_task(news, wait_s):
                     if self._denied:
                         return self._denied
