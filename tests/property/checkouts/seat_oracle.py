@@ -114,9 +114,13 @@ class ModelPool:
         return self.granted
 
     def checkout(self, now_s: float, at: str, request: CheckoutRequest) -> Authorization | None:
-        """Grant a seat, the same one for a repeated request. Return None if no seat is free."""
+        """Grant a seat, the same one for a repeated request. Return None if no seat is free.
+
+        For a `retry`, a server also asks those of its peers that respond (protocol rule 37).
+        """
         name = request.id or ""
-        known = [s for s in self.alive(now_s) if (s.request, s.server) == (name, at)]
+        asked = {at, *(set(self.names) - self.silent if request.retry else ())}
+        known = [s for s in self.alive(now_s) if s.request == name and s.server in asked]
         if not known and len(self.alive(now_s)) >= self.seats:
             return None
         seat = known[0] if known else self.add(now_s, at, name)
@@ -125,7 +129,7 @@ class ModelPool:
         everybody = ServerList(1, listed)
         third = self.ttl_s / 3
         return Authorization(
-            seat.id, seat.token, request.feature, 1, at, self.ttl_s, third, "", everybody
+            seat.id, seat.token, request.feature, 1, seat.server, self.ttl_s, third, "", everybody
         )
 
     def add(self, now_s: float, at: str, request: str) -> Seat:
