@@ -197,6 +197,7 @@ async def test_health_and_readiness():
         ready = await client.get("/readyz")
         assert (ready.status_code, ready.json()["ready"]) == (200, True)
         service.ready = False
+        service.lease.is_last_resort = lambda: False
         unready = await client.get("/readyz")
         assert (unready.status_code, unready.json()["ready"]) == (503, False)
         assert (await client.get("/healthz")).status_code == 200

@@ -72,7 +72,10 @@ def test_retry_after_a_lost_response_does_not_check_out_twice(pool, answer, wait
     first, *more = [(wish["id"], wish["client"]) for wish in alpha.calls(GRANT)]
     assert more
     assert all(again == first for again in more)
-    assert [server.granted for server in pool.members] == [{}, {}, {}]
+    # Unlike these fakes, a real server answers a retry with its peer's grant.
+    elsewhere = [wish for server in pool.members[1:] for wish in server.calls(GRANT)]
+    assert all((wish["id"], wish["client"], wish["retry"]) == (*first, True) for wish in elsewhere)
+    assert sum(len(server.granted) for server in pool.members) <= len(elsewhere)
 
 
 def test_denied_request_is_not_retried(pool):

@@ -33,7 +33,7 @@ DAY_S = 86_400
 
 def format_time(days):
     """Return noon, so many days from today, in Paddle's format."""
-    return f"{today() + timedelta(days)}T12:00:00.123456Z"
+    return f"{today() + timedelta(days)}T00:00:00.123456Z"
 
 
 def build_event(kind, day, **data):

@@ -123,4 +123,5 @@ def test_a_drained_server_is_ready_only_while_the_others_have_failed(make_pool):
     pool.licraft("server", "drain", last, "--no-wait", at=last)
     for name in pool.names:
         wait_for(lambda by=name: pool.state_of(last, by=by) == "draining", 30, "all are drained")
+    wait_for(lambda: not pool.get(last, "/readyz").body["ready"], 30, "it stops granting")
     assert {pool.get(name, "/readyz").status for name in pool.names} == {503}

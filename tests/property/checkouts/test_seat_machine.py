@@ -26,6 +26,7 @@ from support.state.strategies import servers
 from licraft.client.checkouts import heartbeats
 from licraft.client.checkouts.checkout import CheckoutRequester
 from licraft.client.checkouts.held_seats import CheckoutManager
+from licraft.client.checkouts.orphaned_grants import OrphanedGrants
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.checkouts.validity import SeatState, SeatValidity
 from licraft.client.network.servers import ServerSelector
@@ -593,7 +594,7 @@ MUTANTS = [
     ),
     Mutant(
         "what was granted unheard is left over",
-        {(CheckoutRequester, "_check_in_orphaned_grant"): _does_not_disown},
+        {(OrphanedGrants, "check_in"): _does_not_disown},
     ),
     Mutant(
         "what came too late is kept", {(CheckoutManager, "_check_in_batch"): _does_not_give_back}
