@@ -149,7 +149,7 @@ class Store:
                 if not _is_busy(error) or time.monotonic() > deadline_s:
                     self._db.close()
                     raise
-                time.sleep(_RETRY_S)
+                time.sleep(_RETRY_S)  # SQLite does not wait for this lock itself.
 
     def close(self) -> None:
         """Close the connection."""

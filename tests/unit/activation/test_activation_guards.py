@@ -148,7 +148,7 @@ def test_the_work_for_a_pasted_text_is_linear(shop, groups):
         lambda text: list(find_valid_runs(text)),
     ):
         texts = (" ".join(words[:size]) for size in (170, 680))
-        short, long = (count_calls(lambda: search(text)) for text in texts)  # noqa: B023
+        short, long = (count_calls(lambda: search(text)) for text in texts)  # noqa: B023 - at once
         assert long < 4.5 * short
 
 
