@@ -46,6 +46,25 @@ async def test_limit_holds_for_concurrent_requests_at_all_servers(pool):
         assert isinstance(await request_seat(pool, pool.running[-1], "bob"), Authorization)
 
 
+async def test_request_is_granted_if_its_limit_has_room_again_after_its_claim_was_refused(pool):
+    async with pool:
+        await pool.install({"cad": 90})
+        await install(pool, TWO_EACH)
+        slow = next(name for name in pool.running if name != pool.leader)
+        pool.engine(slow).lag_s = 1.0
+        seats = [await request_seat(pool, pool.leader) for _ in range(2)]
+        before = pool.server(pool.leader).state.index
+        late = asyncio.ensure_future(request_seat(pool, slow))
+        await pool.until(lambda: count_committed(pool, ClaimQuota, before), "its claim is refused")
+        pool.pause(slow)  # It then applies the refusal and the checkin together.
+        await pool.checkin(pool.leader, seats[0].token)
+        await pool.advance(1.0)
+        pool.engine(slow).lag_s = 0.0
+        pool.resume(slow)
+        assert isinstance(await late, Authorization)
+        assert await request_seat(pool, pool.leader) == "limit_reached"
+
+
 async def test_limit_can_apply_per_host(pool):
     """A class shares one login, and each lab machine gets one seat."""
     rule = "number: {}\nrules:\n- limit: cad\n  for: host lab*\n  each_host: 1\n"

@@ -181,11 +181,9 @@ class SeatAcquirer:
                     attempt.late_passes += 1
         finally:
             self._end_attempt(attempt)
-        return Denied(acquire_request.parts[0], self._build_retry_error(reason))
-
-    def _build_retry_error(self, reason: RetryReason) -> Problem:
         detail = f"{reason.value} while this server was granting the seats: try again"
-        return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
+        problem = self._responses.failover_error(DenialCode.NO_QUORUM, detail)
+        return Denied(acquire_request.parts[0], problem)
 
     def _hold_for_other_pools(self, attempt: AcquireAttempt, denied: Denied) -> bool:
         """Give a denied request more time if other pools may help. Return whether it got any."""
@@ -720,21 +718,18 @@ class SeatAcquirer:
     async def _handle_refused_claim(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> Setback:
-        """Start over after the state machine has refused a claim, unless the time is up."""
-        now = self._context.now()
-        if attempt.has_fresh_quotas and attempt.phase is Phase.ACQUIRING:
+        """Start over after a refused claim, unless the time is up and the quota is still full."""
+        is_late = self._context.now() >= attempt.timeouts.blocked_s
+        if (is_late or attempt.phase is not Phase.ACQUIRING) and (
+            denial := self.wait_evaluator.quota_checker.find_denial(request, plan)
+        ):
+            return Denied(request, denial, None if plan.kind is GrantKind.BOOKED else math.inf)
+        if attempt.has_fresh_quotas:
             # Avoid spinning if the local view of the quotas stays stale.
             await asyncio.sleep(_RETRY_DELAY_S)
         attempt.recount_since_s = None
         attempt.has_fresh_quotas = True
-        if now < attempt.timeouts.blocked_s and attempt.phase is Phase.ACQUIRING:
-            return Retry(RetryReason.QUOTAS_CHANGED)
-        denial = self.wait_evaluator.quota_checker.find_denial(request, plan)
-        return Denied(
-            request,
-            denial or self._build_retry_error(RetryReason.QUOTAS_CHANGED),
-            None if plan.kind is GrantKind.BOOKED else math.inf,
-        )
+        return Retry(RetryReason.QUOTAS_CHANGED)
 
     # -- granting ---------------------------------------------------------------------------
 
