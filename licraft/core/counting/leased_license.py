@@ -50,7 +50,12 @@ def count_code_seats(
 ) -> list[int]:
     """Return the count for each of one feature's codes. `ids` names the class of each.
 
-    Codes that start later get their counts now, so that offline seats can outlast a renewal.
+    A site's license has its parent's codes, with the leased seats as their counts. The site must
+    follow a renewal without a link, and offline seats must be able to outlast it, so codes that
+    start later get their counts now.
+
+    For example, 3 seats are leased of a pro code that ends on Friday, and their succession names 2
+    seats of a code that starts on Saturday. The first code gets 3, and the second 2.
     """
     today = state.pool_day
     counts = [0] * len(codes)
@@ -62,11 +67,13 @@ def count_code_seats(
     staying = {ids[n]: n for n in valid if n in lasting}
     ending = {ids[n]: n for n in valid if n not in lasting}
     next_seats = advance_lease(lease, next_day).seats
+    # Today's codes. If a class has two, the one that lasts gets the seats that stay in the class.
     for id, n in (staying | ending).items():
         count = lease.seats.get(id, 0)
         stays = min(count, next_seats.get(id, 0))
         counts[staying.get(id, n)] += stays
         counts[n] += count - stays
+    # Codes that have not started get what their class is missing on each day of a succession.
     for day in days or [next_day]:
         missing = Counter(advance_lease(lease, day).seats)
         later = _find_valid(list_statuses(state, codes, day))
@@ -74,6 +81,7 @@ def count_code_seats(
             missing[ids[n]] -= counts[n]
         for id, n in {ids[n]: n for n in later if statuses[n] is CodeStatus.NOT_STARTED}.items():
             counts[n] += max(0, missing[id])
+    # After a key rotation, the old key's code only gives proofs, for seats that its successor has.
     superseded = (n for n, status in enumerate(statuses) if status is CodeStatus.SUPERSEDED)
     for id, n in {ids[n]: n for n in superseded if ids[n] in lease.proofs}.items():
         bound = ((terms_of_code(codes[m]).key, counts[m]) for m in valid if codes[m].pool_key)

@@ -1,7 +1,18 @@
-"""Counts what holders run beyond the terms of their seats, so that no move loses a term.
+"""Keeps counting an edition, a version or a vendor key after the seats that run it have moved on.
 
-That is a withdrawn term which is sold again (`core.counting.withdrawn_terms`), and the products
-that run at a site. A site's claims of both kinds hold no seats.
+A program keeps running when its license code ends, and its seat then moves to another code. If the
+vendor later sells the old edition again, that code would look unused. These rules prevent that:
+
+    event                                          terms   withdrawn   resold
+    A program takes the only pro seat              pro
+    Pro expires, and the seat moves to gold        gold    pro
+    One pro seat is sold again, and is not free    gold    pro         pro
+
+`remember_move` sets `withdrawn`, and only when a claim moves. `follow_license` recomputes `resold`.
+`docs/internals/claims.rst` has the whole example.
+
+The parent does not see a site's checkouts. It remembers the site's withdrawn classes instead, and
+keeps claims without seats for those that are sold again, and for the products that run there.
 """
 
 from __future__ import annotations

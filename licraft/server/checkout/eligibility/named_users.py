@@ -150,9 +150,14 @@ def _list_usable_terms(
     *,
     any_edition: bool = False,
 ) -> list[str]:
-    """Return the terms for which a user has or can take a place, the cheapest for the list first.
+    """Return the terms for which a user has or can take a place, in the order to try them.
 
-    A user who has a place that fits the request stays within its edition, unless `any_edition`.
+    Places are scarce, so the options of the user's own places come first, and within the same
+    options the oldest version. A user who has a place that fits the request stays within its
+    edition, unless `any_edition`.
+
+    For example, basic 2026, pro 2026 and pro 2027 all have free places, and Ann has one of pro.
+    The result is pro 2026 and pro 2027. With `any_edition`, basic 2026 follows.
     """
     names = state.named_users[feature]
     usable = [
