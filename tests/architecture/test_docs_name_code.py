@@ -94,3 +94,21 @@ def test_the_page_of_correctness_names_every_scenario_and_checker():
     checkers = (ROOT / "tests" / "simulation" / "checkers").glob("*.py")
     for name in sorted({path.stem for path in checkers} - {"__init__", "all", "entry"}):
         assert re.search(rf"``(checkers/)?{name}``", page), name
+
+
+def count_lines(pattern):
+    """Count the lines of a directory or a shell pattern below `licraft/`."""
+    head, names, tail = re.fullmatch(r"([^{]*)\{?([^}]*)\}?(.*)", pattern).groups()
+    tail += "**/*.py" * pattern.endswith("/")
+    files = [list((ROOT / "licraft").glob(head + name + tail)) for name in names.split(",")]
+    assert all(files), pattern
+    return sum(path.read_bytes().count(b"\n") for each in files for path in each)
+
+
+def test_the_map_of_the_core_has_the_sizes_of_its_parts():
+    page = (ROOT / "docs/internals/architecture.rst").read_text(encoding="utf-8")
+    whole, core = re.findall(r"about ([\d,]+) (?:lines of Python|of them)", page)
+    rows = re.findall(r"^\w.*?  (\d,\d00)  (``.*(?:\n +``.*)*)", page, re.MULTILINE)
+    parts = [sum(map(count_lines, re.findall("``(.+?)``", paths))) for _, paths in rows]
+    stated = [int(each.replace(",", "")) for each in (whole, core, *(size for size, _ in rows))]
+    assert stated == pytest.approx([count_lines("./"), sum(parts), *parts], rel=0.1)
