@@ -58,7 +58,7 @@ soak: .venv/dev.stamp .venv/bin/uv
 	@.ci/soak $(ARGS)
 
 # Branch coverage of the tests of .ci/run, without the mutants.
-coverage: .venv/dev.stamp
+coverage: .venv/dev.stamp .venv/bin/uv
 	@rm -rf build/coverage
 	@status=0; PYTHONHASHSEED=0 $(BIN)/coverage run -m pytest $(WORKERS) --timeout=900 \
 	  -m "not (mutant or soak)" $(ARGS) || status=$$?; \
