@@ -6,7 +6,13 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent / "_ext"))
 
-extensions = ["sphinx.ext.autodoc", "sphinx_click", "sphinxcontrib.httpdomain", "licraft_reference"]
+extensions = [
+    "sphinx.ext.autodoc",
+    "sphinx_click",
+    "sphinxcontrib.httpdomain",
+    "licraft_reference",
+    "code_references",
+]
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
 autodoc_typehints = "none"
@@ -19,6 +25,8 @@ copyright = "the licraft authors"
 
 html_theme = "furo"
 html_title = f"licraft {release}"
+html_static_path = ["_static/code-references.css"]
+html_css_files = ["code-references.css"]
 html_copy_source = False
 html_show_copyright = False
 html_show_sphinx = False
