@@ -1,1 +1,4 @@
-"""The table of what happens to an activation key after its sale, in virtual time."""
+"""The table of what happens to an activation key after its sale, in virtual time.
+
+`.ci/run` plays all of it.
+"""

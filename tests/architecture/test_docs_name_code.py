@@ -87,10 +87,14 @@ def test_the_command_on_the_page_of_correctness_prints_every_planted_fault():
         assert noticed.endswith("its scenario") == bool(mutation.scenario)
 
 
-def test_the_page_of_correctness_names_every_scenario_and_checker():
-    page = (ROOT / "docs/internals/correctness.rst").read_text(encoding="utf-8")
+def test_the_simulations_readme_names_every_scenario():
+    readme = (ROOT / "tests/simulation/README.rst").read_text(encoding="utf-8")
     for scenario in SCENARIOS:
-        assert f"``{scenario}``" in page
+        assert f"``{scenario}``" in readme
+
+
+def test_the_page_of_correctness_names_every_checker():
+    page = (ROOT / "docs/internals/correctness.rst").read_text(encoding="utf-8")
     checkers = (ROOT / "tests" / "simulation" / "checkers").glob("*.py")
     for name in sorted({path.stem for path in checkers} - {"__init__", "all", "entry"}):
         assert re.search(rf"``(checkers/)?{name}``", page), name

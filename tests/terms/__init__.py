@@ -7,6 +7,10 @@ wrongly shows only where its own kind is scarce. Finally Ann leaves, and they as
 
 No grant may raise a count above what is sold at that moment, and in the end nothing may be missing.
 
+Cells run on one server, on three with a failover, at a site, and at a site whose link is cut.
+`.ci/run` plays one cell in 36, and one for each rule. `make soak` plays them all. A new kind of
+holding, term or operation needs a row, and so does any case in which a random seed exceeds a term.
+
     oracle   the rule, which sees only license codes and responses
     world    pools and their clients, which show each grant to the oracle
     table    the licenses, changes, holdings and operations, and how a cell is played
