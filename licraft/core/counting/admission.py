@@ -44,6 +44,8 @@ from licraft.core.seats.quota import QuotaClaim, QuotaState
 
 SINCE = 5
 """The first state version that applies the rule to job steps, added time and named places."""
+_OWN_RESERVATION_SINCE = 3
+"""The state version from which a group can use its reservation, however many others hold."""
 
 
 class QuotaKind(IntEnum):
@@ -333,7 +335,9 @@ def _reservation_quota(
             ((unreserved - beyond + idle) // n for n, idle in totals), default=claim.count
         )
     else:
-        headroom = min(own_idle, default=claim.count) if state_version >= 3 else -1
+        headroom = (
+            min(own_idle, default=claim.count) if state_version >= _OWN_RESERVATION_SINCE else -1
+        )
     return Quota(
         QuotaKind.RESERVED, key, in_service, other_claims.counts.get(key, 0), headroom, claim.count
     )
@@ -395,12 +399,12 @@ def _version_reservation_quota(
     for_others = 0
     own_idle = list[int]()
     for key, count in reservations:
-        reserved = min(count, left) if state_version >= 3 else count
+        reserved = min(count, left) if state_version >= _OWN_RESERVATION_SINCE else count
         left -= reserved
         idle = reserved - other_claims.counts.get(key, 0)
         if key not in claim.keys:
             for_others += max(0, idle)
-        elif state_version >= 3:
+        elif state_version >= _OWN_RESERVATION_SINCE:
             own_idle.append(idle)
     headroom = max([min(each.headroom for each in quotas) - for_others, *own_idle])
     return Quota(QuotaKind.RESERVED_VERSION, "", quotas[0].limit, for_others, headroom, claim.count)

@@ -10,6 +10,7 @@ from licraft.core.licenses.license import CodeStatus, Entitlement, LicenseFile, 
 from licraft.core.licenses.license_expiry import group_codes_by_feature
 from licraft.core.licenses.past_licenses import PastLicenses
 from licraft.core.pool.state import PoolState
+from licraft.core.seats.allocation_table import KEEPS_TARGET_SINCE
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,11 +57,11 @@ def plan_own_targets(state: PoolState, new: LicenseFile) -> dict[str, TargetPlan
         had = _select_assigned(seats.licensed_target)
         has = _select_assigned(licensed)
         is_addition = name in old_codes and set(old_codes[name]) <= set(new_codes[name])
-        if state.version >= 6 and not has:
+        if state.version >= KEEPS_TARGET_SINCE and not has:
             continue  # See `ignore_missing_distributions`.
-        if state.version >= 6 and has == had:
+        if state.version >= KEEPS_TARGET_SINCE and has == had:
             plan = TargetPlan(seats.target, seats.target, True, licensed)
-        elif state.version >= 6 and is_addition and seats.target:
+        elif state.version >= KEEPS_TARGET_SINCE and is_addition and seats.target:
             plan = TargetPlan(
                 seats.target, dict(Counter(seats.target) + (has - had)), True, licensed
             )
@@ -75,7 +76,7 @@ def ignore_missing_distributions(state: PoolState, entitlements: dict[str, Entit
 
     Then neither a file that leaves its distribution out nor its rollback replaces the setting.
     """
-    for name, seats in state.table.features.items() if state.version >= 6 else ():
+    for name, seats in state.table.features.items() if state.version >= KEEPS_TARGET_SINCE else ():
         if seats.own_target and seats.licensed_target and name in entitlements:
             own = entitlements[name]
             own.assigned_seats = own.assigned_seats or tuple(seats.licensed_target.items())

@@ -34,6 +34,10 @@ UNCOUNTED_SEATS = 10**9
 Text for people never shows this number, or a server's part of it.
 """
 _CODE = re.compile(r"LIC1\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+")
+_VERSION_ORDER_SINCE = 2
+"""The state version from which `version_sort_key` replaces `legacy_version_key`."""
+_CODES_ADD_UP_SINCE = 2
+"""The state version from which codes with `REPLACES` add up by version, and allow overdraft."""
 
 
 class CodeStatus(StrEnum):
@@ -290,11 +294,13 @@ def license_code_statuses(
     different releases reach the same result.
     """
     order: Callable[[str], Any] = (
-        product_version.version_sort_key if state_version >= 2 else legacy_version_key
+        product_version.version_sort_key
+        if state_version >= _VERSION_ORDER_SINCE
+        else legacy_version_key
     )
     codes = license.codes
     alone = [code.status(pool, today, pool_key) for code in codes]
-    by_name = [state_version >= 2 and code.replaces is not None for code in codes]
+    by_name = [state_version >= _CODES_ADD_UP_SINCE and code.replaces is not None for code in codes]
     named = _find_replaced_codes(codes, alone) if any(by_name) else set()
     if all(by_name) and not named:
         return alone
@@ -420,7 +426,7 @@ def _feature_entitlement(
     is_unlimited = any(code.is_uncounted for code in valid)
     counted = [] if is_unlimited else valid
     assigned_seats = _sum_distributions(counted)
-    versions = seats_by_version(valid) if state_version >= 2 else ()
+    versions = seats_by_version(valid) if state_version >= _CODES_ADD_UP_SINCE else ()
     return Entitlement(
         feature=feature,
         count=UNCOUNTED_SEATS if is_unlimited else sum([code.count for code in valid]),
@@ -434,7 +440,9 @@ def _feature_entitlement(
         if assigned_seats
         else (),
         versions=versions,
-        overdraft=sum([code.overdraft for code in counted]) if state_version >= 2 else 0,
+        overdraft=sum([code.overdraft for code in counted])
+        if state_version >= _CODES_ADD_UP_SINCE
+        else 0,
         is_unlimited=is_unlimited,
     )
 
@@ -448,7 +456,7 @@ def _single_code_entitlement(
     and every server is blocked while it computes their entitlements.
     """
     valid = status is CodeStatus.VALID
-    counted = valid and state_version >= 2
+    counted = valid and state_version >= _CODES_ADD_UP_SINCE
     overdraft = code.overdraft if counted and code.options else 0
     return Entitlement(
         code.feature,

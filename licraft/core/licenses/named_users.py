@@ -18,6 +18,8 @@ from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
 MAX_NAMED_USERS = 10_000
 """The most places that one feature can have."""
 MAX_NAME_CHARS = 256
+NAMED_USERS_SINCE = 4
+"""The first state version that has these lists."""
 _NFC_SINCE = 5
 """The state version from which both Unicode forms of a name are one user."""
 DEFAULT_REASSIGN_S = 86_400

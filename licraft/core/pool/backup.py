@@ -32,6 +32,10 @@ from licraft.core.site_records.site_membership import SiteMembership
 from licraft.core.site_records.uplink import Uplink
 
 _MAX_ANCESTORS = 20
+_ANCESTORS_SINCE = 4
+"""The state version from which a backup lists the instances that the pool descends from."""
+_OFFLINE_VENDOR_SINCE = 5
+"""The state version from which a backup has the vendor key that proved offline seats."""
 
 
 def extract_backup(state: PoolState) -> PoolState:
@@ -65,7 +69,7 @@ def extract_backup(state: PoolState) -> PoolState:
         set_back_s=state.set_back_s,
         jumps=state.jumps,
         restored=state.restored,
-        ancestors=state.instances[-_MAX_ANCESTORS:] if state.version >= 4 else (),
+        ancestors=state.instances[-_MAX_ANCESTORS:] if state.version >= _ANCESTORS_SINCE else (),
         grace_s=state.grace_s,
         priority=state.priority,
         backup_interval_s=state.backup_interval_s,
@@ -135,7 +139,7 @@ def _copy_without_job_step_seats(holding: PoolHeldSeats, state_version: int) -> 
         {},
         holding.written_off,
         holding.since_s,
-        holding.vendor if state_version >= 5 else "",
+        holding.vendor if state_version >= _OFFLINE_VENDOR_SINCE else "",
         holding.product,
         holding.no_write_off,
         holding.origin,

@@ -11,6 +11,9 @@ from dataclasses import dataclass, field, replace
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.state_version import added_in_version
 
+_COUNTS_BY_RULE_SINCE = 5
+"""The state version from which rules on one line have separate quota counters."""
+
 
 @dataclass(frozen=True, slots=True)
 class PolicyFile:
@@ -27,7 +30,7 @@ class PolicyFile:
 
     def installed_in(self, state_version: int) -> PolicyFile:
         """Return the policy as a pool stores it. Its claims keep their keys during an upgrade."""
-        return replace(self, counts_by_rule=state_version >= 5)
+        return replace(self, counts_by_rule=state_version >= _COUNTS_BY_RULE_SINCE)
 
     @property
     def overdraft_lookup(self) -> Callable[[str], int]:

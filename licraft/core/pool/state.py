@@ -39,6 +39,8 @@ from licraft.core.state_version import added_in_version
 
 _UNIX_EPOCH_DAY = date(1970, 1, 1).toordinal()
 
+JOB_GRACE_SINCE = 6
+"""The state version that added the grace of jobs, with the backup interval and leader priority."""
 NEW_POOL_GRACE_S = 3600.0
 UPGRADED_POOL_GRACE_S = 10.0
 """The grace of jobs in a pool from before state version 6, until it is set."""

@@ -48,6 +48,8 @@ _EPOCH = datetime(1970, 1, 1)
 _UNAUDITED_FIELDS = ("pending", "own_target")
 _SEAT_COUNT_FIELDS = ("deployed", "free", "allocations", "above_target")
 _WRITTEN_AS = {"above_target": "surplus", "pool_held": "commuters", "recount_version": "uncounted"}
+_UNCOUNTED_SINCE = 4
+"""The state version from which records show "uncounted" instead of a number of seats."""
 
 
 @rule_for(Audited)
@@ -169,7 +171,7 @@ def _describe_feature(state: PoolState, feature: str) -> dict[str, str]:
     seats = state.table.features.get(feature)
     names = [f.name for f in fields(seats) if f.name not in _UNAUDITED_FIELDS] if seats else []
     values = {name: _format_value(getattr(seats, name)) for name in names}
-    if seats and state.version >= 4 and seats.has_unlimited_seats:
+    if seats and state.version >= _UNCOUNTED_SINCE and seats.has_unlimited_seats:
         values |= dict.fromkeys(_SEAT_COUNT_FIELDS, "uncounted")
     return {_WRITTEN_AS.get(name, name): value for name, value in values.items()}
 

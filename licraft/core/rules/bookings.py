@@ -63,6 +63,9 @@ from licraft.core.seats.pool_held_seats import (
     job_step_checkout_id,
 )
 
+_QUEUE_POSITION_SINCE = 4
+"""The state version from which a planned booking has a position in the queue."""
+
 
 @rule_for(PlanBooking)
 def plan_booking(state: PoolState, command: PlanBooking, events: list[Event]) -> CommandOutcome:
@@ -85,7 +88,7 @@ def plan_booking(state: PoolState, command: PlanBooking, events: list[Event]) ->
 
 
 def _record_booking_scheduled_index(state: PoolState, booking: Booking) -> None:
-    if state.version >= 4:
+    if state.version >= _QUEUE_POSITION_SINCE:
         booking.planned_index = state.index
 
 

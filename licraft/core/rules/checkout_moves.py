@@ -22,6 +22,10 @@ MAX_MOVE_HISTORY = 100_000
 """The maximum number of moved checkouts that the state remembers for each server."""
 RECEIVED_SINCE = 6
 """The state version from which `ServerState.received` counts every move."""
+_DEDUCTS_SEATS_SINCE = 2
+"""The state version from which adopted seats are deducted from a down server's last report."""
+_DEDUCTS_PRODUCTS_SINCE = 5
+"""The state version from which their products are deducted too."""
 
 
 @rule_for(RequestHandover)
@@ -150,7 +154,7 @@ def _move_checkout(
     move_held_seats(state, seats, issuer.name, server.name, command.count)
     if state.version >= RECEIVED_SINCE:
         server.received[seats.feature] = server.received.get(seats.feature, 0) + command.count
-    if isinstance(command, Adopt) and state.version >= 2:
+    if isinstance(command, Adopt) and state.version >= _DEDUCTS_SEATS_SINCE:
         # A down server's last usage report still includes the adopted seats.
         issuer.in_use[command.feature] = max(
             0, issuer.in_use.get(command.feature, 0) - command.count
@@ -163,7 +167,7 @@ def _move_checkout(
         if booked is not None and command.id in booked.lent:
             booked.lent[command.id].server = server.name
             is_booked = True
-    if isinstance(command, Adopt) and state.version >= 5 and not is_booked:
+    if isinstance(command, Adopt) and state.version >= _DEDUCTS_PRODUCTS_SINCE and not is_booked:
         _remove_reported_product(issuer, command)
     record_checkout_move(state, command.id, issuer, server, adopted=isinstance(command, Adopt))
     # Emit the move first, so that its seats are not granted to a waiting request.

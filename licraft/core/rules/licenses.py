@@ -38,8 +38,9 @@ from licraft.core.licenses.license import (
     license_code_statuses,
     unpack_license,
 )
-from licraft.core.licenses.license_terms import terms_of_code
+from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, terms_of_code
 from licraft.core.licenses.licensed_prices import merge_price_codes
+from licraft.core.licenses.named_users import NAMED_USERS_SINCE
 from licraft.core.licenses.offer_history import REPLACES_SINCE, Offer, offer_key
 from licraft.core.log.commands import InstallLicense, ReportLicenseConflict
 from licraft.core.log.events import AllocationsChanged, Event, LicenseChanged
@@ -50,6 +51,9 @@ from licraft.core.rules.quota import begin_quota_recount
 from licraft.core.rules.registry import rule_for
 from licraft.core.seats.allocation_table import AllocationTable, FeatureSeats
 from licraft.core.site_records.sites import resolve_limits
+
+_PROTECTED_PRICES_SINCE = 5
+"""The state version from which a removed price code still protects leases from a write-off."""
 
 
 @rule_for(InstallLicense)
@@ -70,7 +74,7 @@ def install_license(
         return CommandOutcome(CommandEffect.DONE, old.sequence)
     if new.sequence <= old.sequence:
         return refused_outcome(DenialCode.STALE_SEQUENCE, old.sequence)
-    if state.version >= 5 and state.sites:
+    if state.version >= _PROTECTED_PRICES_SINCE and state.sites:
         remember_protected_prices(state)
     state.past_licenses = record_past_license(state, new)
     for feature, plan in plan_own_targets(state, new).items():
@@ -153,13 +157,13 @@ def sync_seats_with_license(
         overdraft=state.policy.overdraft_lookup,
         withheld=_count_withheld_seats(state),
     )
-    recounts_terms = state.version >= 4 and _mark_terms_for_recount(part, before)
+    recounts_terms = state.version >= COUNTS_TERMS_SINCE and _mark_terms_for_recount(part, before)
     if recounts_terms or any(
         name in counted and seats.recount_version is not None for name, seats in features.items()
     ):
         begin_quota_recount(state)
     _distribute_changed_seats(state, features, changed_features, events)
-    if state.version >= 4 and resized is None:
+    if state.version >= NAMED_USERS_SINCE and resized is None:
         named_users.sync_lists_with_license(state)
     events.append(LicenseChanged(state.license.sequence, resized))
 

@@ -45,6 +45,8 @@ from licraft.core.rules.registry import rule_for
 
 MAX_SERVERS = 9
 MAX_PAST_NAMES = 1000
+_INHERITS_SETTINGS_SINCE = 6
+"""The state version from which a server inherits the settings of a removed one with its name."""
 
 
 @rule_for(FormPool)
@@ -184,8 +186,7 @@ def finish_server_removal(
     del state.servers[server.name]
     _record_membership_change(state)
     seat_borrowing.free_server_seats(state, server.name, events)
-    # From state version 6 on, its settings are kept for a replacement with the same name.
-    for seats in state.table.features.values() if state.version < 6 else ():
+    for seats in state.table.features.values() if state.version < _INHERITS_SETTINGS_SINCE else ():
         seats.limits.pop(server.name, None)
         if seats.target is not None:
             seats.target.pop(server.name, None)

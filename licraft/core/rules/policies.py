@@ -13,7 +13,7 @@ from licraft.core.command_outcomes import (
     DenialCode,
     refused_outcome,
 )
-from licraft.core.log.commands import InstallPolicy
+from licraft.core.log.commands import InstallPolicy, SyncLdapGroups
 from licraft.core.log.events import Event, PolicyChanged
 from licraft.core.pool.ldap_groups import LdapState
 from licraft.core.pool.state import PoolState
@@ -58,7 +58,7 @@ def _install_ldap_groups(state: PoolState, command: InstallPolicy) -> bool:
     sync = command.ldap
     names = command.policy.ldap_groups
     if sync is None or not names:
-        if not names and state.version >= 4:
+        if not names and state.version >= SyncLdapGroups.SINCE:
             state.ldap = LdapState(revision=state.index)
         return not names
     added = tuple(name for name in names if name not in ldap.groups)

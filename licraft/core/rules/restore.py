@@ -23,7 +23,7 @@ from licraft.core.pool.backup import (
     extract_backup,
 )
 from licraft.core.pool.invariants import check_invariants
-from licraft.core.pool.state import PoolInstance, PoolState
+from licraft.core.pool.state import JOB_GRACE_SINCE, PoolInstance, PoolState
 from licraft.core.rules.job_steps import record_activity
 from licraft.core.rules.membership import MAX_SERVERS, replace_priority
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
@@ -115,7 +115,7 @@ def _restore_settings(state: PoolState, saved_state: PoolState, events: list[Eve
     notices = (saved_state.muted, saved_state.mail_to)
     settings = SetPool(ttl_s, saved_state.shown_as, contacts, *public, *notices)
     update_pool_settings(state, settings, events)
-    if state.version >= 6:
+    if state.version >= JOB_GRACE_SINCE:
         update_pool_settings(state, SetPool(grace_s=saved_state.grace_s), events)
         schedule = SetPool(backup_interval_s=saved_state.backup_interval_s)
         update_pool_settings(state, schedule, events)

@@ -21,7 +21,7 @@ from licraft.core.pool.state import PoolState
 from licraft.core.rules import seat_borrowing, server_absence
 from licraft.core.rules.registry import rule_for
 from licraft.core.seat_distribution import MAX_SEATS
-from licraft.core.seats.allocation_table import FeatureSeats
+from licraft.core.seats.allocation_table import KEEPS_SETTINGS_SINCE, FeatureSeats
 from licraft.core.seats.borrow_types import BorrowingLimits
 
 _LIMITS = frozenset(field.name for field in fields(BorrowingLimits))
@@ -43,7 +43,7 @@ def set_distribution(
     if sum(target.values()) > seats.desired_seats_in_service:
         return refused_outcome(DenialCode.EXCEEDS_ENTITLEMENT, seats.desired_seats_in_service)
     seats.set_target_distribution(target or None)
-    seats.own_target = state.version >= 2
+    seats.own_target = state.version >= KEEPS_SETTINGS_SINCE
     seat_borrowing.rebalance_after_change(state, seats, events)
     return DONE
 

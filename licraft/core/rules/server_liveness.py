@@ -26,6 +26,11 @@ from licraft.core.rules import (
 )
 from licraft.core.rules.registry import rule_for
 
+_LINGERING_SINCE = 5
+"""The state version from which a lease renewal reports lingering seats."""
+_OUTAGE_REPORTS_SINCE = 6
+"""The state version from which it reports what recovery from an outage needs, and first use."""
+
 
 @rule_for(ServerUp)
 def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> CommandOutcome:
@@ -100,8 +105,8 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> C
     server.in_use = dict(command.in_use)
     server.products = command.products
     server.waiting = dict(command.waiting)
-    server.lingering = dict(command.lingering) if state.version >= 5 else {}
-    if state.version >= 6:
+    server.lingering = dict(command.lingering) if state.version >= _LINGERING_SINCE else {}
+    if state.version >= _OUTAGE_REPORTS_SINCE:
         server.unconfirmed = dict(command.unconfirmed)
         server.lease_end = command.lease_end
         server.resuming = command.resuming

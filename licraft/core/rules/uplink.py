@@ -31,6 +31,9 @@ from licraft.core.rules.registry import rule_for
 from licraft.core.site_records.site_membership import SINCE, SiteMembership
 from licraft.core.site_records.uplink import Uplink
 
+_PARENT_GRACE_SINCE = 5
+"""The state version from which a site uses its parent's `expiry_grace`."""
+
 
 @rule_for(JoinParent)
 def join_parent(state: PoolState, command: JoinParent, events: list[Event]) -> CommandOutcome:
@@ -185,7 +188,7 @@ def accept_lease(state: PoolState, command: AcceptLease, events: list[Event]) ->
     uplink.scarce = command.scarce
     uplink.taken = dict(command.taken)
     state.site_membership = replace(state.site_membership, replaces=False, was_refused=False)
-    if state.version >= 5:
+    if state.version >= _PARENT_GRACE_SINCE:
         uplink.grace_s = command.grace_s
     if new is not None:
         uplink.catalog = new.catalog

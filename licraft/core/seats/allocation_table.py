@@ -24,6 +24,10 @@ from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
 
 _MIN_UNCOUNTED_ALLOCATION = UNCOUNTED_SEATS // 20
 """Half of what each of nine servers gets of an uncounted feature."""
+KEEPS_SETTINGS_SINCE = 2
+"""The state version from which a feature's settings outlast the start and end of its codes."""
+KEEPS_TARGET_SINCE = 6
+"""The state version from which an administrator's distribution outlasts added or removed codes."""
 
 
 @dataclass(slots=True)
@@ -586,7 +590,9 @@ class AllocationTable:
         for feature in sorted(self.features.keys() | entitlements.keys()):
             seats = self.features.setdefault(feature, FeatureSeats(feature))
             before = (seats.entitled, seats.status, seats.deployed)
-            _copy_entitlement(seats, entitlements.get(feature), new_file or state_version < 2)
+            _copy_entitlement(
+                seats, entitlements.get(feature), new_file or state_version < KEEPS_SETTINGS_SINCE
+            )
             if seats.overdraft:
                 seats.overdraft = min(seats.overdraft, overdraft(feature))
             seats.withheld = withheld.get(feature, 0) if withheld and not seats.is_unlimited else 0
@@ -594,9 +600,11 @@ class AllocationTable:
             seats.retire_excess_seats(available)
             if before != (seats.entitled, seats.status, seats.deployed):
                 changed.append(feature)
-            decided = state_version >= 2 and (seats.retired or seats.limits)
-            decided = decided or (state_version >= 6 and seats.own_target)
-            if feature not in entitlements and seats.deployed == 0 and not decided:
+            has_settings = state_version >= KEEPS_SETTINGS_SINCE and (seats.retired or seats.limits)
+            has_settings = has_settings or (
+                state_version >= KEEPS_TARGET_SINCE and seats.own_target
+            )
+            if feature not in entitlements and seats.deployed == 0 and not has_settings:
                 del self.features[feature]
         return changed
 

@@ -23,6 +23,8 @@ from licraft.core.licenses.named_users import PlaceRequest
 from licraft.core.prices import Product, requested_feature
 from licraft.core.state_version import added_in_version
 
+RECOUNTS_HELD_SINCE = 4
+"""The state version from which a quota recount includes booked and offline seats."""
 ACTIVITY_SINCE = 5
 """The state version from which a booking records when it was last used or confirmed."""
 REASON_SINCE = 6

@@ -27,7 +27,7 @@ from licraft.core.counting import admission
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.editions import SHARE
 from licraft.core.licenses.license import LicenseCode
-from licraft.core.licenses.license_terms import parse_terms
+from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, parse_terms
 from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import ClaimQuota
 from licraft.core.pool.state import PoolState
@@ -63,7 +63,7 @@ from licraft.server.license.code_selection import (
     is_counted_under,
 )
 from licraft.server.license.proof_signer import ProofSigner
-from licraft.server.license.terms import COUNTING_MIN_VERSION, CodeGroup
+from licraft.server.license.terms import CodeGroup
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields, client_fields
 from licraft.server.seats.tokens import decode_trusted_token
@@ -544,7 +544,7 @@ class ProofIssuer:
         """
         state = self._state
         seen = state.license, state.pool_day, state.version
-        if self._last_license_state == seen or state.version >= COUNTING_MIN_VERSION:
+        if self._last_license_state == seen or state.version >= COUNTS_TERMS_SINCE:
             return
         self._last_license_state = seen
         for nonce, checkout in self._first_nonces.values():

@@ -23,6 +23,7 @@ from licraft.core.counting.supply import derive_terms_demand, limit_to_terms
 from licraft.core.licenses.editions import SERVER_OPTIONS, edition_of
 from licraft.core.licenses.license import add_code_seats
 from licraft.core.licenses.license_terms import (
+    COUNTS_TERMS_SINCE,
     SeatsByTerms,
     TermsDemand,
     choose_terms,
@@ -40,7 +41,7 @@ from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner, ProvableSeats
-from licraft.server.license.terms import COUNTING_MIN_VERSION, DEFAULT_OFFLINE_S, CodeGroup
+from licraft.server.license.terms import DEFAULT_OFFLINE_S, CodeGroup
 from licraft.server.seats.token_fields import TokenFields
 
 ANY_TERMS = "*"
@@ -177,7 +178,7 @@ class CodeSelector:
         )
         # A recount reads a booking's claims, and not the tokens of its steps.
         needs_claim |= code_filter.is_step and feature in terms.modes
-        if not groups or self._replicated.state.version < COUNTING_MIN_VERSION:
+        if not groups or self._replicated.state.version < COUNTS_TERMS_SINCE:
             return CodeSelection(groups, provable, None, bool(provable and provable.needs_counting))
         demand = self._build_terms_demand(feature, code_filter, groups, provable)
         return CodeSelection(groups, provable, demand, needs_claim)
@@ -384,7 +385,7 @@ class CodeSelector:
         state = self._replicated.state
         terms = self._license_manager.terms
         seats = state.table.features.get(feature)
-        if claim.terms or seats is None or state.version < COUNTING_MIN_VERSION:
+        if claim.terms or seats is None or state.version < COUNTS_TERMS_SINCE:
             return None
         key, is_proved = (fields.license_terms, fields.is_proved) if fields else ("", False)
         if is_proved and (seats.excess_seats or self._proof_signer.counts_proved_seats(feature)):

@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from licraft.core.licenses.license import CodeStatus, LicenseCode, license_code_statuses
+from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE
 from licraft.core.licenses.licensed_prices import LicensedPrice, merge_price_codes
 from licraft.core.licenses.named_places import list_classes
 from licraft.core.licenses.named_users import PlaceClass
@@ -33,7 +34,7 @@ from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.license.renewals import RenewalFinder
 from licraft.server.license.shared_names import find_shared_names
-from licraft.server.license.terms import COUNTING_MIN_VERSION, CodeGroup, group_codes
+from licraft.server.license.terms import CodeGroup, group_codes
 from licraft.util.memoization import memoize_by
 
 _MAX_CACHE_ENTRIES = 10_000
@@ -238,7 +239,7 @@ class ProofSigner:
         beside = max(0, _total_seats(valid) - seats)
         other_seats = beside if state.version >= _COUNTING_MIN_VERSION else 0
         groups = group_codes(proving, set(valid).difference(proving))
-        terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
+        terms_differ = len(groups) > 1 and state.version >= COUNTS_TERMS_SINCE
         signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
         is_partial = bool(seats and other_seats)
         needs_counting = terms_differ or is_partial

@@ -37,8 +37,6 @@ from licraft.core.seat_counts import SEAT, UNIT
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.util.value_parsing import parse_duration
 
-COUNTING_MIN_VERSION = 4
-"""The first state version that can count seats per license terms."""
 DEFAULT_OFFLINE_S = 7 * 86_400.0
 """The duration of an offline checkout if the request gives none."""
 DEFAULT_MAX_OFFLINE_S = 30 * 86_400.0

@@ -26,7 +26,7 @@ from licraft.core.log.commands import (
     SetSiteLimits,
 )
 from licraft.core.pool.backup import extract_backup
-from licraft.core.pool.state import PoolState
+from licraft.core.pool.state import JOB_GRACE_SINCE, PoolState
 from licraft.core.seat_distribution import format_distribution
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrow_types import BorrowingLimits
@@ -182,7 +182,7 @@ def _diff_pool_settings(
         ),
     ):
         yield from _diff_if_changed(what, new, old, command)
-    if saved_state.version >= 6:
+    if saved_state.version >= JOB_GRACE_SINCE:
         grace = format_duration(saved_state.grace_s), format_duration(current.grace_s)
         yield from _diff_if_changed("grace", *grace, SetPool(grace_s=saved_state.grace_s))
     for name in sorted(saved_state.contacts.keys() | current.contacts.keys()):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from licraft import __version__
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, license_code_statuses
-from licraft.core.licenses.license_terms import parse_terms
+from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, parse_terms
 from licraft.core.log.commands import RecordBackup
 from licraft.core.pool.server_priority_list import priority_list
 from licraft.core.pool.state import PoolState, ServerState
@@ -57,7 +57,6 @@ from licraft.server.health.blocked_seats import advise_on_blocked_seats
 from licraft.server.health.checks import HealthChecks
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.terms import COUNTING_MIN_VERSION
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import (
     LIST_LIMIT,
@@ -373,7 +372,7 @@ class PoolViews:
         """List a feature's seats by their options, if its license codes differ in those."""
         terms = self._license_manager.terms
         state = self._context.state
-        if state.version < COUNTING_MIN_VERSION or feature not in terms.different_options:
+        if state.version < COUNTS_TERMS_SINCE or feature not in terms.different_options:
             return []
         views: dict[str, OptionSeatsView] = {}
         for group in terms.groups(feature).values():
