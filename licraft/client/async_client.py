@@ -92,8 +92,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-MAX_SEATS = 10_000
+MAX_CLIENT_CHECKOUTS = 10_000
 """The maximum number of checkouts that one client can hold."""
+MAX_SEATS = MAX_CLIENT_CHECKOUTS  # Its released name.
 _IDEMPOTENT_PATHS = ("/v1/offline", "/v1/bookings")
 """Changes below these paths count once, whichever servers they are sent to."""
 _inherited_from_parent: list[object] = []
@@ -552,8 +553,11 @@ class AsyncClient(AsyncOfflineMethods):
             )
             for feature, count in acceptable_seat_counts(request).items()
         }
-        if sum(map(len, self._managers)) + len(self._checkout_tasks) + len(wanted) > MAX_SEATS:
-            raise LimitReached(f"this client already holds {MAX_SEATS} seats", "limit_reached")
+        total = sum(map(len, self._managers)) + len(self._checkout_tasks) + len(wanted)
+        if total > MAX_CLIENT_CHECKOUTS:
+            raise LimitReached(
+                f"this client already holds {MAX_CLIENT_CHECKOUTS} seats", "limit_reached"
+            )
         # Use a separate task, so that closing the client can cancel it. Run it in a clean context,
         # because the connections that it opens are shared by all checkouts.
         granting = make_clean_context().run(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 MAX_SEATS = 1_000_000
+"""The most seats that a command, a setting or a policy rule can name. It also means "no limit"."""
 MAX_DISTRIBUTION_SERVERS = 64
 """How many servers a distribution may list. This exceeds the pool size, as some may have left."""
 _MAX_NAME = 64

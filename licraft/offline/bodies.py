@@ -1,7 +1,7 @@
 """Backward-compatible re-exports of the HTTP bodies in `licraft.schema.offline`."""
 
+from licraft.schema.offline import MAX_OFFLINE_SEATS as MAX_SEATS
 from licraft.schema.offline import (
-    MAX_SEATS,
     MAX_TICKET_CHARS,
     MAX_TIME_S,
     Key,

@@ -58,7 +58,7 @@ from licraft.offline.storage_directory import (
 from licraft.offline.ticket import Ticket, parse_ticket, read_period
 from licraft.offline.trusted_time import TrustedTime
 from licraft.schema.checkouts import FeatureCount
-from licraft.schema.offline import MAX_SEATS
+from licraft.schema.offline import MAX_OFFLINE_SEATS
 from licraft.util.atomic_files import PRIVATE, atomic_write, fsync_directory
 from licraft.util.clock import Clock, SystemClock, format_timestamp
 
@@ -66,7 +66,7 @@ RETURNED = ".returned"
 GIVEN_BACK = "it was given back"
 _CLOCK_SETBACK_WARNING_S = 60.0
 _EXPIRED_RETENTION_S = 7 * 86_400.0
-_MAX_LOCK_SLOTS = 2 * MAX_SEATS
+_MAX_LOCK_SLOTS = 2 * MAX_OFFLINE_SEATS
 _LOCK_TIMEOUT_S = 5.0
 _LOCK_POLL_S = 0.002
 _SEAT_MODE = 0o666 if sys.platform == "win32" else PRIVATE

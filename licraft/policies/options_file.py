@@ -17,6 +17,7 @@ from functools import partial
 from operator import itemgetter
 from typing import NamedTuple
 
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.policies.import_access_rules import AccessRuleBuilder
 from licraft.policies.import_offline_rules import OfflineRuleBuilder
 from licraft.policies.import_result import (
@@ -27,7 +28,7 @@ from licraft.policies.import_result import (
     format_user,
     join_subjects,
 )
-from licraft.policies.rule import DEFAULT_PRIORITY, EACH_VERSION, MAX_SEATS, split_names
+from licraft.policies.rule import DEFAULT_PRIORITY, EACH_VERSION, split_names
 from licraft.policies.subjects import EVERYONE, MAX_NAME
 from licraft.util.value_parsing import format_duration
 

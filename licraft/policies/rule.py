@@ -15,12 +15,12 @@ from datetime import tzinfo
 from math import ceil
 from typing import Any
 
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.policies.schedule import ALWAYS, SCHEDULE_KEYS, RuleSchedule, parse_schedule
 from licraft.policies.subjects import EVERYONE, PolicyClient, SubjectSet, parse_subjects
 from licraft.util.plurals import format_count
 from licraft.util.value_parsing import format_duration, parse_duration
 
-MAX_SEATS = 1_000_000
 EACH_VERSION = "each"
 """The `version` value that makes a reservation apply to every licensed version."""
 DEFAULT_PRIORITY = 100

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.policies.import_result import (
     ImportedRule,
     ImportResult,
@@ -20,7 +21,6 @@ from licraft.policies.import_result import (
     join_subjects,
 )
 from licraft.policies.options_file import has_restriction_keyword
-from licraft.policies.rule import MAX_SEATS
 from licraft.policies.subjects import EVERYONE, MAX_NAME
 
 SENTINEL = "Sentinel"

@@ -6,8 +6,9 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
 
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.policies.policy import Policy, PolicyIssue
-from licraft.policies.rule import MAX_SEATS, PolicyRule
+from licraft.policies.rule import PolicyRule
 from licraft.policies.subjects import PolicyClient
 
 COMPANY_WIDE = (

@@ -11,7 +11,7 @@ from licraft.schema.fields import Name, RequestId, RequiredOptions, ShortText
 
 MAX_TIME_S = 366 * 86_400.0
 MAX_TICKET_CHARS = 16 * 1024
-MAX_SEATS = 100
+MAX_OFFLINE_SEATS = 100
 """The maximum number of seats in one offline checkout. Each seat in use keeps a lock file open."""
 
 Trait = Annotated[str, Meta(min_length=4, max_length=32, pattern=r"^[A-Za-z0-9_.:-]+$(?!\n)")]
@@ -27,7 +27,7 @@ class OfflineRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """An idempotency key: a retry from the same machine returns the same seats."""
     machine: Traits
     """The machine's hardware hashes; over half must still match when the seats are used."""
-    count: Annotated[int, Meta(ge=1, le=MAX_SEATS)] = 1
+    count: Annotated[int, Meta(ge=1, le=MAX_OFFLINE_SEATS)] = 1
     """The requested number of seats."""
     seconds: Annotated[float, Meta(gt=0, le=MAX_TIME_S)] | None = None
     """The requested duration; if omitted, the default duration."""

@@ -41,6 +41,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         *_BASE,
         "core.licenses.license_terms",
         "core.prices",
+        "core.seat_distribution",
         "core.seats.quota",
         "schema",
     ),

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from licraft.schema.demand import DeniedRequester, SharedLimit
 from licraft.schema.events import SeatChange
 
-MAX_SEATS = 2**20 - 1
+MAX_EVENT_SEATS = 2**20 - 1
 LOOP_WINDOW_MS = 10_000
 """The length of the time window whose brief checkouts one `summed` event totals.
 
@@ -45,7 +45,7 @@ class LoggedProduct(Struct, gc=False):
     """The product that an event's units pay for, and the number of its seats."""
 
     feature: str
-    count: Annotated[int, Meta(ge=0, le=MAX_SEATS)] = 0
+    count: Annotated[int, Meta(ge=0, le=MAX_EVENT_SEATS)] = 0
 
 
 class UsageEvent(Struct, gc=False, omit_defaults=True):
@@ -56,7 +56,7 @@ class UsageEvent(Struct, gc=False, omit_defaults=True):
     kind: str
     server: str
     feature: str = ""
-    count: Annotated[int, Meta(ge=0, le=MAX_SEATS)] = 0
+    count: Annotated[int, Meta(ge=0, le=MAX_EVENT_SEATS)] = 0
     checkout: str = ""
     client: LoggedClient | None = None
     reason: str = ""
@@ -69,7 +69,7 @@ class UsageEvent(Struct, gc=False, omit_defaults=True):
     licensed: dict[str, SeatChange] | None = None
     asker: str = ""
     product: LoggedProduct | None = None
-    previous: Annotated[int, Meta(ge=0, le=MAX_SEATS)] = 0
+    previous: Annotated[int, Meta(ge=0, le=MAX_EVENT_SEATS)] = 0
     at_cap: bool = False
     silent: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
     no_place: bool = False

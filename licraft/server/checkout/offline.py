@@ -31,12 +31,13 @@ from licraft.core.log.commands import (
 )
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.quota import awaits_policy_recount
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
 from licraft.core.seats.quota import COVERS_HOLDERS_SINCE
 from licraft.offline.fingerprint import is_same_machine
 from licraft.policies.policy import QuotaDemand
-from licraft.policies.rule import MAX_SEATS, PolicyRule
+from licraft.policies.rule import PolicyRule
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.offline import (
     OfflineList,

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from licraft.cli.main import cli
-from licraft.reports.log.log_events import MAX_SEATS, LoggedClient, UsageEvent
+from licraft.reports.log.log_events import MAX_EVENT_SEATS, LoggedClient, UsageEvent
 from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.server.usage import log_parts, summary_files
@@ -204,8 +204,10 @@ def test_peaks_by_user_are_right_for_the_largest_numbers():
         ReportPeriod(begin, begin + timedelta(days=800), UTC), group_by=lambda who: who.user
     )
     usage.process_events(
-        UsageEvent("", begin, "granted", "a", "cad", MAX_SEATS - n, f"{n}", LoggedClient(f"{n}"))
+        UsageEvent(
+            "", begin, "granted", "a", "cad", MAX_EVENT_SEATS - n, f"{n}", LoggedClient(f"{n}")
+        )
         for n in range(200)
     )
     peaks = {int(share.name): share.peak for share in usage.build_report("user").shares}
-    assert peaks == {n: MAX_SEATS - n for n in range(200)}
+    assert peaks == {n: MAX_EVENT_SEATS - n for n in range(200)}
