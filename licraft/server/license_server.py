@@ -427,7 +427,6 @@ class LicenseServer:
         self.admin.usage_reports.tick()
         if has_lease:
             self.admin.ldap.tick()
-        self.scheduler.update_idle_state()
 
     async def run(self) -> None:
         """Call `tick` whenever it is due, until the task is canceled."""
