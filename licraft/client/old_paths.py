@@ -2,6 +2,8 @@
 
 An old name yields the module itself, not a copy of its names, so old pickles load and patches take
 effect. It is resolved on first use, because several of these modules are imported lazily.
+
+The list is frozen: remove no name, and add none when an internal module moves.
 """
 
 from __future__ import annotations
@@ -39,7 +41,6 @@ MOVED_MODULES = {
     "waiting": "checkout_future",
     "wishes": "checkouts.checkout_requests",
     # Up to version 0.6.0.
-    "_activation_service": "local.activation_service",
     "_alternatives": "checkouts.alternatives",
     "_api_paths": "admin.base",
     "_argument_validation": "argument_validation",
@@ -60,7 +61,6 @@ MOVED_MODULES = {
     "_release_methods": "admin.methods",
     "_shared_checkouts": "checkouts.shared_checkouts",
     "_tls_sessions": "network.tls_sessions",
-    "_token_fingerprint": "network.token_fingerprint",
     "_typing": "typing_compat",
     "absence": "checkouts.absence",
     "administration": "admin.methods",
@@ -92,6 +92,9 @@ MOVED_MODULES = {
     "servers": "network.servers",
     "transport": "network.transport",
     "validity": "checkouts.validity",
+    # Moved before any release had them, but 1.0.0 was released with these names.
+    "_activation_service": "local.activation_service",
+    "_token_fingerprint": "network.token_fingerprint",
 }
 
 

@@ -6,6 +6,7 @@
     seats      the wait queue, grants, borrowing, checkout moves, the ledger on disk
     license    this server's copy of the license file, license expiry, proofs
     checkout   checkout, heartbeat and checkin; failover for clients of failed servers
+    sites      leasing seats from a parent pool, and to sites
     health     alerts and notifications
     admin      the endpoints that administrators use to view and change the pool
 

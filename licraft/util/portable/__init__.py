@@ -1,1 +1,1 @@
-"""The differences between Linux, macOS and Windows. Other packages call these modules instead."""
+"""Operations that differ between Linux, macOS and Windows. Other code tests the platform too."""
