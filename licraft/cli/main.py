@@ -21,6 +21,7 @@ from licraft import __version__
 from licraft.cli.backup_reminder import remind_to_back_up
 from licraft.cli.common.parameters.repeated_options import check_command_line
 from licraft.cli.common.terminal.errors import OK, CommandError, exit_with_error
+from licraft.cli.common.terminal.help_text import prepare_help
 from licraft.cli.common.terminal.messages import tolerate_unencodable_output
 from licraft.cli.legacy_names import OLD_COMMANDS, OLD_GROUPS, translate_legacy_names
 from licraft.cli.platforms import explain_unavailable
@@ -147,7 +148,7 @@ class LazyCommandGroup(click.Group):
         module = importlib.import_module(f"licraft.cli.{name}")
         if hasattr(module, "__path__"):  # A command with several modules is a package.
             module = importlib.import_module(f"{module.__name__}.command")
-        command: click.Command = getattr(module, name)
+        command = prepare_help(getattr(module, name))
         if "_LICRAFT_COMPLETE" in os.environ:
             from licraft.cli.completion import enable_name_completion
 
@@ -245,6 +246,7 @@ def cli() -> None:
     """A floating-license server pool that never grants more seats than are licensed.
 
     \b
+    Examples:
     licraft demo                           try a whole pool on this machine
     sudo licraft setup                     install a license server
     licraft status --server http://alpha:7700

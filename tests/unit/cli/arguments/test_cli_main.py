@@ -116,6 +116,7 @@ def test_each_command_s_help_has_an_example(path):
     result = CliRunner().invoke(cli, [*path, "--help"])
     assert result.exit_code == 0
     assert re.search(rf"\n  .*licraft {' '.join(path)}\b", result.output)
+    assert result.output.count("\n  Examples:\n") == 1
     assert not re.search(r"[<>]=?x|x[<>]|RANGE", result.output), "a range in click's notation"
 
 
@@ -130,6 +131,21 @@ def test_each_command_s_help_has_an_example(path):
 )
 def test_help_states_upper_limits_in_words(command, line):
     assert re.search(line, " ".join(CliRunner().invoke(cli, f"{command} --help").output.split()))
+
+
+@pytest.mark.parametrize("group", sorted({" ".join(path[:-1]) for path in leaves(cli)}))
+def test_no_summary_is_truncated(group):
+    output = CliRunner().invoke(cli, f"{group} --help", terminal_width=60).output
+    _, commands = output.split("\nOptions:\n")
+    assert "..." not in commands
+
+
+def test_vendor_help_lists_every_command_and_starts_with_the_keys():
+    output = CliRunner().invoke(cli, "vendor --help").output
+    listed = re.findall(r"(?m)^  ([a-z][a-z-]*)  ", output)
+    vendor = cli.get_command(click.Context(cli), "vendor")
+    assert listed[:3] == ["keygen", "code", "file"]
+    assert sorted(listed) == sorted(["activation", *vendor.commands])
 
 
 def test_suggestions_replace_no_command_and_lead_to_one():
