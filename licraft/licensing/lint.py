@@ -85,15 +85,17 @@ def check_option_value(name: str, value: str) -> str:
     Only the options that license servers interpret, such as `share`, are checked.
     """
     expected = ""
-    if name == "share":
+    if name == "share" and value.strip():  # An empty value turns sharing off.
         kinds = value.lower().replace(" ", "").split(",")
-        if unknown := next((kind for kind in kinds if kind not in SHARE_ATTRIBUTES), None):
-            hint = suggest_spelling(unknown, SHARE_ATTRIBUTES)
+        if unknown := [kind for kind in kinds if kind not in SHARE_ATTRIBUTES]:
+            hint = suggest_spelling(unknown[0], SHARE_ATTRIBUTES)
             expected = f"some of {', '.join(SHARE_ATTRIBUTES)}{hint}"
     elif name == "share_limit" and not re.fullmatch("[1-9][0-9]{0,5}", value):
-        expected = "the maximum number of applications that share one seat"
+        expected = "the maximum number of applications that share one seat, from 1 to 999999"
     elif name == OVERDRAFT and not re.fullmatch("[1-9][0-9]{0,5}", value):
-        expected = "the number of seats that may be used beyond the licensed count"
+        expected = (
+            "the number of seats that may be used beyond the licensed count, from 1 to 999999"
+        )
     elif name in _DURATION_OPTIONS:
         try:
             parse_duration(value)

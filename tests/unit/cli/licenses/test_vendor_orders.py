@@ -150,6 +150,9 @@ def test_likely_mistake_is_signed_with_a_warning(key, terms, said):
 @pytest.mark.parametrize(
     ("terms", "said"),
     [
+        ({"options": {"share": "user,"}}, "`share` is 'user,': expected some of id, user,"),
+        ({"options": {"share": "user,,hots"}}, "`share` is 'user,,hots': expected some of id,"),
+        ({"options": {"overdraft": "0"}}, "beyond the licensed count, from 1 to 999999"),
         ({"options": {"share": "usr,host"}}, "`share` is 'usr,host': expected some of id, user,"),
         ({"options": {"share": "user", "share_limit": "few"}}, "`share_limit` is 'few'"),
         ({"options": {"linger": "5 moments"}}, "`linger` is '5 moments': expected a duration"),
