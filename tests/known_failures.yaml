@@ -24,10 +24,6 @@ consistency:
     class: figure
     fault: The command `free` shows no seats for a new named user, although an older version has a place.
     error: too few free in free
-  - seed: 501369
-    class: model
-    fault: The pool and the model apply a limit differently when a shared checkout is replaced.
-    error: granted despite limit
 
 consistency --sites:
   - seed: 20270260

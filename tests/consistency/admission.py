@@ -272,7 +272,7 @@ def find_obstacles(state, request, route):
         return found
     if state.sites and not route.joins:
         found += (_check_lease if state.island else _check_site_limits)(state, after, route)
-    found += _check_limits(after, route)
+    found += _check_limits(after, request, route)
     found += _check_reuse(state, request, route)
     found += _check_seats(state, after, route)
     found += terms.check_terms(state, after, route)
@@ -529,8 +529,18 @@ def is_reservation_unknown(holding, rules):
     return len(own) > 1 or any(map(holding.may_escape, own))
 
 
-def _check_limits(after, route):
+def _leave_shared_seats(state, request):
+    """In an exchange, the old checkout does not count toward the limits of the new (http.rst)."""
+    for seat, holder in state.kept_by(request.instead_of):
+        if others := tuple(each for each in seat.holders if each is not holder):
+            state = state.swap(seat, replace(seat, holders=others))
+    return state
+
+
+def _check_limits(after, request, route):
     claim, client = route.claim, route.claim.client
+    is_unsure = any(has_unknown_sharers(seat) for seat, _ in after.kept_by(request.instead_of))
+    counted = _leave_shared_seats(after, request).holdings
     features = {claim.feature, claim.counted}
     if route.booking:
         features -= {route.booking.claim.feature, claim.counted}
@@ -541,7 +551,8 @@ def _check_limits(after, route):
             return rule.matches(other) and other.group(scope) == client.group(scope)
 
         limit = rule.each or rule.each_host or rule.together
-        least, most = count_limited(after.holdings, rule, selects)
+        least, _ = count_limited(counted, rule, selects)
+        _, most = count_limited(after.holdings if is_unsure else counted, rule, selects)
         if route.joins and any(map(selects, route.joins.clients)):
             least = 0
         elif route.replaces or (rule.feature != claim.feature):

@@ -24,6 +24,7 @@ BASIC = Code("basic", "cad", 3, edition="basic")
 PRO = Code("pro", "cad", 2, edition="pro")
 OLD = Code("old", "cad", 10, version=1)
 NEW = Code("new", "cad", 10, version=2)
+SHARED = Code("shared", "cad", 9, share=("host",))
 UNITS = Code("units", "cad", 50)
 CAPPED = Code("capped", "flow", 3, paid_with="cad", price=2, order=2)
 END_HOUR = v.START_HOUR + 10
@@ -85,7 +86,25 @@ def overtake_for_pro(times, **more):
         yield granted(ask(f"r{number + 2}", BOB), PRO)
 
 
+def share_under_limit():
+    """Bob shares a seat with Cy, and each user may have two."""
+    yield install(SHARED)
+    yield (v.InstallPolicy(0, (Rule("limit", "cad", each=2),)),)
+    yield granted(ask("r1", BOB), SHARED)
+    yield granted(ask("r2", CY), SHARED)
+
+
 TRACES = {
+    "a shared seat counts toward the limit of a user who exchanges it": (
+        "denied with no_seats for no reason",
+        *share_under_limit(),
+        denied(ask("r3", BOB, 2, instead_of="r1")),
+    ),
+    "an exchange of a shared seat exceeds a limit": (
+        "granted despite limit",
+        *share_under_limit(),
+        granted(ask("r3", BOB, 3, instead_of="r1"), SHARED),
+    ),
     "a renewal of a server option doubles an edition": double_pro(PRO, offline_hours=60 * 24),
     "a renewal of another application option doubles an edition": double_pro(
         replace(PRO, support="2026"), support="2027"
