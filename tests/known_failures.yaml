@@ -58,11 +58,6 @@ tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
     fault: After six lost responses, a seat that nobody uses stays until it expires.
 
 tests/property/checkouts/test_queue_model.py::test_the_pool_serves_and_lists_its_queue_as_the_model_does:
-  - seed: 20270101
-    class: model
-    fault: Two seats linger for a user whose limit is lowered to one. The pool ends both and grants the
-      user's request, but the model lets it wait.
-    error: "860315116"
   - seed: 20270102
     class: figure
     fault: After a policy change, a request that needs only seats is listed as waiting for its group's limit.

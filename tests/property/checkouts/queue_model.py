@@ -2,7 +2,7 @@
 
 from collections import Counter
 from copy import deepcopy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import combinations
 
 GROUP = ("ann", "bob")
@@ -146,15 +146,19 @@ class Model:
             if (seat.user, seat.count, seat.is_booking) == (request.user, request.count, False)
         ]
         shared = next((seat for seat in own if 0 < len(seat.programs) < self.per_seat), None)
-        lingering = next((seat for seat in own if not seat.programs), None)
+        lingering = [seat for seat in own if not seat.programs]
         if shared is not None and not request.is_booking:
             shared.programs.add(request.number)
             return True
+        # Under a stricter policy, it also ends as few other lingering seats as let it fit.
         no_more = Request(0, request.user, 0)
-        may_keep = not self.is_limited(no_more) and self.room(no_more) >= 0
-        if lingering is not None and may_keep:
-            lingering.programs.add(request.number)
-            return True
+        for ended, seat in enumerate(lingering):
+            kept = [s for s in self.seats if all(s is not each for each in lingering[:ended])]
+            after = replace(self, seats=kept)
+            if not after.is_limited(no_more) and after.room(no_more) >= 0:
+                self.seats = kept
+                seat.programs.add(request.number)
+                return True
         return False
 
     # -- the queue --------------------------------------------------------------------------

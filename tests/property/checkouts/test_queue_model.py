@@ -85,20 +85,26 @@ class Run:
                 await self.install_license()
                 await self.install_policy()
                 await self.pool.advance(REST_S)
-                for _ in range(STEPS):
-                    await self.step()
+                await self.play()
             finally:
                 for asking in self.asked.values():
                     asking.cancel()
 
-    async def step(self):
+    async def play(self):
+        for _ in range(STEPS):
+            await self.perform(self.some_action()())
+
+    def some_action(self):
         model, is_short = self.model, len(self.model.waiting) < 7
         actions = [self.new_policy, self.more_seats] if self.chance.random() < 0.3 else []
         actions += [self.wait] * 6 * is_short + [self.ask_at_once] * 2 + [self.book] * is_short
         actions += ([self.check_in] * 5 + [self.heartbeat]) * any(s.programs for s in model.seats)
         actions += [self.give_up, self.put_first] * bool(self.waiting_programs())
-        were_limited = model.limited()
-        self.history.append(await self.chance.choice(actions)())
+        return self.chance.choice(actions)
+
+    async def perform(self, action):
+        were_limited = self.model.limited()
+        self.history.append(await action)
         await self.pool.advance(REST_S)
         self.compare_grants(were_limited)
         await self.compare_views()
@@ -126,8 +132,8 @@ class Run:
         self.model.waiting.append(request)
         return f"{request} at {at}"
 
-    async def wait(self):
-        return "waits: " + self.send(self.some_request(), 3000.0)
+    async def wait(self, request: Request | None = None):
+        return "waits: " + self.send(request or self.some_request(), 3000.0)
 
     async def ask_at_once(self):
         """Programs that may share a seat arrive together, and do not wait."""
@@ -197,8 +203,8 @@ class Run:
         await self.install_license()
         return f"licensed: {self.model.licensed}"
 
-    async def new_policy(self):
-        self.model.rules = self.some_rules(self.model.rules.lingers_for)
+    async def new_policy(self, rules: Rules | None = None):
+        self.model.rules = rules or self.some_rules(self.model.rules.lingers_for)
         await self.install_policy()
         return f"policy: {self.model.rules}"
 
@@ -284,6 +290,33 @@ def run(seed: int):
 @examples(0.25)
 def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):
     run(seed)
+
+
+class StricterPolicy(Run):
+    """Three seats linger for Ann when a new policy allows her fewer, and she asks for one."""
+
+    def __init__(self, rules: Rules):
+        super().__init__(seed=0)
+        self.model = Model(3, 1, Rules(lingers_for="ann"))
+        self.rules = replace(rules, lingers_for="ann")
+
+    async def play(self):
+        for number in range(3):
+            await self.perform(self.wait(Request(number, "ann", 1)))
+        for _ in range(3):
+            await self.perform(self.check_in())
+        await self.perform(self.new_policy(self.rules))
+        await self.perform(self.wait(Request(3, "ann", 1)))
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize(
+    ("rules", "taken"),
+    [(Rules(together=1), 1), (Rules(each=2), 2), (Rules(reserved=("bob", 1)), 2)],
+)
+def test_a_request_ends_only_the_lingering_seats_that_keep_it_from_fitting(rules, taken):
+    run_virtual((played := StricterPolicy(rules)).run())
+    assert (list(played.held), played.model.used()) == ([3], taken)
 
 
 _own = pool_queue.visible_waiters
