@@ -31,6 +31,15 @@ SITE_THEMES = {
     "booked versions": {"version", "booking", "site_cap"},
 }
 """Only the parent counts caps, reservations and named users."""
+HISTORY_THEMES = {
+    "editions": {"edition", "proof", "count"},
+    "versions": {"version", "proof", "count"},
+    "shared versions": {"edition", "version", "share"},
+    "keys": {"signer", "proof", "count"},
+    "offline keys": {"signer", "proof", "offline", "renewal"},
+    "named editions": {"edition", "version", "named_users"},
+    "named keys": {"signer", "proof", "named_users"},
+}
 CHANCE_OF_OTHER_TRAITS = 0.04
 FIRST_REQUESTS = 4
 """A configuration begins with this many requests, which fill the pool."""
@@ -161,6 +170,47 @@ class BusyGenerator(Generator):
 
     def _pick_duration(self):
         return self.pick(10, 26, 98, 98, 242)
+
+
+class HistoryGenerator(BusyGenerator):
+    """The vendor withdraws an edition, a version or a key that is in use, and sells it again."""
+
+    operation_count = 24
+    _withdrawn = None
+
+    def make_operation(self):
+        if self._operations >= FIRST_REQUESTS and self._operations % 6 == 4:
+            self._operations += 1
+            return v.InstallLicense(self._pick_server(), self.change_license())
+        return super().make_operation()
+
+    def make_request(self, kind=v.Checkout, **more):
+        request = super().make_request(kind, **more)
+        return replace(request, proof=request.proof and self.pick(*self.codes).signer)
+
+    def change_license(self):
+        *others, last = (code for code in self.codes if code.feature == "cad")
+        rest = [code for code in self.codes if code.feature != "cad"]
+        replaces = self.pick((), (last.id,))
+        if self._withdrawn:
+            kept = [last] * (len(others) < 2 and self.pick(0, 1))
+            codes, self._withdrawn = (
+                [*others, *kept, self._copy(self._withdrawn, replaces=())],
+                None,
+            )
+        elif last.support and self.pick(0, 0, 1):  # An ordinary renewal, while other codes grow.
+            codes = [self._copy(code, count=code.count + 1) for code in others]
+            codes.append(self._copy(last, support=str(int(last.support) + 1), replaces=(last.id,)))
+        else:
+            changes = [{"edition": "max"}] * (last.edition == "pro")
+            changes += [{"version": 1}] * (1 < last.version < inf)
+            if "signer" in self.traits or not changes:
+                changes.append({"signer": v.RESELLER if last.signer == v.VENDOR else v.VENDOR})
+            substitute = self._copy(last, replaces=replaces, **self.pick(*changes))
+            codes = [*others, *[substitute] * (not others or self.pick(0, 1, 1))]
+            self._withdrawn = last
+        self.codes = (*rest, *codes)
+        return self.codes
 
 
 class BusySiteGenerator(BusyGenerator, SiteGenerator):

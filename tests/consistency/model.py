@@ -252,23 +252,37 @@ def _note_new_codes(before, state):
             )
             version = max(holding.assumed_version, was if now < was else 0)
             new = replace(holding, holders=holders, is_outdated=True, assumed_version=version)
-            if holding.codes & set(before.codes) - set(state.codes):
-                new = replace(new, neighbors=frozenset(before.seat_codes(holding.claim.counted)))
+            beside = frozenset(before.seat_codes(holding.claim.counted))
+            ended = [
+                c for c in beside - set(state.codes) if terms.may_run_alike([c], holding.codes)
+            ]
+            if ended:
+                replaced = holding.replaced.union(sold.list_replaced(ended, state.codes))
+                new = replace(new, neighbors=beside, replaced=replaced)
             state = state.swap(holding, new)
     for user in state.named_users:
         if user.feature in changed:
-            kinds = _follow_places(user, state.seat_codes(user.feature))
-            state = state.swap_user(user, replace(user, uses=frozenset(), kinds=kinds))
+            new = replace(user, uses=frozenset(), earlier_uses=user.earlier_uses | user.uses)
+            kinds = _follow_places(new, state.seat_codes(user.feature))
+            state = state.swap_user(user, replace(new, kinds=kinds))
     return _unsettle_linger(state) if changed else state
 
 
 def _follow_places(user, codes):
-    """A place whose code is gone moves to one with the same application options, if any."""
+    """A place whose code is gone moves to one with the same application options, if any.
+
+    It also moves if only other server options still have the version or key that its user needed.
+    """
     current = {code.options for code in codes}
     kinds = user.kinds & current
     for kind in user.kinds - current:
         edition, *_ = kind
         kinds |= {code.options for code in codes if code.application_options == edition} or {kind}
+    editions = {edition for edition, *_ in user.kinds}
+    for use in user.earlier_uses:
+        covering = {code.options for code in codes if use.is_covered_by(code)}
+        if not covering & kinds:
+            kinds |= {kind for kind in covering if kind[0] in editions}
     return kinds
 
 

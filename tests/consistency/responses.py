@@ -552,7 +552,9 @@ def accept_renewal(state, renewal, response, is_granted):
             prover=prover,
             offline_hours=min(1, old.claim.offline_hours),
         )
-        new = replace(old, claim=claim, until_hour=max(seats.until, state.hour + 1))
+        tickets = old.old_tickets | {(old.claim.prover, old.until_hour)}
+        until_hour = max(seats.until, state.hour + 1)
+        new = replace(old, claim=claim, until_hour=until_hour, old_tickets=tickets)
         state = state.swap(old, new)
         if seats.until > old.until_hour:
             lasting = tuple(each for each in state.holdings if each.until_hour > old.until_hour)

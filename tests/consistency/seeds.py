@@ -15,6 +15,8 @@ from consistency.generator import (
 
 FIRST_BUSY_SEED = 400_000
 """From here on, three of four seeds are busy pools. Tests rely on the meaning of smaller seeds."""
+FIRST_HISTORY_SEED = 1_000_000
+"""From here on, every fifth seed of a single pool withdraws terms and sells them again."""
 
 
 def is_busy(seed):
@@ -28,9 +30,17 @@ def make_generator(seed):
     return Generator(source, choose_traits(source, seed))
 
 
+def _make_history_generator(seed):
+    source = random.Random(f"history {seed}")
+    return busy.HistoryGenerator(
+        source, busy.choose_busy_traits(source, busy.HISTORY_THEMES, TRAITS)
+    )
+
+
 def generate(seed):
     """Return the configuration of a single pool."""
-    generator = make_generator(seed)
+    has_history = seed >= FIRST_HISTORY_SEED and seed % 5 == 0
+    generator = _make_history_generator(seed) if has_history else make_generator(seed)
     operations = [v.InstallLicense(0, generator.make_license()), generator.install_policy()]
     operations += [generator.make_operation() for _ in range(generator.operation_count)]
     servers = generator.pick(1, 3, 3)

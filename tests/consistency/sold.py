@@ -76,6 +76,11 @@ def valid_codes(codes, day):
     return tuple(code for code in current if code.id not in replaced)
 
 
+def list_replaced(old_codes, codes):
+    """Return those of `old_codes` that one of `codes` names in its `replaces`."""
+    return [old for old in old_codes if any(old.id in code.replaces for code in codes)]
+
+
 def seat_codes(codes, feature):
     return [code for code in codes if code.feature == feature and not code.paid_with]
 

@@ -63,13 +63,20 @@ class Holding(Terse):
     is_outdated: bool = False
     """Whether the feature's valid codes have changed since the grant."""
     neighbors: frozenset[Code] = frozenset()
-    """The codes that were valid before one of its own ended."""
+    """The codes that were valid before one with its application options ended."""
+    replaced: frozenset[Code] = frozenset()
+    """The codes with its application options that a renewal has named as it ended them."""
     assumed_version: float = 0
     """The version that it counts against since a code for an older one was added (licenses.rst)."""
     may_have_moved: bool = False
     """Whether it has been through a failover."""
     predates_policy: bool = False
     """Whether it was checked out before the current policy was installed."""
+    old_tickets: frozenset[tuple[str, float]] = frozenset()
+    """The prover and the last hour of each ticket that an offline seat had before a renewal."""
+
+    def has_old_ticket(self, prover, hour):
+        return any(its == prover != "" and hour < until for its, until in self.old_tickets)
 
     def may_escape(self, rule):
         return self.predates_policy and rule.needs_origin
@@ -121,6 +128,8 @@ class NamedUser(Terse):
     uses: frozenset[Claim] = frozenset()
     kinds: frozenset[tuple] = frozenset()
     """The sets of options for which the user may have a place."""
+    earlier_uses: frozenset[Claim] = frozenset()
+    """The `uses` under earlier licenses."""
     removal: Timer | None = None
     removed_hour: float = inf
     free_hour: float = inf

@@ -4,6 +4,7 @@ from math import inf
 
 from consistency import sites, sold
 from consistency.obstacles import Obstacle, Route, obstacle_if
+from consistency.sold import Claim
 from consistency.vocabulary import (
     APPLICATION_OPTIONS,
     TakeOffline,
@@ -33,6 +34,7 @@ def check_named_users(state, claim):
         (own and own.removal)
         or (len(earlier) >= places and (is_uniform or not own))
         or not sold.have_places(state.codes, [*uses, use_of_place(claim)], feature)
+        or (not (own and own.kinds) and _do_running_users_fill_a_term(state, claim, earlier))
     )
     if is_uniform:
         removed = sum(bool(each.removal) for each in users) if own else 0
@@ -40,6 +42,37 @@ def check_named_users(state, claim):
     else:
         possible = not (codes_with_a_place(state, claim) or _has_spare_places(state, claim))
     return obstacle_if("named_users", claim.feature, certain, possible)
+
+
+def _list_scarce_terms(state, claim, *names):
+    """Yield each term of a claim, as a claim of its own, with the codes that sell it.
+
+    A term that all codes have is left out, because only the total can limit it.
+    """
+    codes, bare = state.seat_codes(claim.counted), Claim(claim.counted, 1, claim.client)
+    for name in ["prover"] if claim.price else names:
+        term = replace(bare, **{name: getattr(claim, name)})
+        if len(selling := list(filter(term.is_covered_by, codes))) < len(codes):
+            yield term, selling
+
+
+def _runs(claim, term):
+    if claim.price:  # Its version and edition are those of the product, not of the units.
+        claim = replace(claim, version=0, edition="")
+    return term.version <= claim.version and all(
+        getattr(term, name) in ("", getattr(claim, name)) for name in ("edition", "prover")
+    )
+
+
+def _do_running_users_fill_a_term(state, claim, users):
+    """A user counts toward what they run, even if their place has lost it (named-users.rst)."""
+    names = {each.user for each in users}
+    held = [each for each in state.holdings_of(claim.counted) if len(each.holders) == 1]
+    return any(
+        len(names & {each.clients[0].user for each in held if _runs(each.claim, term)})
+        >= sum(code.named_users for code in selling)
+        for term, selling in _list_scarce_terms(state, claim, "edition", "version", "prover")
+    )
 
 
 def codes_with_a_place(state, claim):
@@ -51,14 +84,23 @@ def codes_with_a_place(state, claim):
     others = [each for each in state.users_of(feature) if each is not own]
     current = {code.options for code in state.seat_codes(feature)}
     had = own.kinds if own else frozenset()
-    if len(had & {code.options for code in usable}) > 1:
+    kinds = {code.options for code in usable}
+    if len(kinds & had if had <= current else kinds) > 1:  # It is not known which place they have.
         return frozenset()
     usable = [code for code in usable if code.options in had] or usable
 
+    oldest = min(code.version for code in state.seat_codes(feature))
+    newer = [h for h in state.holdings_of(feature) if h.is_outdated and h.claim.version > oldest]
+    running = {client.user for each in newer for client in each.clients}
+
+    def is_rival(user, code):
+        # Users whose edition is no longer sold get a place of any kind.
+        may_have = code.options in user.kinds or not user.kinds <= current
+        return may_have or (user.user in running and code.version > oldest)
+
     def has_room(code):
         alike = [c for c in usable if c.options == code.options and c.version >= code.version]
-        # Users whose edition is no longer sold get a place of any kind.
-        rivals = sum(code.options in each.kinds or not each.kinds <= current for each in others)
+        rivals = sum(is_rival(each, code) for each in others)
         taken = sum(len(each.kinds) or 1 for each in others) + len(had | {code.options})
         return rivals < sum(c.named_users for c in alike) and taken <= state.count_places(feature)
 
@@ -96,6 +138,8 @@ def check_terms(state, after, route):
     )
     if now > was and len(sold.usable_codes(state.codes, claim)) < len(codes):
         return [Obstacle("terms", claim.feature)]
+    if _exceeds_a_term(state, after, claim):
+        return [Obstacle("terms", claim.feature)]
     if route.joins:
         return []
     has_room = has_room_anywhere(state, route)
@@ -104,6 +148,23 @@ def check_terms(state, after, route):
         *obstacle_if("terms", claim.feature, possible=not has_room),
         *obstacle_if("named_users", claim.feature, possible=may_combine),
     ]
+
+
+def _exceeds_a_term(state, after, claim):
+    """Holders count toward the version and the key that they run, under whichever code."""
+
+    def count(state, term):
+        held = [each for each in state.holdings_of(claim.counted) if not each.is_booking]
+        return sold.charge(
+            each.claim
+            for each in held
+            if _runs(each.claim, term) or each.has_old_ticket(term.prover, state.hour)
+        )
+
+    return any(
+        count(after, term) > max(count(state, term), sold.count_seats(selling))
+        for term, selling in _list_scarce_terms(state, claim, "version", "prover")
+    )
 
 
 def has_room_anywhere(state, route, reserved=()):
@@ -151,9 +212,15 @@ def check_options(state, after, route):
             least, most = _count_with_option(after, claim.counted, name, given)
             certain = least > max(was, sold.count_seats(selling)) and len(selling) < len(codes)
             # The seats of one kind of code are already counted by `check_terms`.
-            kinds = {
-                c.application_options for c in selling + withdrawn if getattr(c, name) == given
-            }
+            gone = {code for code in withdrawn if getattr(code, name) == given}
+            kinds = {code.application_options for code in (*selling, *gone)}
+            # Holders of a withdrawn code may count toward each code that could be its renewal.
+            heirless = [
+                h.claim
+                for h in held
+                if h.codes & gone and not sold.list_replaced(h.replaced, codes)
+            ]
+            most += sold.charge(heirless) * (len(selling) - 1)
             possible = len(kinds) > 1 and most > sum(code.count for code in selling)
             yield from obstacle_if("terms", claim.feature, certain, possible)
 
@@ -163,13 +230,31 @@ def _count_with_option(state, counted, name, given):
     sure = []
     possible = []
     for each in state.holdings_of(counted):
-        values = {getattr(code, name) for code in each.codes}
-        is_renewed = any(_is_option_renewed(state, each, old, name) for old in each.codes)
+        still_named = sold.list_replaced(each.replaced, state.codes)
+        values = {
+            getattr(old, name)
+            for old in each.codes
+            if not _spares_neighbors(state, each, old, name, still_named)
+        }
+        is_renewed = any(
+            _is_option_renewed(state, each, old, name)
+            or _spares_neighbors(state, each, old, name, each.replaced)
+            for old in each.codes
+        )
         if values == {given} and not (each.is_booking or each.claim.price or is_renewed):
             sure.append(each.claim)
         if given in values or each.is_booking or each.claim.price:
             possible.append(each.claim)
     return sold.charge(sure), sold.charge(possible + sites.list_lease_claims(state, counted))
+
+
+def _spares_neighbors(state, holding, old, name, replaced):
+    """Codes that were sold beside `old` keep their seats if a renewal has `replaced` it."""
+    beside = {each.options for each in holding.neighbors if not may_run_alike([each], [old])}
+    codes = state.seat_codes(holding.claim.counted)
+    return may_run_alike(replaced, [old]) and all(
+        code.options in beside for code in codes if getattr(code, name) == getattr(old, name)
+    )
 
 
 def _is_option_renewed(state, holding, old, name):

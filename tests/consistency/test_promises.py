@@ -13,7 +13,7 @@ from consistency.model import Model
 from consistency.run import Run
 from consistency.site_run import SiteRun
 from consistency.state import Site, State
-from consistency.vocabulary import VENDOR, Code, Disagreement, Rule, replace
+from consistency.vocabulary import RESELLER, VENDOR, Code, Disagreement, Rule, replace
 
 ANN = v.Client("ann", "ws1")
 BOB = v.Client("bob", "ws2")
@@ -75,6 +75,30 @@ def double_pro(old, **changes):
     )
 
 
+def sell_again(other, sold, withdrawn, **need):
+    """Ann runs one of two seats while their term is withdrawn, and one is free when it returns."""
+    again = replace(sold, id="again")
+    history = (
+        install(other, sold),
+        granted(ask("r1", ANN, **need), sold),
+        install(other, replace(sold, id="substitute", **withdrawn)),
+        install(other, again),
+    )
+    (term,) = withdrawn
+    return {
+        f"a withdrawn {term} forgets its holder": (
+            "granted despite terms",
+            *history,
+            granted(ask("r2", BOB, 2, **need), again),
+        ),
+        f"a withdrawn {term} blocks its free seat": (
+            "denied with no_seats for no reason",
+            *history,
+            denied(ask("r2", BOB, **need)),
+        ),
+    }
+
+
 def overtake_for_pro(times, **more):
     """Ann waits for both pro seats, and each one that becomes free goes to a later request."""
     yield install(BASIC, PRO)
@@ -95,6 +119,9 @@ def share_under_limit():
 
 
 TRACES = {
+    **sell_again(BASIC, PRO, {"edition": "max"}, edition="pro"),
+    **sell_again(OLD, replace(NEW, count=2), {"version": 1}, version=2),
+    **sell_again(replace(OLD, signer=RESELLER), PRO, {"signer": RESELLER}, proof=VENDOR),
     "a shared seat counts toward the limit of a user who exchanges it": (
         "denied with no_seats for no reason",
         *share_under_limit(),
