@@ -214,6 +214,34 @@ async def test_a_seat_moves_to_a_newer_version_for_a_client_that_joins(at):
         assert (await office.ask("cy", at=at, host="ws2", version="3")).code == "no_seats"
 
 
+async def install_editions(office, **versions):
+    codes = (
+        office.code(2, options=BY_HOST | {"edition": edition}, version=version)
+        for edition, version in versions.items()
+    )
+    await office.install(*codes)
+
+
+@either_server
+async def test_no_client_joins_for_a_version_that_its_edition_has_lost(at):
+    async with open_office() as office:
+        await install_editions(office, pro="2")
+        ann = await office.take("ann")
+        await install_editions(office, pro="1", max="2")
+        assert (await office.take("bob", at=at, version="1")).id == ann.id
+        assert (await office.take("cy", at=at, version="2")).options["edition"] == "max"
+
+
+async def test_a_silent_client_may_return_with_a_version_that_its_edition_has_lost():
+    async with open_office() as office:
+        await install_editions(office, pro="2")
+        ann, bob = [await office.take(user, version="2") for user in ("ann", "bob")]
+        await install_editions(office, pro="1", max="2")
+        await office.hold(TTL_S + 6, bob)
+        await office.hold(3, ann)
+        assert ann.id == bob.id
+
+
 @either_order
 async def test_each_client_has_its_own_idle_rule(first):
     async with open_shared(1, "idle: cad, for: ann, time: 10m") as office:
