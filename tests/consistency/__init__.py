@@ -17,7 +17,7 @@ The model is written from the manual, and imports nothing from licraft. Read it 
 The rest is the test:
 
     generator            random configurations, each with a random subset of licraft's traits
-    busy_generator       full pools with waiting requests and license renewals
+    busy_generator       full pools with waiting requests, license renewals and withdrawn terms
     seeds                which configuration a seed stands for
     wire                 translation between the vocabulary and licraft's formats
     driver               performs operations on an `InProcessPool`, and collects its responses

@@ -209,6 +209,16 @@ def check_booking_use(state, job, used, booked):
     require((used, booked) in found, "wrong use of a booking in a denial", (used, booked, found))
 
 
+def check_idle_seats(states, feature, unused_by_server):
+    """No server of a quiet pool keeps more than half of the unused seats (seats.rst).
+
+    The exceptions need a distribution or a borrowing limit, which no operation sets.
+    """
+    unused = max(max(0, each.capacity(feature) - each.count_taken(feature)) for each in states)
+    detail = f"{unused_by_server} of {unused} {feature}"
+    require(2 * max(unused_by_server.values()) <= unused, "too many idle seats", detail)
+
+
 def check_over_limit(state, rule, users):
     """Require that `users` are those who hold more than a new limit for each user would allow."""
     running = [h for h in state.holdings if h.is_checkout and not (h.job or h.claim.is_shared)]

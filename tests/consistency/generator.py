@@ -73,6 +73,8 @@ class Configuration:
     site_servers: tuple[int, ...] = ()
     serves_everyone: bool = False
     """Whether the waiting requests stay in the end, while the holders leave one by one."""
+    ends_quiet: bool = False
+    """Whether the servers get time in the end to return their idle seats."""
     is_lenient: bool = False
     """Whether requests may be served late and in any order. All other checks remain."""
 

@@ -102,6 +102,8 @@ class Run(logging.Handler):
                     return
             if self.configuration.ends_empty:
                 await self._check_out_everything()
+            if self.configuration.ends_quiet:
+                await self._perform(v.Sleep(0, v.QUIET_S))
             await self.usage.check(self.pool, self.driver)
 
     async def _perform(self, operation):
@@ -144,6 +146,8 @@ class Run(logging.Handler):
             require(why.granted == is_granted, f"why says {why.granted}", why.detail)
         if isinstance(operation, v.Request) and len(step.observed) == 1:
             self._check_response_numbers(operation, why, before, is_informed)
+        if isinstance(operation, v.Sleep) and operation.seconds >= v.QUIET_S and not step.observed:
+            self._check_idle_seats(before)
         if not step.observed and isinstance(operation, v.Request | v.Sleep):
             # Each server renews its lease about once a second, and a new request may move seats
             # for each way to serve it.
@@ -207,6 +211,14 @@ class Run(logging.Handler):
 
         # A denied request may have freed its user's lingering units first.
         keep_possible(before + self.model.states * (session.status == "denied"), compare)
+
+    def _check_idle_seats(self, before):
+        """A pool is quiet if nobody waits, and no seat may have timed out since `before`."""
+        if len(self.pool.running) < 3 or before[0].pending or self._list_timers(before):
+            return
+        for each in self.pool.server(self.pool.leader).features().features:
+            unused = {name: part.allocated - part.in_use for name, part in each.servers.items()}
+            counts.check_idle_seats(before, each.feature, unused)
 
     def _may_miss_reusable_seat(self, request):
         """Until a lingering seat or room on a shared one is announced, peers grant free seats."""
@@ -361,7 +373,11 @@ def shrink(failure):
     def attempt(operations, **changes):
         nonlocal failure
         smaller = replace(
-            failure.run.configuration, operations=operations, ends_empty=False, **changes
+            failure.run.configuration,
+            operations=operations,
+            ends_empty=False,
+            ends_quiet=False,
+            **changes,
         )
         found = find_failure(type(failure.run)(smaller, failure.run.all_views))
         if is_same := found and found.kind == failure.kind:

@@ -16,7 +16,7 @@ from consistency.generator import (
 FIRST_BUSY_SEED = 400_000
 """From here on, three of four seeds are busy pools. Tests rely on the meaning of smaller seeds."""
 FIRST_HISTORY_SEED = 1_000_000
-"""From here on, every fifth seed of a single pool withdraws terms and sells them again."""
+"""From here on, a single pool ends quiet, and in every fifth seed sells withdrawn terms again."""
 
 
 def is_busy(seed):
@@ -47,7 +47,8 @@ def generate(seed):
     if servers > 1 and seed >= FIRST_BUSY_SEED and generator.random.random() < 0.25:
         position = generator.random.randint(len(operations) // 2, len(operations))
         operations.insert(position, v.StartLastServer(0))
-    return Configuration(seed, servers, tuple(operations), serves_everyone=is_busy(seed))
+    ending = {"serves_everyone": is_busy(seed), "ends_quiet": seed >= FIRST_HISTORY_SEED}
+    return Configuration(seed, servers, tuple(operations), **ending)
 
 
 def _make_site_generator(seed):

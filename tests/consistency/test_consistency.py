@@ -29,6 +29,8 @@ PAIR_SEEDS = (
     *(207896, 208296, 208964, 209103, 209360, 209734, 209967, 210143, 210502, 401632),
 )
 """Seeds that exercise every pair of traits. `--cover` chooses new ones."""
+HISTORY_SEEDS = (1_000_345, 1_000_350, 1_000_435, 1_000_710, 1_000_805, 1_001_135, 1_001_165)
+"""Seeds that withdraw terms and sell them again, and on which the model once disagreed."""
 
 
 @pytest.mark.parametrize(
@@ -36,6 +38,7 @@ PAIR_SEEDS = (
     [
         *range(400_000, 400_008),
         *(pytest.param(seed, marks=pytest.mark.gate) for seed in range(400_008, 400_032)),
+        *(pytest.param(seed, marks=pytest.mark.gate) for seed in HISTORY_SEEDS),
         *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(400_032, 400_080)),
     ],
 )

@@ -1,4 +1,4 @@
-"""Mutants of the queue and of versions, each with a short trace that kills it."""
+"""Mutants of the queue, of versions and of idle seats, each with a short trace that kills it."""
 
 import pytest
 from support.runner.mutants import Mutant, assert_killed
@@ -9,6 +9,7 @@ from consistency.generator import Configuration
 from consistency.model import Model
 from consistency.run import SETTLE_S, Run
 from consistency.vocabulary import Code, Rule
+from licraft.core.counting import idle_seats
 from licraft.core.rules import checkout_moves
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.quota import QuotaState
@@ -62,6 +63,10 @@ def skip_recount(self, versions):
 def recover_without_claims(self, renewed_s, ceilings):
     _start_recovery(self, renewed_s, ceilings)
     self.unconfirmed_claims.clear()
+
+
+def count_idle_seats_rounding_up(unused, server):
+    return max(0, unused.get(server, 0) - (sum(unused.values()) + 1) // 2)
 
 
 def sell(seats, **terms):
@@ -223,6 +228,17 @@ CASES = [
         take(0, "r1", ANN, version=2),
         wait(1, "r2", BOB, version=2),
         TWO_VERSIONS,
+    ),
+    (
+        Mutant(
+            "a server keeps half of the unused seats, rounded up",
+            {(idle_seats, "count_idle_seats"): count_idle_seats_rounding_up},
+            killed_by="too many idle seats",
+        ),
+        sell(5),
+        take(0, "r1", ANN, 5),
+        v.Checkin(0, "r1"),
+        v.Sleep(0, v.QUIET_S),
     ),
 ]
 

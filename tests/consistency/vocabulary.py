@@ -10,6 +10,8 @@ from math import inf
 START_HOUR = 12
 TTL_S = 40
 IDLE_S = 86_400
+QUIET_S = 10
+"""After this time without requests, the servers have returned their idle seats."""
 EXPIRY_GRACE_DAYS = 2
 VENDOR, RESELLER = "vendor", "reseller"
 PARENT, SITES = "", ("lyon", "pune")
