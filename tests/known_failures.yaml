@@ -20,10 +20,14 @@ consistency:
     class: figure
     fault: The command `free` shows too few seats.
     error: too few free in free
-  - seed: 20280218
-    class: figure
-    fault: The command `free` shows no seats for a new named user, although an older version has a place.
-    error: too few free in free
+  - seed: 1000940
+    class: order
+    fault: A later request is served first when a larger license ends an excess of seats.
+    error: served out of turn
+  - seed: 32001310
+    class: denial
+    fault: A program whose proof has moved to an older version also blocks a seat of its former version.
+    error: left waiting for no reason
 
 consistency --sites:
   - seed: 20270260
@@ -60,7 +64,8 @@ tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
 tests/property/checkouts/test_queue_model.py::test_the_pool_serves_and_lists_its_queue_as_the_model_does:
   - seed: 20270102
     class: figure
-    fault: After a policy change, a request that needs only seats is listed as waiting for its group's limit.
+    fault: A request that needs only seats is listed as waiting for its group's limit, because the pool also
+      counts an earlier request that its user's own limit will hold back. `run(496)` shows it.
     error: assert 'limit' in {'seats'}
 
 tests/property/checkouts/test_waiting_machine.py::TestOrder::runTest:

@@ -539,8 +539,8 @@ def _accept_proof(state, holding, holder, proof):
     )
     proved = [each for each in after.claims_in_use(claim.counted) if each.proof is proof]
     if claim.proof and claim.proof.terms != proof.terms:
-        excess = sold.count_unplaced(
-            state.codes, [replace(c, is_shared=False) for c in proved], claim.counted
-        )
+        # A shared seat may also have programs that trust another key.
+        moved = [replace(each, is_shared=False, prover=proof.prover) for each in proved]
+        excess = sold.count_unplaced(state.codes, moved, claim.counted)
         require(not excess, "moved to a code without room", holding)
     return after

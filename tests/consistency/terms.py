@@ -141,7 +141,7 @@ def check_terms(state, after, route):
     if _exceeds_a_term(state, after, claim):
         return [Obstacle("terms", claim.feature)]
     if route.joins:
-        return []
+        return obstacle_if("terms", claim.feature, possible=_may_lack_version(state, route))
     has_room = has_room_anywhere(state, route)
     may_combine = not has_room and claim.units > 1 and state.count_places(counted)
     return [
@@ -165,6 +165,25 @@ def _exceeds_a_term(state, after, claim):
         count(after, term) > max(count(state, term), sold.count_seats(selling))
         for term, selling in _list_scarce_terms(state, claim, "version", "prover")
     )
+
+
+def _may_lack_version(state, route):
+    """Return whether holders from an earlier license may fill the version that a joiner needs.
+
+    One with a proof has the version of its code, which can be newer than it asked for.
+    """
+    claim, seat = route.claim, route.joins
+    others = [each for each in state.holdings_of(claim.counted) if each is not seat]
+    if claim.version <= seat.claim.version or not any(each.is_outdated for each in others):
+        return False
+
+    def find_newest(holding):
+        proved = [code.version for code in holding.codes if holding.claim.prover]
+        return max(holding.claim.version, holding.assumed_version, *proved)
+
+    held = sold.charge(each.claim for each in others if find_newest(each) >= claim.version)
+    selling = [selling for _, selling in _list_scarce_terms(state, claim, "version")]
+    return any(held + claim.count > sold.count_seats(each) for each in selling)
 
 
 def has_room_anywhere(state, route, reserved=()):

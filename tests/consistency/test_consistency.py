@@ -29,7 +29,7 @@ PAIR_SEEDS = (
     *(207896, 208296, 208964, 209103, 209360, 209734, 209967, 210143, 210502, 401632),
 )
 """Seeds that exercise every pair of traits. `--cover` chooses new ones."""
-HISTORY_SEEDS = (1_000_345, 1_000_350, 1_000_435, 1_000_710, 1_000_805, 1_001_135, 1_001_165)
+HISTORY_SEEDS = (1_000_345, 1_000_350, 1_000_435, 1_000_710, 1_000_805, 32_000_475, 32_001_360)
 """Seeds that withdraw terms and sell them again, and on which the model once disagreed."""
 
 

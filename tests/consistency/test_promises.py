@@ -225,6 +225,14 @@ TRACES = {
         granted(ask("r1", ANN, version=2), NEW),
         denied(ask("r2", BOB, 9, version=2)),
     ),
+    "a named user who still runs a withdrawn version is forgotten": (
+        "granted despite named_users",
+        install(old := replace(OLD, named_users=2), new := replace(NEW, named_users=1)),
+        granted(ask("r1", ANN, version=2), new),
+        install(old),
+        install(old, again := replace(new, id="again", offline_hours=60 * 24)),
+        granted(ask("r2", BOB, version=2), again),
+    ),
     "a returning named user cannot combine editions": (
         "denied with no_seats for no reason",
         install(basic := replace(BASIC, named_users=2), replace(PRO, named_users=2)),
