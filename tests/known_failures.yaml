@@ -20,14 +20,18 @@ consistency:
     class: figure
     fault: The command `free` shows too few seats.
     error: too few free in free
-  - seed: 1000940
+  - seed: 34000295
     class: order
-    fault: A later request is served first when a larger license ends an excess of seats.
+    fault: A later request is served first when a vendor key is sold again.
     error: served out of turn
-  - seed: 32001310
+  - seed: 34000275
+    class: figure
+    fault: A named user has two places after an edition was renewed, sold again and withdrawn again.
+    error: wrong assigned in the API
+  - seed: 34000335
     class: denial
-    fault: A program whose proof has moved to an older version also blocks a seat of its former version.
-    error: left waiting for no reason
+    fault: A named user with two programs of a withdrawn version blocks two of that version's places.
+    error: wrong cause not_licensed
 
 consistency --sites:
   - seed: 20270260

@@ -32,10 +32,10 @@ SITE_THEMES = {
 }
 """Only the parent counts caps, reservations and named users."""
 HISTORY_THEMES = {
-    "editions": {"edition", "proof", "count"},
-    "versions": {"version", "proof", "count"},
+    "editions": {"edition", "proof"},
+    "versions": {"version", "proof"},
     "shared versions": {"edition", "version", "share"},
-    "keys": {"signer", "proof", "count"},
+    "keys": {"signer", "proof"},
     "offline keys": {"signer", "proof", "offline", "renewal"},
     "named editions": {"edition", "version", "named_users"},
     "named keys": {"signer", "proof", "named_users"},
@@ -175,42 +175,67 @@ class BusyGenerator(Generator):
 class HistoryGenerator(BusyGenerator):
     """The vendor withdraws an edition, a version or a key that is in use, and sells it again."""
 
-    operation_count = 24
-    _withdrawn = None
+    operation_count = 34
+
+    def __init__(self, source, traits):
+        super().__init__(source, traits - {"new_license", "starts", "expires"})
+        self._history = self._make_history()
 
     def make_operation(self):
-        if self._operations >= FIRST_REQUESTS and self._operations % 6 == 4:
-            self._operations += 1
-            return v.InstallLicense(self._pick_server(), self.change_license())
-        return super().make_operation()
+        return next(self._history)
 
-    def make_request(self, kind=v.Checkout, **more):
-        request = super().make_request(kind, **more)
-        return replace(request, proof=request.proof and self.pick(*self.codes).signer)
+    def _make_history(self):
+        while True:
+            *others, old = sold.seat_codes(self.codes, "cad")
+            for _ in range(self.pick(1, 2)):
+                kind = v.TakeOffline if self.uses("offline") else v.Checkout
+                yield self._ask_for(old, self.pick(*self._clients), 1, kind)
+            others, substitutes = self._withdraw(others, old)
+            yield self._sell(*others, *substitutes)
+            yield from self._probe()
+            kept = substitutes * (len(others) < 2 and self.pick(0, 1))
+            changes = self.pick({}, {"offline_hours": 60 * 24})
+            yield self._sell(*others, *kept, self._copy(old, replaces=(), **changes))
+            yield from self._probe()
 
-    def change_license(self):
-        *others, last = (code for code in self.codes if code.feature == "cad")
-        rest = [code for code in self.codes if code.feature != "cad"]
-        replaces = self.pick((), (last.id,))
-        if self._withdrawn:
-            kept = [last] * (len(others) < 2 and self.pick(0, 1))
-            codes, self._withdrawn = (
-                [*others, *kept, self._copy(self._withdrawn, replaces=())],
-                None,
-            )
-        elif last.support and self.pick(0, 0, 1):  # An ordinary renewal, while other codes grow.
-            codes = [self._copy(code, count=code.count + 1) for code in others]
-            codes.append(self._copy(last, support=str(int(last.support) + 1), replaces=(last.id,)))
-        else:
-            changes = [{"edition": "max"}] * (last.edition == "pro")
-            changes += [{"version": 1}] * (1 < last.version < inf)
-            if "signer" in self.traits or not changes:
-                changes.append({"signer": v.RESELLER if last.signer == v.VENDOR else v.VENDOR})
-            substitute = self._copy(last, replaces=replaces, **self.pick(*changes))
-            codes = [*others, *[substitute] * (not others or self.pick(0, 1, 1))]
-            self._withdrawn = last
-        self.codes = (*rest, *codes)
-        return self.codes
+    def _withdraw(self, others, old):
+        """Return the other codes afterward, and the code that takes the place of `old`, if any."""
+        if old.support and self.pick(0, 0, 1):  # An ordinary renewal, while the other codes grow.
+            renewal = self._copy(old, support=str(int(old.support) + 1), replaces=(old.id,))
+            return [self._copy(code, count=code.count + 1) for code in others], [renewal]
+        changes = [{"edition": "max"}] * (old.edition == "pro")
+        changes += [{"version": 1}] * (1 < old.version < inf)
+        if "signer" in self.traits or not changes:
+            changes.append({"signer": v.RESELLER if old.signer == v.VENDOR else v.VENDOR})
+        substitute = self._copy(old, replaces=self.pick((), (old.id,)), **self.pick(*changes))
+        return others, [substitute] * (not others or self.pick(0, 1, 1, 1))
+
+    def _sell(self, *codes):
+        self.codes = (*(code for code in self.codes if code.feature != "cad"), *codes)
+        return v.InstallLicense(self._pick_server(), self.codes)
+
+    def _probe(self):
+        """Between random operations, strangers ask for all seats of each code, or all but one."""
+        if self.uses("renewal"):
+            yield v.Renew(self._pick_server(), self.random.randrange(60), 98)
+        for code in sold.seat_codes(self.codes, "cad")[::-1]:
+            seats = 1 if code.count == inf else max(1, code.count - self.pick(0, 0, 1))
+            request = self._ask_for(code, v.Client(self.pick("eve", "fay", "gus"), "ws3"), seats)
+            yield from (request, v.Checkin(request.at, request.id))
+        for _ in range(self.pick(0, 1, 3)):
+            yield Generator.make_operation(self)
+
+    def _ask_for(self, code, client, seats, kind=v.Checkout):
+        return kind(
+            self._pick_server(),
+            f"r{next(self._request_numbers)}",
+            client,
+            {"cad": seats},
+            version=self.pick(0, code.version, code.version) if code.version < inf else 0,
+            edition=code.edition,
+            proof=code.signer if kind is v.Checkout and self.uses("proof", 0.7) else "",
+            hours=0 if kind is v.Checkout else 98,
+        )
 
 
 class BusySiteGenerator(BusyGenerator, SiteGenerator):

@@ -259,30 +259,29 @@ def _note_new_codes(before, state):
             if ended:
                 replaced = holding.replaced.union(sold.list_replaced(ended, state.codes))
                 new = replace(new, neighbors=beside, replaced=replaced)
-            state = state.swap(holding, new)
+            heirs = terms.list_heirs(holding, beside, state.seat_codes(holding.claim.counted))
+            state = state.swap(holding, replace(new, heirs=heirs))
     for user in state.named_users:
         if user.feature in changed:
-            new = replace(user, uses=frozenset(), earlier_uses=user.earlier_uses | user.uses)
-            kinds = _follow_places(new, state.seat_codes(user.feature))
-            state = state.swap_user(user, replace(new, kinds=kinds))
+            kinds = _follow_places(user, state.seat_codes(user.feature))
+            state = state.swap_user(user, replace(user, uses=frozenset(), kinds=kinds))
     return _unsettle_linger(state) if changed else state
 
 
 def _follow_places(user, codes):
     """A place whose code is gone moves to one with the same application options, if any.
 
-    It also moves if only other server options still have the version or key that its user needed.
+    It may also move to other server options, in order to keep or regain its version or key.
     """
     current = {code.options for code in codes}
     kinds = user.kinds & current
     for kind in user.kinds - current:
         edition, *_ = kind
         kinds |= {code.options for code in codes if code.application_options == edition} or {kind}
-    editions = {edition for edition, *_ in user.kinds}
-    for use in user.earlier_uses:
-        covering = {code.options for code in codes if use.is_covered_by(code)}
-        if not covering & kinds:
-            kinds |= {kind for kind in covering if kind[0] in editions}
+    for edition, *_ in user.kinds:
+        alike = [code for code in codes if code.application_options == edition]
+        if len({(code.version, code.prover) for code in alike}) > 1:
+            kinds |= {code.options for code in alike}
     return kinds
 
 

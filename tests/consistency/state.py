@@ -66,6 +66,8 @@ class Holding(Terse):
     """The codes that were valid before one with its application options ended."""
     replaced: frozenset[Code] = frozenset()
     """The codes with its application options that a renewal has named as it ended them."""
+    heirs: frozenset[tuple] = frozenset()
+    """The application options that it may count toward since its own were withdrawn."""
     assumed_version: float = 0
     """The version that it counts against since a code for an older one was added (licenses.rst)."""
     may_have_moved: bool = False
@@ -128,8 +130,6 @@ class NamedUser(Terse):
     uses: frozenset[Claim] = frozenset()
     kinds: frozenset[tuple] = frozenset()
     """The sets of options for which the user may have a place."""
-    earlier_uses: frozenset[Claim] = frozenset()
-    """The `uses` under earlier licenses."""
     removal: Timer | None = None
     removed_hour: float = inf
     free_hour: float = inf

@@ -90,7 +90,8 @@ def codes_with_a_place(state, claim):
     usable = [code for code in usable if code.options in had] or usable
 
     oldest = min(code.version for code in state.seat_codes(feature))
-    newer = [h for h in state.holdings_of(feature) if h.is_outdated and h.claim.version > oldest]
+    outdated = [each for each in state.holdings_of(feature) if each.is_outdated]
+    newer = [each for each in outdated if max(each.claim.version, each.assumed_version) > oldest]
     running = {client.user for each in newer for client in each.clients}
 
     def is_rival(user, code):
@@ -125,6 +126,17 @@ def _has_one_kind_of_place(state, feature):
 def may_run_alike(codes, others):
     """A program shares only a seat with its own application options."""
     return any(a.application_options == b.application_options for a in codes for b in others)
+
+
+def list_heirs(holding, before, codes):
+    """A seat whose options are withdrawn counts toward the renewal that names its code, or any."""
+    own = holding.heirs | {code.application_options for code in holding.codes}
+    gone = own - {code.application_options for code in codes}
+    heirs = set(holding.heirs)
+    for old in (code for code in before if code.application_options in gone):
+        named = [code for code in codes if old.id in code.replaces]
+        heirs |= {code.application_options for code in named or codes}
+    return frozenset(heirs)
 
 
 def check_terms(state, after, route):
@@ -334,7 +346,8 @@ def _has_room(state, route, codes, reserved=()):
             is_known = has_one_version and not (
                 holding.is_booking or holding.claim.price or holding.site
             )
-            return not is_known or may_run_alike(holding.codes, some)
+            has_heir = any(code.application_options in holding.heirs for code in some)
+            return not is_known or has_heir or may_run_alike(holding.codes, some)
         if holding.is_booking or is_counted_per_code(state, holding.request, holding.claim):
             return bool(holding.codes & some)
         return sold.usable_codes(state.codes, holding.claim) <= some

@@ -15,7 +15,7 @@ from consistency.driver import Driver, make_pool
 from consistency.exercised import find_exercised
 from consistency.generator import TRAITS, Configuration
 from consistency.run import Run, find_failure, is_minor
-from consistency.seeds import generate
+from consistency.seeds import FIRST_HISTORY_SEED, generate
 from consistency.vocabulary import Code
 from licraft.core.seats.quota import QuotaState
 from licraft.errors import LicenseError
@@ -29,8 +29,7 @@ PAIR_SEEDS = (
     *(207896, 208296, 208964, 209103, 209360, 209734, 209967, 210143, 210502, 401632),
 )
 """Seeds that exercise every pair of traits. `--cover` chooses new ones."""
-HISTORY_SEEDS = (1_000_345, 1_000_350, 1_000_435, 1_000_710, 1_000_805, 32_000_475, 32_001_360)
-"""Seeds that withdraw terms and sell them again, and on which the model once disagreed."""
+HISTORY_SEEDS = range(FIRST_HISTORY_SEED, FIRST_HISTORY_SEED + 50, 5)
 
 
 @pytest.mark.parametrize(

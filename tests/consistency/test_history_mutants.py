@@ -8,14 +8,17 @@ from dataclasses import replace
 from math import inf
 
 import pytest
-from support.runner.mutants import Mutant, assert_killed
+from support.runner.mutants import Mutant, assert_killed, assert_killed_by_a_seed
 
 from consistency import vocabulary as v
+from consistency import wire
 from consistency.generator import Configuration
 from consistency.run import Run
+from consistency.seeds import FIRST_HISTORY_SEED, generate
 from consistency.vocabulary import RESELLER, VENDOR, Code
 from licraft.core.counting import named_versions
 from licraft.core.licenses import named_places
+from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.offer_history import OfferHistory
 from licraft.core.rules import bookings, holder_claims, job_steps
 from licraft.core.seats.quota import QuotaState
@@ -114,6 +117,17 @@ def ignore_replaces(self, current):
     return _with_current(self, {key: replace(each, replaces=()) for key, each in current.items()})
 
 
+def count_only_the_new_key(self, id):
+    signer = wire.signing_key(RESELLER).public.fingerprint
+    self.replace_claim(id, replace(self.claims[id], signer=signer))
+
+
+RENEWAL_UNDER_ANOTHER_KEY = (
+    sell(OURS),
+    take("ann", kind=v.TakeOffline),
+    sell(replace(THEIRS, id="rotated", count=1)),
+    v.Renew(0, "ann", 26),
+)
 CASES = {
     "the recount asks every holder": (
         (QuotaState, "widen", do_nothing),
@@ -144,13 +158,15 @@ CASES = {
     ),
     "tickets of two keys count against both": (
         (QuotaState, "forget_signer", do_nothing),
-        sell(OURS),
-        take("ann", kind=v.TakeOffline),
-        sell(replace(THEIRS, id="rotated", count=1)),
-        v.Renew(0, "ann", 26),
+        *RENEWAL_UNDER_ANOTHER_KEY,
         sell(OURS, replace(THEIRS, expires=99)),
+        take("bob", 3, proof=RESELLER),
+    ),
+    "a renewed offline seat keeps the key of its first ticket": (
+        (QuotaState, "forget_signer", count_only_the_new_key),
+        *RENEWAL_UNDER_ANOTHER_KEY,
+        sell(OURS, THEIRS),
         take("bob", proof=VENDOR),
-        take("cy", 3, proof=RESELLER),
     ),
     "a claim remembers a withdrawn edition": (
         (holder_claims, "remember_move", do_nothing),
@@ -222,3 +238,14 @@ def test_a_trace_fails_without_each_rule(rule):
     (owner, name, replacement), *operations = CASES[rule]
     mutant = Mutant(rule, {(owner, name): replacement}, killed_by="despite|no reason|wrong price")
     assert_killed(mutant, lambda: HistoryRun(Configuration(0, 1, tuple(operations))).play())
+
+
+@pytest.mark.mutant
+def test_random_histories_catch_a_pool_that_forgets_editions():
+    mutant = Mutant(
+        "each set of options is an edition of its own",
+        {(Editions, "of"): lambda self, reference: (reference,)},
+        killed_by="granted despite terms",
+    )
+    seeds = range(FIRST_HISTORY_SEED, FIRST_HISTORY_SEED + 100, 5)
+    assert_killed_by_a_seed(mutant, lambda seed: Run(generate(seed)).play(), seeds)

@@ -233,6 +233,17 @@ TRACES = {
         install(old, again := replace(new, id="again", offline_hours=60 * 24)),
         granted(ask("r2", BOB, version=2), again),
     ),
+    "a renewal that names a later copy of its code blocks another edition": (
+        "denied with no_seats for no reason",
+        install(basic := replace(BASIC, support="26"), pro := replace(PRO, support="26")),
+        granted(ask("r1", ANN, edition="pro"), pro),
+        install(basic, replace(pro, id="copy")),
+        install(
+            replace(basic, id="more", count=4),
+            replace(pro, id="next", support="27", replaces=("copy",)),
+        ),
+        denied(ask("r2", BOB, 4, edition="basic")),
+    ),
     "a returning named user cannot combine editions": (
         "denied with no_seats for no reason",
         install(basic := replace(BASIC, named_users=2), replace(PRO, named_users=2)),
