@@ -20,14 +20,18 @@ consistency:
     class: figure
     fault: The command `free` shows too few seats.
     error: too few free in free
-  - seed: 20280218
+  - seed: 34000295
+    class: order
+    fault: A later request is served first when a vendor key is sold again.
+    error: served out of turn
+  - seed: 34000275
     class: figure
-    fault: The command `free` shows no seats for a new named user, although an older version has a place.
-    error: too few free in free
-  - seed: 501369
-    class: model
-    fault: The pool and the model apply a limit differently when a shared checkout is replaced.
-    error: granted despite limit
+    fault: A named user has two places after an edition was renewed, sold again and withdrawn again.
+    error: wrong assigned in the API
+  - seed: 34000335
+    class: denial
+    fault: A named user with two programs of a withdrawn version blocks two of that version's places.
+    error: wrong cause not_licensed
 
 consistency --sites:
   - seed: 20270260
@@ -63,13 +67,13 @@ tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
 
 tests/property/checkouts/test_queue_model.py::test_the_pool_serves_and_lists_its_queue_as_the_model_does:
   - seed: 20270101
-    class: model
-    fault: Two seats linger for a user whose limit is lowered to one. The pool ends both and grants the
-      user's request, but the model lets it wait.
-    error: "860315116"
+    class: order
+    fault: Two requests of a user with one reserved seat wait at two servers, and both pass an earlier request.
+    error: seed 6042
   - seed: 20270102
     class: figure
-    fault: After a policy change, a request that needs only seats is listed as waiting for its group's limit.
+    fault: A request that needs only seats is listed as waiting for its group's limit, because the pool also
+      counts an earlier request that its user's own limit will hold back. `run(496)` shows it.
     error: assert 'limit' in {'seats'}
 
 tests/property/checkouts/test_waiting_machine.py::TestOrder::runTest:

@@ -252,9 +252,15 @@ def _note_new_codes(before, state):
             )
             version = max(holding.assumed_version, was if now < was else 0)
             new = replace(holding, holders=holders, is_outdated=True, assumed_version=version)
-            if holding.codes & set(before.codes) - set(state.codes):
-                new = replace(new, neighbors=frozenset(before.seat_codes(holding.claim.counted)))
-            state = state.swap(holding, new)
+            beside = frozenset(before.seat_codes(holding.claim.counted))
+            ended = [
+                c for c in beside - set(state.codes) if terms.may_run_alike([c], holding.codes)
+            ]
+            if ended:
+                replaced = holding.replaced.union(sold.list_replaced(ended, state.codes))
+                new = replace(new, neighbors=beside, replaced=replaced)
+            heirs = terms.list_heirs(holding, beside, state.seat_codes(holding.claim.counted))
+            state = state.swap(holding, replace(new, heirs=heirs))
     for user in state.named_users:
         if user.feature in changed:
             kinds = _follow_places(user, state.seat_codes(user.feature))
@@ -263,12 +269,19 @@ def _note_new_codes(before, state):
 
 
 def _follow_places(user, codes):
-    """A place whose code is gone moves to one with the same application options, if any."""
+    """A place whose code is gone moves to one with the same application options, if any.
+
+    It may also move to other server options, in order to keep or regain its version or key.
+    """
     current = {code.options for code in codes}
     kinds = user.kinds & current
     for kind in user.kinds - current:
         edition, *_ = kind
         kinds |= {code.options for code in codes if code.application_options == edition} or {kind}
+    for edition, *_ in user.kinds:
+        alike = [code for code in codes if code.application_options == edition]
+        if len({(code.version, code.prover) for code in alike}) > 1:
+            kinds |= {code.options for code in alike}
     return kinds
 
 
@@ -525,8 +538,8 @@ def _accept_proof(state, holding, holder, proof):
     )
     proved = [each for each in after.claims_in_use(claim.counted) if each.proof is proof]
     if claim.proof and claim.proof.terms != proof.terms:
-        excess = sold.count_unplaced(
-            state.codes, [replace(c, is_shared=False) for c in proved], claim.counted
-        )
+        # A shared seat may also have programs that trust another key.
+        moved = [replace(each, is_shared=False, prover=proof.prover) for each in proved]
+        excess = sold.count_unplaced(state.codes, moved, claim.counted)
         require(not excess, "moved to a code without room", holding)
     return after

@@ -15,6 +15,8 @@ from consistency.generator import (
 
 FIRST_BUSY_SEED = 400_000
 """From here on, three of four seeds are busy pools. Tests rely on the meaning of smaller seeds."""
+FIRST_HISTORY_SEED = 1_000_000
+"""From here on, a single pool ends quiet, and in every fifth seed sells withdrawn terms again."""
 
 
 def is_busy(seed):
@@ -28,16 +30,25 @@ def make_generator(seed):
     return Generator(source, choose_traits(source, seed))
 
 
+def _make_history_generator(seed):
+    source = random.Random(f"history {seed}")
+    return busy.HistoryGenerator(
+        source, busy.choose_busy_traits(source, busy.HISTORY_THEMES, TRAITS)
+    )
+
+
 def generate(seed):
     """Return the configuration of a single pool."""
-    generator = make_generator(seed)
+    has_history = seed >= FIRST_HISTORY_SEED and seed % 5 == 0
+    generator = _make_history_generator(seed) if has_history else make_generator(seed)
     operations = [v.InstallLicense(0, generator.make_license()), generator.install_policy()]
     operations += [generator.make_operation() for _ in range(generator.operation_count)]
     servers = generator.pick(1, 3, 3)
     if servers > 1 and seed >= FIRST_BUSY_SEED and generator.random.random() < 0.25:
         position = generator.random.randint(len(operations) // 2, len(operations))
         operations.insert(position, v.StartLastServer(0))
-    return Configuration(seed, servers, tuple(operations), serves_everyone=is_busy(seed))
+    ending = {"serves_everyone": is_busy(seed), "ends_quiet": seed >= FIRST_HISTORY_SEED}
+    return Configuration(seed, servers, tuple(operations), **ending)
 
 
 def _make_site_generator(seed):

@@ -15,7 +15,7 @@ from consistency.driver import Driver, make_pool
 from consistency.exercised import find_exercised
 from consistency.generator import TRAITS, Configuration
 from consistency.run import Run, find_failure, is_minor
-from consistency.seeds import generate
+from consistency.seeds import FIRST_HISTORY_SEED, generate
 from consistency.vocabulary import Code
 from licraft.core.seats.quota import QuotaState
 from licraft.errors import LicenseError
@@ -29,6 +29,7 @@ PAIR_SEEDS = (
     *(207896, 208296, 208964, 209103, 209360, 209734, 209967, 210143, 210502, 401632),
 )
 """Seeds that exercise every pair of traits. `--cover` chooses new ones."""
+HISTORY_SEEDS = range(FIRST_HISTORY_SEED, FIRST_HISTORY_SEED + 50, 5)
 
 
 @pytest.mark.parametrize(
@@ -36,6 +37,7 @@ PAIR_SEEDS = (
     [
         *range(400_000, 400_008),
         *(pytest.param(seed, marks=pytest.mark.gate) for seed in range(400_008, 400_032)),
+        *(pytest.param(seed, marks=pytest.mark.gate) for seed in HISTORY_SEEDS),
         *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(400_032, 400_080)),
     ],
 )

@@ -13,7 +13,7 @@ from consistency.model import Model
 from consistency.run import Run
 from consistency.site_run import SiteRun
 from consistency.state import Site, State
-from consistency.vocabulary import VENDOR, Code, Disagreement, Rule, replace
+from consistency.vocabulary import RESELLER, VENDOR, Code, Disagreement, Rule, replace
 
 ANN = v.Client("ann", "ws1")
 BOB = v.Client("bob", "ws2")
@@ -24,6 +24,7 @@ BASIC = Code("basic", "cad", 3, edition="basic")
 PRO = Code("pro", "cad", 2, edition="pro")
 OLD = Code("old", "cad", 10, version=1)
 NEW = Code("new", "cad", 10, version=2)
+SHARED = Code("shared", "cad", 9, share=("host",))
 UNITS = Code("units", "cad", 50)
 CAPPED = Code("capped", "flow", 3, paid_with="cad", price=2, order=2)
 END_HOUR = v.START_HOUR + 10
@@ -74,6 +75,30 @@ def double_pro(old, **changes):
     )
 
 
+def sell_again(other, sold, withdrawn, **need):
+    """Ann runs one of two seats while their term is withdrawn, and one is free when it returns."""
+    again = replace(sold, id="again")
+    history = (
+        install(other, sold),
+        granted(ask("r1", ANN, **need), sold),
+        install(other, replace(sold, id="substitute", **withdrawn)),
+        install(other, again),
+    )
+    (term,) = withdrawn
+    return {
+        f"a withdrawn {term} forgets its holder": (
+            "granted despite terms",
+            *history,
+            granted(ask("r2", BOB, 2, **need), again),
+        ),
+        f"a withdrawn {term} blocks its free seat": (
+            "denied with no_seats for no reason",
+            *history,
+            denied(ask("r2", BOB, **need)),
+        ),
+    }
+
+
 def overtake_for_pro(times, **more):
     """Ann waits for both pro seats, and each one that becomes free goes to a later request."""
     yield install(BASIC, PRO)
@@ -85,7 +110,28 @@ def overtake_for_pro(times, **more):
         yield granted(ask(f"r{number + 2}", BOB), PRO)
 
 
+def share_under_limit():
+    """Bob shares a seat with Cy, and each user may have two."""
+    yield install(SHARED)
+    yield (v.InstallPolicy(0, (Rule("limit", "cad", each=2),)),)
+    yield granted(ask("r1", BOB), SHARED)
+    yield granted(ask("r2", CY), SHARED)
+
+
 TRACES = {
+    **sell_again(BASIC, PRO, {"edition": "max"}, edition="pro"),
+    **sell_again(OLD, replace(NEW, count=2), {"version": 1}, version=2),
+    **sell_again(replace(OLD, signer=RESELLER), PRO, {"signer": RESELLER}, proof=VENDOR),
+    "a shared seat counts toward the limit of a user who exchanges it": (
+        "denied with no_seats for no reason",
+        *share_under_limit(),
+        denied(ask("r3", BOB, 2, instead_of="r1")),
+    ),
+    "an exchange of a shared seat exceeds a limit": (
+        "granted despite limit",
+        *share_under_limit(),
+        granted(ask("r3", BOB, 3, instead_of="r1"), SHARED),
+    ),
     "a renewal of a server option doubles an edition": double_pro(PRO, offline_hours=60 * 24),
     "a renewal of another application option doubles an edition": double_pro(
         replace(PRO, support="2026"), support="2027"
@@ -178,6 +224,25 @@ TRACES = {
         reserve_for_ann("cad", version=2),
         granted(ask("r1", ANN, version=2), NEW),
         denied(ask("r2", BOB, 9, version=2)),
+    ),
+    "a named user who still runs a withdrawn version is forgotten": (
+        "granted despite named_users",
+        install(old := replace(OLD, named_users=2), new := replace(NEW, named_users=1)),
+        granted(ask("r1", ANN, version=2), new),
+        install(old),
+        install(old, again := replace(new, id="again", offline_hours=60 * 24)),
+        granted(ask("r2", BOB, version=2), again),
+    ),
+    "a renewal that names a later copy of its code blocks another edition": (
+        "denied with no_seats for no reason",
+        install(basic := replace(BASIC, support="26"), pro := replace(PRO, support="26")),
+        granted(ask("r1", ANN, edition="pro"), pro),
+        install(basic, replace(pro, id="copy")),
+        install(
+            replace(basic, id="more", count=4),
+            replace(pro, id="next", support="27", replaces=("copy",)),
+        ),
+        denied(ask("r2", BOB, 4, edition="basic")),
     ),
     "a returning named user cannot combine editions": (
         "denied with no_seats for no reason",
