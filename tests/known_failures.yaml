@@ -1,7 +1,7 @@
 # The seeds that are known to fail, by suite. `make soak` replays those of `consistency` and
 # `simulation`, and fails if one passes, or fails without its `error`. tests/README.rst has the
 # rule for other seeds, and docs/reference/known-faults.rst describes the faults for users.
-# The known excesses need no seed, and are in tests/terms/test_known_excesses.py.
+# The excesses of resold terms need no seed, and are in tests/terms/test_known_excesses.py.
 #
 # class:
 #   excess     more is granted than was sold
@@ -13,6 +13,46 @@
 #   model      the manual does not cover the case, or the model is wrong
 
 consistency:
+  - seed: 20272725
+    class: excess
+    fault: An offline seat's first proof in an exceeded pool, and a ticket that extends nothing, count against no new key.
+    error: granted despite terms
+  - seed: 20270890
+    class: denial
+    fault: An offline seat that was extended under a second vendor key is not extended again.
+    error: renewal denied for no reason
+  - seed: 20272950
+    class: denial
+    fault: The same as seed 20270890, after a renewal of the second key's code.
+    error: renewal denied for no reason
+  - seed: 20271590
+    class: denial
+    fault: Named users block the places of two codes after one has taken their options, and one their key.
+    error: denied with not_licensed for no reason
+  - seed: 20271658
+    class: denial
+    fault: A request waits beside an ended booking's step, after the product's price was replaced by two.
+    error: left waiting for no reason
+  - seed: 20271705
+    class: denial
+    fault: Holders of a replaced code also block the seats that a reservation for a version leaves free.
+    error: denied with limit_reached for no reason
+  - seed: 20271479
+    class: figure
+    fault: A product's units are shown as checked out after its checkin, while the license is exceeded.
+    error: wrong checked out in the API
+  - seed: 20272595
+    class: figure
+    fault: The same as seed 34000275.
+    error: wrong assigned in the API
+  - seed: 20272599
+    class: figure
+    fault: The command `free` shows too few seats while a request waits for a limited product.
+    error: too few free in free
+  - seed: 20273422
+    class: model
+    fault: A client joins a seat that the pool already counts at its version. The model counts it only now.
+    error: granted despite terms
   - seed: 500165
     class: order
     fault: A later request is served first.
@@ -35,6 +75,34 @@ consistency:
     error: wrong cause not_licensed
 
 consistency --sites:
+  - seed: 20270748
+    class: denial
+    fault: A request waits at a site beside products that are paid with the seats of two codes.
+    error: left waiting for no reason
+  - seed: 20270950
+    class: denial
+    fault: The same as seed 20270748.
+    error: left waiting for no reason
+  - seed: 20271103
+    class: denial
+    fault: A request at a site for a version and a product waits, although the seats of two codes would do.
+    error: left waiting for no reason
+  - seed: 20271150
+    class: denial
+    fault: The same as seed 20270748, at the parent.
+    error: left waiting for no reason
+  - seed: 20271537
+    class: denial
+    fault: The same as seed 20270748, for a booking.
+    error: left waiting for no reason
+  - seed: 20270816
+    class: denial
+    fault: A site's ended booking still counts against a product's new cap.
+    error: denied with no_seats for no reason
+  - seed: 20271671
+    class: denial
+    fault: An offline seat is not extended after seats were retired, because the parent counts one too many.
+    error: renewal denied for no reason
   - seed: 20270260
     class: denial
     fault: A job step waits after the license was reduced.

@@ -134,10 +134,8 @@ def _cost_in(group, claim):
 
 def list_added_up(claims, claim):
     """Return the claims whose seats are added up before the price of `claim` is looked up."""
-    key = claim.feature, claim.level_group
-    return [
-        each for each in claims if (each.feature, each.level_group) == key and each.price.add_up
-    ]
+    key = claim.feature, claim.counted, claim.level_group
+    return [c for c in claims if (c.feature, c.counted, c.level_group) == key and c.price.add_up]
 
 
 def subsets(items):
