@@ -168,7 +168,8 @@ class CaseRunner:
         await self.aclose()
         for feature, count in self._model.licensed.items():
             async with self._connect(self._server, user="judge", host="judge") as client:
-                await client.checkout(feature, count, wait=_PATIENCE_S)
+                seat = await client.checkout(feature, count, wait=_PATIENCE_S)
+                assert seat.count == count
 
     async def aclose(self):
         """End all programs."""
