@@ -187,7 +187,8 @@ class Story:
     async def _resume(self, app):
         began_s = self.now()
         is_stranded = self.run.story == "after" and app.server in self.victims
-        while not app.valid and self.now() < began_s + self.patience_s:  # noqa: ASYNC110 - polled
+        # A seat has no event for becoming valid, so poll it in virtual time.
+        while not app.valid and self.now() < began_s + self.patience_s:  # noqa: ASYNC110
             await asyncio.sleep(0.25)
         is_robbed = any(each.done() and not each.exception() for each in self.rivals)
         outcome = "ok" if app.valid else "robbed" if is_robbed else "never"

@@ -148,7 +148,8 @@ def test_the_work_for_a_pasted_text_is_linear(shop, groups):
         lambda text: list(find_valid_runs(text)),
     ):
         texts = (" ".join(words[:size]) for size in (170, 680))
-        short, long = (count_calls(lambda: search(text)) for text in texts)  # noqa: B023 - at once
+        # Each lambda is called before the loop variable changes.
+        short, long = (count_calls(lambda: search(text)) for text in texts)  # noqa: B023
         assert long < 4.5 * short
 
 
