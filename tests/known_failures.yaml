@@ -1,7 +1,7 @@
 # The seeds that are known to fail, by suite. `make soak` replays those of `consistency` and
 # `simulation`, and fails if one passes, or fails without its `error`. tests/README.rst has the
 # rule for other seeds, and docs/reference/known-faults.rst describes the faults for users.
-# The excesses of resold terms need no seed, and are in tests/terms/test_known_excesses.py.
+# The known excesses need no seed, and are in tests/terms/test_known_excesses.py.
 #
 # class:
 #   excess     more is granted than was sold
@@ -13,10 +13,6 @@
 #   model      the manual does not cover the case, or the model is wrong
 
 consistency:
-  - seed: 20272725
-    class: excess
-    fault: An offline seat's first proof in an exceeded pool, and a ticket that extends nothing, count against no new key.
-    error: granted despite terms
   - seed: 20270890
     class: denial
     fault: An offline seat that was extended under a second vendor key is not extended again.

@@ -343,6 +343,17 @@ class World:
         new.need = replace(new.need, price=0) if old else new.need
         return self._admit(what, new, shown, old, is_extension=bool(old))
 
+    async def refresh_offline(self, old):
+        """Get a new ticket without extending the seat, and return the key of its proof."""
+        what = "ann refreshes her offline seat"
+        renewal = OfflineRenewal(old.ticket.key, machine=["id.laptop"], seconds=1)
+        server = self._server(self.home)
+        response = await self._call(what, server, "renew_offline", old.ticket.id, renewal)
+        shown = response and _SIGNED.get(parse_ticket(response.ticket)[0].code)
+        if shown:
+            self._admit(what, replace(old, need=replace(old.need, key=shown.key)), old=old)
+        return shown.key if shown else ""
+
     async def book(self, seats, feature=None, old=None, *, longer=False):
         feature = old.feature if old else feature or self.feature
         server, client = self._server(self.home), ClientInfo("c", "ann", "ws1")
