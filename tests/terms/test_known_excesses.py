@@ -1,6 +1,6 @@
-"""A known fault: a holder whose code is sold again counts toward each term, but not toward a pair.
+"""The known faults in which more is granted than was sold.
 
-Each case must fail as listed. When one passes, move it to the table, and update the manual.
+Each case must fail as listed. When one passes, move it to another module, and update the manual.
 """
 
 from dataclasses import replace
@@ -8,36 +8,42 @@ from dataclasses import replace
 import pytest
 
 from terms.oracle import Code, Need
+from terms.resold import BASIC, NEED, OLD_VERSION, OTHER_KEY, PRO, sell_pro_again
 from terms.table import open_world
 
 pytestmark = pytest.mark.gate
 
-PRO = Code(1, "pro", 2)
-BASIC = Code(1, "basic", 2)
-OTHER_KEY = replace(PRO, key="B")
-OLD_VERSION = replace(PRO, version=1)
-NEED = Need("pro", 2, "A")
+
+def expect_excess(terms):
+    return pytest.raises(AssertionError, match=rf"excess: \d cad with \({terms}\) are held")
 
 
-@pytest.mark.parametrize(
-    ("place", "others", "exceeded"),
-    [
-        ("pool", (OTHER_KEY, BASIC), "edition=pro key=A"),
-        ("site", (OTHER_KEY, BASIC), "edition=pro key=A"),
-        ("site", (OLD_VERSION, OTHER_KEY), "version=2 key=A"),
-        ("site", (OLD_VERSION, BASIC), "edition=pro version=2"),
-    ],
-)
-async def test_a_pair_of_terms_that_is_sold_again_can_be_exceeded(place, others, exceeded):
-    expiring = replace(PRO, days=(-9, 0))
-    async with open_world(place) as w:
-        await w.install((expiring,))
-        assert await w.take(NEED)
-        await w.install((*others, expiring))
-        await w.send_heartbeats()
-        await w.pass_midnight(others)
-        await w.send_heartbeats()
-        await w.install((*others, PRO))
-        await w.send_heartbeats()
-        with pytest.raises(AssertionError, match=rf"excess: 2 cad with \({exceeded}\) are held"):
-            await w.take(NEED, "", at=w.pool)
+async def test_a_moved_holder_does_not_count_toward_its_edition_under_its_key():
+    async with open_world("pool") as w:
+        await sell_pro_again(w, (OTHER_KEY, BASIC))
+        with expect_excess("edition=pro key=A"):
+            await w.take(NEED, "")
+
+
+async def test_a_holder_counts_toward_its_edition_and_its_version_under_different_codes():
+    async with open_world("pool") as w:
+        await w.install((PRO,))
+        assert await w.take(Need("pro", 2))
+        await w.install((replace(PRO, support="27"), BASIC, OLD_VERSION))
+        with expect_excess("edition=pro version=2"):
+            await w.take(Need("pro", 2), "")
+
+
+async def test_the_first_extension_of_an_offline_seat_forgets_the_key_of_an_earlier_proof():
+    first_key = Code(1, key="B")
+    async with open_world("pool") as w:
+        await w.install((Code(1), first_key))
+        proved, seat = [await w.take_offline(Need()) for _ in range(2)]
+        await w.leave(proved)
+        await w.install((first_key,))
+        assert await w.refresh_offline(seat) == "B"
+        await w.install((Code(1),))
+        assert await w.take_offline(Need(), seat)  # The machine keeps its other ticket.
+        await w.install((Code(1), first_key))
+        with expect_excess("key=B"):
+            await w.take(Need(key="B"), "")

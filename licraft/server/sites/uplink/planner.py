@@ -169,8 +169,9 @@ class LeasePlanner:
         if awaits_license_recount(seats):
             uncovered = sum(holds.values())
         elif class_mix.is_mixed:
-            uncovered = class_mix.count_missing_seats(Counter(holds) & Counter(lease.kept))
-            uncovered += class_mix.count_proofs_of_any_key()
+            counted = Counter(holds) & Counter(lease.kept)
+            uncovered = class_mix.count_missing_seats(counted) + class_mix.count_proofs_of_any_key()
+            uncovered = max(uncovered, class_mix.count_missing_successors(counted))
         keeps = dict(+Counter(lease.seats))
         return FeatureReport(holds, keeps, left_s=left_s, uncovered=min(uncovered, MAX_SEATS))
 
