@@ -286,7 +286,8 @@ class CodeSelector:
         others = state.quotas.copy_counters(feature, (), "")
         if (own := state.quotas.claims.get(claim.id)) is not None:
             others.adjust_counters(own, -1)
-        if claim.proofs is not None:  # The counter of proofs may have its seats under another key.
+        # The state machine's count of proofs can include this claim's own seats, so allow for them.
+        if claim.proofs is not None:
             every, rest = (q.count_proofs(feature, demand.foreign) for q in (state.quotas, others))
             claim = replace(claim, proofs=claim.proofs + every - rest)
         held = others.terms.get(feature, {})

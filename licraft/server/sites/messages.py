@@ -120,8 +120,8 @@ class FeatureReport(Struct, omit_defaults=True):
 
     A contested feature has a `queue` instead of `first`. No holder needs the terms of the `spare`
     seats, so the parent takes those back first. The seats that `trades` request are also in `more`
-    or `queue`. At most `uncovered` seats are in use for an edition, a version or a proof that is
-    sold, or for a combination of them, that no leased seat has.
+    or `queue`. At most `uncovered` seats are in use for terms that are on sale, but that no single
+    leased class has.
     """
 
     holds: _SeatsByClass = {}
