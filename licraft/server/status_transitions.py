@@ -108,6 +108,7 @@ class StatusTransitionHandler:
             return
         before = self._lease.may_grant()
         self._lease.on_renewal_committed(event.serial)
+        self._mover.on_lease_renewed()
         if not before and self._lease.may_grant():
             self._serve_waiting_requests()
 

@@ -163,7 +163,8 @@ class HealthMonitor:
         if went_down:
             now = self._context.now()
             self._has_relapsed = now - self._went_down_s < _RELAPSE * self._context.state.lease_s
-            self._went_down_s = now
+            # A server that was cut off has measured no late round trip, but its renewal was late.
+            self._went_down_s = self._last_late_s = now
 
     def _other_voters(self) -> list[ServerState]:
         """Return all voting servers except this one."""

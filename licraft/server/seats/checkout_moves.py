@@ -75,6 +75,7 @@ class CheckoutMover:
         self._proposer = proposer
         self._peer_checkouts = peer_checkouts
         self._pending_handovers: dict[str, _PendingHandover] = {}
+        self._postponed_requests: dict[str, RequestHandover] = {}
         self._adoptions: dict[str, tuple[asyncio.Future[CommandOutcome], TokenDetails | None]] = {}
         self._burst_window = IntervalTimer(1.0)
         self._moves_in_window = 0
@@ -191,7 +192,10 @@ class CheckoutMover:
 
     def on_handover_requested(self, event: RequestHandover) -> None:
         """Hand over the checkout that a peer requests, or report that it is not on this server."""
-        if event.issuer != self._server or not self._lease.is_valid():
+        if event.issuer != self._server or not self._lease.is_up:
+            return
+        if not self._lease.is_valid():
+            self._postponed_requests[event.id] = event
             return
         ledger = self._grants.ledger
         if ledger.is_being_handed_over(event.id) or not self.may_move():
@@ -223,6 +227,15 @@ class CheckoutMover:
         )
         ids = [given.id] if given else []
         transfer_checkouts(self._grants, self._proposer, ids, command, ends_checkouts=False)
+
+    def on_lease_renewed(self) -> None:
+        """Respond to the handover requests that arrived while this server's lease had lapsed.
+
+        If its links flap, each request may arrive just before a renewal that was delayed with it.
+        """
+        requests, self._postponed_requests = self._postponed_requests, {}
+        for request in requests.values():
+            self.on_handover_requested(request)
 
     # -- applying committed moves -------------------------------------------------------------
 
@@ -339,5 +352,6 @@ class CheckoutMover:
             self._grants.complete_handover(id)
         self.restore_job_steps()
         self._buffered_moves.clear()
+        self._postponed_requests.clear()
         self._has_missed_moves = False
         self._cancel_handovers(lambda claim: True)

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.virtual.failover_helpers import in_use
 from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.pool.state import ServerStatus
@@ -137,6 +138,40 @@ async def test_a_follower_on_a_slow_link_stays_down_after_its_first_relapse():
         assert server_state(pool, "beta").starts <= starts + 1
         failing.cancel()
         await pool.until(pool.serving, within_s=5 * LEASE_S)
+
+
+@pytest.mark.gate
+async def test_a_server_that_is_cut_off_twice_stays_down_until_its_clients_can_have_moved():
+    async def cut_off_until_down():
+        pool.log.isolate("beta")
+        await pool.until(lambda: not server_state(pool, "beta").is_active, within_s=2 * LEASE_S)
+        pool.log.heal()
+
+    async with a_pool() as pool:
+        await pool.install({"cad": 6})
+        token = await must_checkout(pool, "beta")
+        await cut_off_until_down()
+        await pool.until(pool.serving, within_s=LEASE_S)
+        await cut_off_until_down()
+        await pool.advance(1.9 * LEASE_S)
+        assert not server_state(pool, "beta").is_active
+        assert await move(pool, token, "gamma") == "adopted"
+        await pool.until(pool.serving, within_s=2 * LEASE_S)
+
+
+@pytest.mark.gate
+@pytest.mark.usefixtures("handovers")
+async def test_a_handover_that_is_requested_while_the_lease_lapses_follows_its_renewal():
+    async with a_pool() as pool:
+        await pool.install({"cad": 6})
+        token = await must_checkout(pool, "beta")
+        beta = pool.server("beta")
+        pool.log.world.network.block(("alpha", "beta"))  # Its own renewal is still committed.
+        assert (await pool.heartbeat("gamma", token))[0].status == "pending"
+        await pool.until(lambda: not beta.lease.is_valid(), within_s=LEASE_S)
+        pool.log.heal()
+        await pool.until(lambda: in_use(pool, "gamma") == 1, within_s=LEASE_S)
+        assert server_state(pool, "beta").incarnation == 1
 
 
 @pytest.mark.production_tick
