@@ -50,7 +50,7 @@ class Lease:
 
     def __init__(self) -> None:
         self.incarnation = 2
-        self.leased = True
+        self.is_up = self.leased = True
         self.recovers = 0.0
 
     def is_valid(self) -> bool:

@@ -161,6 +161,22 @@ async def test_server_without_a_lease_or_ledger_responds_to_no_claim(tmp_path):
     assert bench.commands.submitted == []
 
 
+@pytest.mark.parametrize("rejoins", [False, True])
+async def test_a_postponed_request_is_answered_once_and_only_in_its_incarnation(tmp_path, rejoins):
+    bench = Bench(tmp_path)
+    bench.granted()
+    bench.lease.leased = False
+    bench.asked()
+    bench.moves.on_lease_renewed()  # This renewal was committed too late.
+    assert bench.commands.submitted == []
+    if rejoins:
+        bench.moves.start_incarnation((), recalled=False)
+    bench.lease.leased = True
+    bench.moves.on_lease_renewed()
+    bench.moves.on_lease_renewed()
+    assert len(bench.commands.submitted) == (0 if rejoins else 1)
+
+
 @pytest.mark.parametrize("fate", [NO_EFFECT, NotExecuted("it has rejoined the pool")])
 async def test_a_checkout_that_did_not_move_counts_as_just_renewed(tmp_path, fate):
     """This also holds after a new incarnation, in which case the command never takes effect."""
