@@ -272,6 +272,7 @@ async def play(world, key, event, kind, service):
     assert all(len(hosts) <= 1 for hosts in world.vendor.list_hosts().values())
 
 
+@pytest.mark.sweep(112)  # About every fifth cell, so each event meets each application and service.
 @pytest.mark.parametrize(
     ("key", "event", "kind", "service"), list(product(KEYS, EVENTS, APPLICATIONS, ("up", "down")))
 )

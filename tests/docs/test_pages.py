@@ -99,9 +99,10 @@ def open_to_all(folder: Path) -> list[str]:
     return [path.name for path in secrets if path.stat().st_mode & stat.S_IROTH]
 
 
+# The gate follows the README only once, in a clean clone.
 @pytest.mark.parametrize(
     "page",
-    [pytest.param(page, marks=[] if page == README else [pytest.mark.gate]) for page in PAGES],
+    [pytest.param(p, marks=pytest.mark.soak if p == README else pytest.mark.gate) for p in PAGES],
     ids=name_of,
 )
 def test_a_page_works_word_for_word(page: Path, tried: dict[Path, Future[None]]) -> None:

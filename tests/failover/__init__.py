@@ -8,8 +8,8 @@ Raft and the client library are the product's code, while sockets and load balan
 *cell* is the clients of a run that are in one situation (the *row*) and use one *path*. It reports
 the worst of them. A cell that misses its row's limit must have a known cause.
 
-`.ci/run` plays a part that reaches every cause and has six mutants. `make soak` plays all cells
-with three seeds.
+`.ci/run` plays a part that reaches every cause. `make soak` plays six mutants, and all cells with
+three seeds.
 
     sockets      TCP connections and the server processes behind them
     balancers    nginx, HAProxy and a Kubernetes Service, with the shipped settings

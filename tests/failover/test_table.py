@@ -1,6 +1,6 @@
 """A fixed part of the table passes, reaches every known cause, and fails without any one fix.
 
-`make soak` plays the whole table. The mutants are cheap, so they run in the gate too.
+`make soak` plays the whole table and the mutants.
 """
 
 from functools import partial
@@ -44,6 +44,7 @@ def check(run, seed=0):
     return result
 
 
+@pytest.mark.mutant
 @pytest.mark.parametrize(("mutant", "run"), FIXES, ids=[mutant.name for mutant, _ in FIXES])
 def test_a_cell_fails_without_each_fix(mutant, run):
     assert_killed(mutant, partial(check, run))

@@ -16,7 +16,7 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-pytestmark = pytest.mark.gate
+pytestmark = [pytest.mark.gate, pytest.mark.soak]
 
 FEATURES = [f"com.example.suite.simulation.nonlinear.solver-{at}" for at in range(2000)]
 FULL = 120

@@ -224,6 +224,7 @@ def test_a_week_and_18_months_are_sorted_and_saved_as_json(open_ui):
 # These tests start their own servers and may wait past midnight, so they come last.
 
 
+@pytest.mark.soak
 def test_2000_features_with_long_names_and_gaps_in_the_log_print_on_one_page(open_ui, tmp_path):
     many = {f"com.example.suite.simulation.nonlinear.solver-{n}": 1500 for n in range(1997)}
     time = f"{today() - timedelta(1)}T20:00:00Z"

@@ -32,7 +32,7 @@ def long_running_users():
     return [user.name for user in users if next(user.schedule(DEFAULT_SEED)).hold_s > 40]
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 def test_users_queue_take_turns_and_keep_their_seats_when_the_leader_is_killed(demo):
     process, urls, read_output = demo
     with Client(urls) as client:
