@@ -43,18 +43,21 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
 
         click("Send a rush to gamma")
         expect(controls).to_contain_text("from gamma, which has to borrow")
-        expect(controls.get_by_role("button", name="Send a rush to beta")).to_be_disabled()
+        next_rush = controls.get_by_role("button", name="Send a rush to beta")
+        expect(next_rush).to_be_disabled()
         wait_for(lambda: count_allocated("gamma") > 170 / 3 + 10, TIMEOUT_S, "gamma has borrowed")
         note = page.get_by_role("status", name="Rush")
         expect(note).to_contain_text(re.compile(r"gamma borrowed \d+ seats of cad: \d+ from "))
         assert accessibility_problems(page) == []
         # When the users have left, the free pool fills, and the next rush empties it.
+        # Seats that return during the rush may be borrowed again before it ends.
+        expect(next_rush).to_be_enabled(timeout=1000 * TIMEOUT_S)
         expect(note).to_contain_text("has since returned", timeout=1000 * TIMEOUT_S)
         free_pool = page.get_by_role("row", name="cad").locator("td[data-label='Free pool'] b")
         expect(free_pool).not_to_have_text("0")
         for element in (note, free_pool):
             expect(element).to_be_in_viewport(ratio=1)
-        click("Send a rush to beta")
+        next_rush.click()
         expect(note).to_contain_text(re.compile(r"beta borrowed .* from the free pool"))
         expect(free_pool).to_have_text("0")
 
