@@ -27,9 +27,9 @@ def test_its_seats_are_kept_and_counted_once_and_it_returns(python, pool):
         assert seat.server == "gamma"
         for stall_s in STALLS_S:
             pool.pause("gamma")
-            time.sleep(stall_s)
+            time.sleep(stall_s)  # The length of the stall is the fault.
             pool.resume("gamma")
-            time.sleep(0.5)
+            time.sleep(0.5)  # It runs briefly, but too briefly to count as stable.
             assert seat.valid
         wait_for(lambda: seat.server != "gamma" or seat.lost, PATIENCE_S, "the seat moves")
         pool.wait_ready(within_s=PATIENCE_S)
