@@ -10,7 +10,7 @@ import pytest
 from support.runner.mutants import Mutant, assert_killed
 
 from licraft.core.licenses import named_places
-from licraft.core.rules import bookings, holder_claims, job_steps
+from licraft.core.rules import bookings, holder_claims, job_steps, quota
 from licraft.core.seats.quota import QuotaState
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.offline_tickets import TicketIssuer
@@ -91,13 +91,6 @@ RULES = [
         "pool | flow | two prices | booking with step | code removed | enlarge",
     ),
     remove_rule(
-        "tickets of two keys count against both",
-        QuotaState,
-        "forget_signer",
-        do_nothing,
-        "pool | cad | one plain seat | offline seat | key replaced | extend",
-    ),
-    remove_rule(
         "a claim remembers a withdrawn edition",
         holder_claims,
         "remember_move",
@@ -176,4 +169,18 @@ def test_no_grant_exceeds_what_is_sold_and_nothing_stays_taken(holding):
 @pytest.mark.mutant
 @pytest.mark.parametrize(("mutant", "name"), RULES, ids=[mutant.name for mutant, _ in RULES])
 def test_a_cell_fails_without_each_rule(mutant, name):
+    assert_killed(mutant, partial(play, list_cells()[name]))
+
+
+def test_an_extension_counts_against_both_keys_even_without_a_new_claim(monkeypatch):
+    """A server of 1.0 shows the new key's code even if the pool has not changed the claim."""
+    monkeypatch.setattr(quota, "_adds_signer", lambda *_: False)
+    monkeypatch.setattr(TicketIssuer, "_is_counted_for_key", lambda *_: True)
+    mutant, name = remove_rule(
+        "tickets of two keys count against both",
+        QuotaState,
+        "forget_signer",
+        do_nothing,
+        "pool | cad | one plain seat | offline seat | key replaced | extend",
+    )
     assert_killed(mutant, partial(play, list_cells()[name]))

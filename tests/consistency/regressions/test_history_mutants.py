@@ -117,9 +117,9 @@ def ignore_replaces(self, current):
     return _with_current(self, {key: replace(each, replaces=()) for key, each in current.items()})
 
 
-def count_only_the_new_key(self, id):
-    signer = wire.signing_key(RESELLER).public.fingerprint
-    self.replace_claim(id, replace(self.claims[id], signer=signer))
+def count_only_against(key):
+    signer = wire.signing_key(key).public.fingerprint
+    return lambda self, id: self.replace_claim(id, replace(self.claims[id], signer=signer))
 
 
 RENEWAL_UNDER_ANOTHER_KEY = (
@@ -157,13 +157,13 @@ CASES = {
         take("bob", feature="flow", edition="pro"),
     ),
     "tickets of two keys count against both": (
-        (QuotaState, "forget_signer", do_nothing),
+        (QuotaState, "forget_signer", count_only_against(VENDOR)),
         *RENEWAL_UNDER_ANOTHER_KEY,
         sell(OURS, replace(THEIRS, expires=99)),
         take("bob", 3, proof=RESELLER),
     ),
     "a renewed offline seat keeps the key of its first ticket": (
-        (QuotaState, "forget_signer", count_only_the_new_key),
+        (QuotaState, "forget_signer", count_only_against(RESELLER)),
         *RENEWAL_UNDER_ANOTHER_KEY,
         sell(OURS, THEIRS),
         take("bob", proof=VENDOR),
