@@ -437,6 +437,22 @@ def test_notifications_and_ldap_groups(machine, tmp_path, box, hook):
         assert not may_use(USERS[1])
 
 
+@contextmanager
+def keep_desktop_open(machine):
+    """Start Wine's desktop process, which on Windows is always running.
+
+    Otherwise `licraft setup` starts it by announcing the new PATH. It would inherit an output pipe
+    of that command, and the caller would never read to the end.
+    """
+    script = "import ctypes, sys; print(ctypes.windll.user32.GetDesktopWindow()); sys.stdin.read()"
+    command = ["wine", machine.python, "-I", "-u", "-c", script]
+    with subprocess.Popen(
+        command, env=machine.environ, stdin=PIPE, stdout=PIPE, stderr=STDOUT
+    ) as user:
+        assert any(line.strip().isdigit() for line in user.stdout)
+        yield
+
+
 def test_the_workflows_smoke_tests(machine):
     checkout = machine.drive / "checkout"
     for name, file in ((".ci", ROOT / ".ci/smoke.py"), ("dist", machine.zip_file)):
@@ -445,5 +461,6 @@ def test_the_workflows_smoke_tests(machine):
     search = {"WINEPATH": "C:" + str(machine.archive / "bin").removeprefix(str(machine.drive))}
     parts = "workstation", "failover", "service"
     command = ["wine", machine.python, "-I", checkout / ".ci/smoke.py", *parts]
-    done = subprocess.run(command, env=machine.environ | search, input=b"", capture_output=True)
+    with keep_desktop_open(machine):
+        done = subprocess.run(command, env=machine.environ | search, input=b"", capture_output=True)
     assert b"service passed" in done.stdout, (done.stdout + done.stderr).decode(errors="replace")
