@@ -18,7 +18,7 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from seat_oracle import Account, ModelPool
-from support.runner.mutants import Mutant, assert_killed_by_machine
+from support.runner.mutants import Mutant, assert_killed, assert_killed_by_machine
 from support.runner.profiles import examples
 from support.state.pools import NAMES
 from support.state.strategies import servers
@@ -593,10 +593,6 @@ MUTANTS = [
         {(HeldCheckout, "replace_with"): _replaces_without_new_token},
     ),
     Mutant(
-        "what was granted unheard is left over",
-        {(OrphanedGrants, "check_in"): _does_not_disown},
-    ),
-    Mutant(
         "what came too late is kept", {(CheckoutManager, "_check_in_batch"): _does_not_give_back}
     ),
     Mutant("nobody is told of a loss", {(CheckoutManager, "_report_loss"): _does_not_report}),
@@ -612,3 +608,23 @@ MUTANTS = [
 @pytest.mark.soak
 def test_a_mutant_is_killed(mutant):
     assert_killed_by_machine(mutant, SeatMachine)
+
+
+def test_a_grant_that_the_retry_cannot_find_is_checked_in():
+    """The first server stays silent during the retry, so the next one grants a second seat."""
+
+    def lose_the_first_grant():
+        machine = SeatMachine()
+        try:
+            machine.change(NAMES[0], "mute")
+            machine.check_out(0.0, None)
+            machine.run(6.0)  # The read timeout has passed.
+            machine.change(NAMES[0], "up")
+            machine.run(3.0)  # The first grant has not expired yet.
+            (held,) = machine.valid()
+            assert [seat.id for seat in machine.pool.alive(machine.now())] == [held.account.id]
+        finally:
+            machine.teardown()
+
+    mutant = Mutant("an orphaned grant is kept", {(OrphanedGrants, "check_in"): _does_not_disown})
+    assert_killed(mutant, lose_the_first_grant)
