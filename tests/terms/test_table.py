@@ -174,8 +174,6 @@ def test_a_cell_fails_without_each_rule(mutant, name):
 
 def test_an_extension_counts_against_both_keys_even_without_a_new_claim(monkeypatch):
     """A server of 1.0 shows the new key's code even if the pool has not changed the claim."""
-    monkeypatch.setattr(quota, "_adds_signer", lambda *_: False)
-    monkeypatch.setattr(TicketIssuer, "_is_counted_for_key", lambda *_: True)
     mutant, name = remove_rule(
         "tickets of two keys count against both",
         QuotaState,
@@ -183,4 +181,7 @@ def test_an_extension_counts_against_both_keys_even_without_a_new_claim(monkeypa
         do_nothing,
         "pool | cad | one plain seat | offline seat | key replaced | extend",
     )
+    play(list_cells()[name])
+    monkeypatch.setattr(quota, "_adds_signer", lambda *_: False)
+    monkeypatch.setattr(TicketIssuer, "_is_counted_for_key", lambda *_: True)
     assert_killed(mutant, partial(play, list_cells()[name]))
