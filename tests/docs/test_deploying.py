@@ -93,10 +93,11 @@ def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(tmp_path):
 def test_uninstall_leaves_the_files_of_others_and_a_stopped_server_is_restored(tmp_path):
     places = "etc/licraft etc/licraft/licenses etc/systemd/system/licraft.service.d opt/licraft"
     places += " var/lib/licraft var/lib/licraft/usage var/lib/licraft-marker var/lib/licraft-pool"
-    find = "find /etc /opt/licraft /var/lib -path *licraft* ! -type d"
+    # A host starts with this machine's files, which may include container images with licraft.
+    find = "find /etc /opt/licraft /var/lib -path *licraft* ! -type d -cnewer started"
     licraft = f"{sys.executable} -m licraft"
     steps = [
-        (f"rm -r /opt/licraft; {licraft} vendor keygen v", None),
+        (f"touch started; rm -r /opt/licraft; {licraft} vendor keygen v", None),
         (f"{licraft} setup --pool office --vendor-key v/vendor.pub --address 127.0.0.1", None),
         ("licraft setup --backup-dir /etc/licraft/backups", None),
         (
