@@ -82,27 +82,34 @@ class Model:
 
     def is_limited(self, request: Request, before=()) -> bool:
         """Whether a limit has no room for a request, after some others."""
-        return any(
-            self.used(users) + sum(r.count for r in (*before, request) if r.user in users) > most
-            for users, most in self.rules.limits(request.user)
-        )
+        return bool(self.exceeded_limits(request, before))
 
-    def awaited_limit(self, request: Request):
+    def exceeded_limits(self, request: Request, before):
+        return [
+            (users, most)
+            for users, most in self.rules.limits(request.user)
+            if self.used(users) + sum(r.count for r in (*before, request) if r.user in users) > most
+        ]
+
+    def awaited_limit(self, request: Request, before):
         """The limit whose room is set aside for a request: the smallest one that it exceeds."""
         limits = self.rules.limits(request.user)
         if not self.can_ever_fit(request) or any(request.count > most for _, most in limits):
             return None
-        short = [(users, most) for users, most in limits if self.used(users) + request.count > most]
-        return min(short, key=lambda limit: limit[1], default=None)
+        return min(self.exceeded_limits(request, before), key=lambda limit: limit[1], default=None)
 
-    def is_behind_at_limit(self, request: Request) -> bool:
-        """Whether the room in one of its limits is set aside for an earlier, larger request."""
+    def is_behind_at_limit(self, request: Request, fitting=()) -> bool:
+        """Whether the room in one of its limits is set aside for an earlier, larger request.
+
+        The waiting requests in `fitting` have their room already.
+        """
         if self.rules.overtakes and request.count == 1:
             return False
         queue = self.queue()
         return any(
-            self.awaited_limit(earlier) in self.rules.limits(request.user)
-            for earlier in queue[: queue.index(request)]
+            self.awaited_limit(earlier, [r for r in queue[:place] if r in fitting])
+            in self.rules.limits(request.user)
+            for place, earlier in enumerate(queue[: queue.index(request)])
             if earlier.user != self.rules.closed_to
             and (earlier.user == request.user or not self.has_own_seats(request))
         )
@@ -198,7 +205,9 @@ class Model:
         """The requests that a limit blocks, if all before them that it has room for are granted."""
         fitting, found = [], []
         for request in queue or self.queue():
-            is_blocked = self.is_limited(request, fitting) or self.is_behind_at_limit(request)
+            is_blocked = self.is_limited(request, fitting) or self.is_behind_at_limit(
+                request, fitting
+            )
             (found if is_blocked else fitting).append(request)
         return found
 

@@ -287,6 +287,7 @@ def run(seed: int):
 @pytest.mark.gate
 @given(st.integers(0, 2**32))
 @example(75)  # Sharers at two servers ask at once for a lingering seat.
+@example(1594)  # A waiting request leaves too little room in a limit for the next, which keeps it.
 @examples(0.25)
 def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):
     run(seed)
