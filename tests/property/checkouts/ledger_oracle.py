@@ -40,6 +40,8 @@ class Disk:
     boot: str
     rows: dict[str, Row]
     moved_index: int
+    earliest_until_s: float
+    """A process's first file counts the checkouts that it starts with as renewed at that moment."""
     orderly: bool = False
 
 
@@ -66,6 +68,7 @@ class LedgerOracle:
     moved_index: int = 0
     saved_index: int = 0
     follows: bool = False
+    has_had_file: bool = False
     disk: Disk | None = None
     begins_s: float = 0.0
 
@@ -132,7 +135,10 @@ class LedgerOracle:
     def write(self):
         """Write the current checkouts to disk."""
         if self.follows and self.disk is not None:
-            self.disk.rows = {**self.aside, **self.rows}
+            self.disk.rows = {
+                id: replace(row, until_s=max(row.until_s, self.disk.earliest_until_s))
+                for id, row in {**self.aside, **self.rows}.items()
+            }
             self.disk.moved_index = self.moved_index
 
     def forget(self):
@@ -161,11 +167,14 @@ class LedgerOracle:
                 is_timed = self.keeps_deadlines and disk.boot == boot
                 self.rows[id] = row if is_timed else replace(row, until_s=now_s + self.ttl_s)
             self.saved_index = disk.moved_index
+        self.has_had_file = known
         return known
 
     def follow(self, now_s: float, incarnation: int, boot: str):
         """Write changes to disk from now on, unless the last attempt was too recent."""
         if not self.follows and now_s >= self.begins_s:
             self.follows, self.begins_s = True, now_s + RETRY_S
-            self.disk = Disk(incarnation, boot, {}, 0)
+            earliest_until_s = 0.0 if self.has_had_file else now_s + self.ttl_s
+            self.has_had_file = True
+            self.disk = Disk(incarnation, boot, {}, 0, earliest_until_s)
             self.write()

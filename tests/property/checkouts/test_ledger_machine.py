@@ -503,6 +503,23 @@ def test_a_checkout_stays_revoked_if_another_of_its_id_was_lost_at_the_same_inst
         machine.teardown()
 
 
+def test_a_file_that_is_created_late_counts_its_checkouts_as_renewed_then():
+    machine = LedgerMachine()
+    try:
+        machine.forget()
+        machine.restart(written=False, end="killed")
+        machine.check_out("A", "cad", 1, ClientIdentity("ann", "ann", "ws1", 1, "cad"))
+        machine.time_passes(15.0, sweeps=False)
+        machine.recovered()
+        created_s = machine.now_s
+        machine.time_passes(1.0, sweeps=False)
+        machine.restart(written=False, end="killed")
+        machine.they_agree()
+        assert machine.grants.ledger.get("A").heard_s == created_s
+    finally:
+        machine.teardown()
+
+
 # Mutants that the machine must kill.
 
 
