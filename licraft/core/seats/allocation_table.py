@@ -106,7 +106,7 @@ class FeatureSeats:
     licensed_target: dict[str, int] | None = None
     """The distribution in the license file. The empty name holds the seats to be split evenly."""
     changing: bool = False
-    """Whether a new target was set, and a server still has seats above it."""
+    """Whether a new target was set, and the last rebalancing left a server above it."""
     above_target: dict[str, int] = field(default_factory=dict)
     """The seats that each server must release because they exceed its target."""
     retiring: dict[str, int] = field(default_factory=dict)

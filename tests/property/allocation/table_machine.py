@@ -35,6 +35,7 @@ from licraft.core.log.commands import (
     SetDistribution,
 )
 from licraft.core.log.events import AppliedEntry, CheckoutMoved, ServerCameUp
+from licraft.core.rules.seat_borrowing import distribute_available_seats
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, LendLevel
 
@@ -517,6 +518,9 @@ class TableMachine(RuleBasedStateMachine):
             0,
         )
         assert self.feature.deployed == expected
+        # If the last surplus left with its holder, the change ends when seats are next distributed.
+        distribute_available_seats(self.pool.state, self.feature, events := [])
+        assert events == []
         assert not self.feature.changing
         if target and self.feature.free:
             assert not any(self.lacks(name) for name in self.pool.state.undrained_voters)
