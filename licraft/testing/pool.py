@@ -402,7 +402,11 @@ class InProcessPool:
     # Faults.
 
     def crash(self, name: str) -> None:
-        """Kill a server abruptly. Only its files remain."""
+        """Kill a server abruptly. Only its files remain.
+
+        Calls to the server that are in progress may still return. Cancel them or ignore their
+        results, which a real client would never receive.
+        """
         server = self._servers.pop(name)
         self._server_tasks.pop(name).cancel()
         if name in self.log.engines:

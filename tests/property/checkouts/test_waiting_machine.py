@@ -151,6 +151,21 @@ class OrderMachine(RuleBasedStateMachine):
 TestOrder = pytest.mark.gate(OrderMachine.TestCase)
 TestOrder.settings = examples(0.2, steps=25)
 
+
+@pytest.mark.gate
+def test_seats_that_a_crashed_server_had_collected_go_to_no_later_request():
+    machine = OrderMachine()
+    try:
+        machine.comes("alpha", "alpha", 2, "boss")
+        machine.comes("alpha", "gamma", 1, "ann")
+        machine.comes("gamma", "beta", 2, "boss")
+        machine.gives_back(0, 3.0)
+        machine.is_lost("alpha", 8.0)
+        assert machine.crowd.served == []
+    finally:
+        machine.teardown()
+
+
 MUTANTS = [
     Mutant(
         "places do not count",

@@ -91,9 +91,8 @@ class WaitingClients:
         try:
             while not asking.done():
                 await asyncio.wait([asking], timeout=NOTICED_S)
-                lost = server not in self.pool.running or self.pool.server(server) is not at
-                if lost and not asking.done():
-                    return None
+                if server not in self.pool.running or self.pool.server(server) is not at:
+                    return None  # The handlers of a crashed server may still return a grant.
             return asking.result()[1]
         finally:
             asking.cancel()
