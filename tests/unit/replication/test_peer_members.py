@@ -75,6 +75,8 @@ def test_a_removed_server_is_notified_and_cannot_reconnect(tmp_path, caplog):
             await asyncio.sleep(0.2)  # Gamma keeps trying to connect.
             assert alpha.peers.connected == {"beta"}
             assert beta.peers.connected == {"alpha"}
+            # Each of two reasons once per peer, and not once per attempt.
+            assert 1 <= caplog.text.count("refuses this server") <= 4
             # Gamma can be added again.
             alpha.peers.set_members(listed(addresses, "abg", 12))
             await until(lambda: len(gamma.peers.connected) == 2)
@@ -82,8 +84,6 @@ def test_a_removed_server_is_notified_and_cannot_reconnect(tmp_path, caplog):
 
     with caplog.at_level(logging.ERROR):
         asyncio.run(scenario())
-    told = [r.getMessage() for r in caplog.records if "refuses this server" in r.getMessage()]
-    assert 1 <= len(told) <= 4  # not once per attempt
 
 
 async def test_a_removed_server_that_is_not_dialed_finds_out(monkeypatch):
