@@ -7,15 +7,18 @@ from support.virtual.failover_helpers import in_use
 from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.pool.state import ServerStatus
+from licraft.replication.peer_transport import CONNECT_S, IDLE_TIMEOUT_S, RETRY_S
 from licraft.schema.problems import Problem
 from licraft.testing import InProcessPool
 from licraft.testing.raft.environment import DISK_S
 
 LEASE_S, TTL_S = 3.0, 30.0
+RECONNECT_S = CONNECT_S + max(RETRY_S)
+"""A connection attempt that began during a partition must time out before the next one."""
 
 
-def a_pool(servers=3):
-    return InProcessPool(servers, lease_s=LEASE_S, ttl_s=TTL_S, threshold=1.0, raft=True)
+def a_pool(servers=3, lease_s=LEASE_S):
+    return InProcessPool(servers, lease_s=lease_s, ttl_s=TTL_S, threshold=1.0, raft=True)
 
 
 def server_state(pool, name, by="gamma"):
@@ -151,7 +154,7 @@ async def test_a_server_that_is_cut_off_twice_stays_down_until_its_clients_can_h
         await pool.install({"cad": 6})
         token = await must_checkout(pool, "beta")
         await cut_off_until_down()
-        await pool.until(pool.serving, within_s=LEASE_S)
+        await pool.until(pool.serving, within_s=RECONNECT_S + LEASE_S / 3)
         await cut_off_until_down()
         await pool.advance(1.9 * LEASE_S)
         assert not server_state(pool, "beta").is_active
@@ -162,7 +165,8 @@ async def test_a_server_that_is_cut_off_twice_stays_down_until_its_clients_can_h
 @pytest.mark.gate
 @pytest.mark.usefixtures("handovers")
 async def test_a_handover_that_is_requested_while_the_lease_lapses_follows_its_renewal():
-    async with a_pool() as pool:
+    # The lease must lapse before the connection closes, or the server may return too late.
+    async with a_pool(lease_s=0.75 * IDLE_TIMEOUT_S) as pool:
         await pool.install({"cad": 6})
         token = await must_checkout(pool, "beta")
         beta = pool.server("beta")
