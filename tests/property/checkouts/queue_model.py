@@ -135,7 +135,9 @@ class Model:
         """The reasons that a view may give for a waiting request."""
         if request.user == self.rules.closed_to:
             return {"hours"}
-        is_kept = self.room(request) < request.count <= self.licensed - self.used()
+        lingers = any(seat.user == request.user and not seat.programs for seat in self.seats)
+        needed = 0 if lingers else request.count
+        is_kept = self.room(request) < needed <= self.licensed - self.used()
         competing = [r for r in self.queue() if r.user != self.rules.closed_to]
         found = {"limit"} if request in self.limited(competing) else set()
         if is_kept or not self.can_ever_fit(request):

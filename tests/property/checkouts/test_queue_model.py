@@ -288,6 +288,7 @@ def run(seed: int):
 @given(st.integers(0, 2**32))
 @example(75)  # Sharers at two servers ask at once for a lingering seat.
 @example(1594)  # A waiting request leaves too little room in a limit for the next, which keeps it.
+@example(16671)  # A new reservation keeps a user from her lingering seat.
 @examples(0.25)
 def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):
     run(seed)
