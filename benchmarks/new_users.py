@@ -7,10 +7,14 @@ shares. The benchmark then records each server's peak memory, and the size of th
 which it replays from a copy of one data directory.
 
 Memory grows at first, while stores of a fixed size fill up. The largest holds the tombstones of the
-last 500,000 ended checkouts. The exit status is 1 if the last quarter of the run raises a server's
-peak memory by more than 10 MB, if the state grows by more than 100 KB after the first sample, or if
-a request is denied or fails. With a million checkouts, that detects a leak of one small object per
-checkout. With far fewer, memory is still growing.
+last 500,000 ended checkouts. Several stores are emptied when they are full, each at its own pace,
+so the peak can still rise when they happen to be full together. The state grows by about 10 KB,
+until the wait queue has all its time samples (see `licraft.core.rules.wait_queue`).
+
+The exit status is 1 if the last quarter of the run raises a server's peak memory by more than
+10 MB, if the state grows by more than 100 KB after the first sample, or if a request is denied or
+fails. With a million checkouts, that detects a leak of one small object per checkout. With far
+fewer, memory is still growing.
 
 Usage: python -m benchmarks.new_users [--checkouts 1000000] [--json FILE]
 """
