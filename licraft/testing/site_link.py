@@ -22,8 +22,9 @@ _CONNECT_TIMEOUT_S = 3.0
 class SiteLink:
     """Carries a site's requests to the servers of `parent`, with a delay in each direction.
 
-    While the link `is_cut`, requests and responses are lost. `sent` is called with the path and
-    body of each request, so that a test can repeat it later with `deliver`.
+    While the link `is_cut`, requests and responses are lost. While it `loses_responses`, the parent
+    still handles the requests. `sent` is called with the path and body of each request, so that a
+    test can repeat it later with `deliver`.
     """
 
     parent: InProcessPool
@@ -31,6 +32,7 @@ class SiteLink:
     is_cut: bool = False
     sent: Callable[[str, bytes], None] = lambda *_: None
     file: SiteFile | None = None
+    loses_responses: bool = field(default=False, kw_only=True)
     _serving: set[asyncio.Task[tuple[int, bytes]]] = field(default_factory=set)
 
     async def connect(
@@ -63,7 +65,7 @@ class SiteLink:
                 await self._cross()
         except TimeoutError:
             raise ParentError("no response in time") from None
-        if not response[0]:
+        if not response[0] or self.loses_responses:
             raise ParentError("cannot connect")
         return response
 

@@ -200,14 +200,14 @@ class World:
     async def set_link(self, *, is_cut):
         """A new cap does not count what a site has yet to report, so wait for that first."""
         if is_cut and self.feature == "flow":
-            await self._wait_for_report()
+            await self.wait_for_report()
         self.trace.append(f"the link is {'cut' if is_cut else 'restored'}")
         self.link.is_cut = is_cut
         if not is_cut:
-            await self._wait_for_report()
+            await self.wait_for_report()
             await self.settle()
 
-    async def _wait_for_report(self):
+    async def wait_for_report(self):
         uplink = self._server(self.home).state.uplink
         serial = uplink.serial
         await self.pool.until(lambda: uplink.accepted > serial, within_s=90)

@@ -18,7 +18,7 @@ from licraft.core.counting.admission import (
     find_shortage,
     make_quota,
 )
-from licraft.core.counting.lease_admission import make_lease_claim
+from licraft.core.counting.lease_admission import list_holder_claims, make_lease_claim
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import derive_product_demand, derive_terms_demand, limit_to_terms
 from licraft.core.licenses import editions, named_places
@@ -50,6 +50,7 @@ from licraft.core.seats.pool_held_seats import (
     job_of_checkout,
 )
 from licraft.core.seats.quota import QuotaClaim, QuotaState
+from licraft.core.site_records.sites import REPLACES_PROMISES_SINCE
 
 _DAY_S = 86_400
 
@@ -390,6 +391,10 @@ class _Holding:
                 other_claims.adjust_counters(claim, 1)
         for id, claim in state.quotas.claims.items() if day == state.pool_day else ():
             if id not in state.pool_held:
+                other_claims.adjust_counters(claim, 1)
+        # A site's holders may be offline, and a site may have missed the answer that moved a seat.
+        if day > state.pool_day and state.version >= REPLACES_PROMISES_SINCE:
+            for claim in list_holder_claims(state, self._holding.feature, state.sites):
                 other_claims.adjust_counters(claim, 1)
         return other_claims
 

@@ -21,7 +21,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property, partial
-from itertools import count as count_from
 
 from licraft.core.counting.lease_admission import make_lease_claim
 from licraft.core.counting.withdrawn_terms import (
@@ -37,11 +36,12 @@ from licraft.core.prices import ProductClaim
 from licraft.core.rules.lease_records import move_leased_seats, remove_lease
 from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaClaim
 from licraft.core.site_records.sites import (
+    REPLACES_PROMISES_SINCE,
     SeatClass,
     Site,
     SiteLease,
     WithdrawnSeats,
-    site_lease_id,
+    iter_holder_claim_ids,
 )
 
 
@@ -134,10 +134,27 @@ def remember_site_terms(state: PoolState, site: Site) -> None:
 def note_uncovered_seats(state: PoolState, site: Site, uncovered: Mapping[str, int]) -> None:
     """Record how many holders of each feature run a sold term that the site has not leased."""
     sales = _Sales(state)
-    for id, old in site.withdrawn.items():
+    for id, old in list(site.withdrawn.items()):
         if (feature := old.seat_class.feature) in uncovered:
             reported_for = sales[feature].digest
             site.withdrawn[id] = replace(old, needed=uncovered[feature], reported_for=reported_for)
+            is_covered = not uncovered[feature] and old.seat_class in sales[feature].list_classes()
+            if is_covered and state.version >= REPLACES_PROMISES_SINCE:
+                del site.withdrawn[id]  # Its holders have leased seats again, or have ended.
+
+
+def remember_replaced_promises(
+    state: PoolState, site: Site, changes: Mapping[str, tuple[SiteLease, int] | None]
+) -> None:
+    """Count both ends of the move that a site will make if it misses the answer's new promise."""
+    for id, change in changes.items() if state.version >= REPLACES_PROMISES_SINCE else ():
+        old = site.leases[id].succession if id in site.leases else None
+        if old and change:
+            new = change[0].succession.seats if change[0].succession else ()
+            for seat_class, count in old.split(change[1]).items():
+                if all(seat_class != each.seat_class for each in new):
+                    for each in seat_class, change[0].seat_class:
+                        _remember_class(state, site, each, count, is_new=True)
 
 
 def forget_site_holders(state: PoolState, name: str) -> None:
@@ -164,7 +181,7 @@ def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
         if site.leases or (units and units.is_unlimited):  # Uncounted units need no lease.
             product = ProductClaim(use.product, use.seats, use.terms)
             claims.append(QuotaClaim(("",), use.feature, 0, product=product))
-    ids = (site_lease_id(name, "", f"holders {number}") for number in count_from())
+    ids = iter_holder_claim_ids(name)
     for claim, id in zip(claims, ids, strict=False):
         state.quotas.replace_claim(id, claim)
     while (id := next(ids)) in state.quotas.claims:
@@ -195,12 +212,28 @@ def _list_leased_seats(state: PoolState, site: Site) -> dict[str, Counter[SeatCl
 
 
 def _remember_withdrawn_classes(state: PoolState, site: Site, sales: _Sales) -> None:
+    # A promise from before a renewal moves seats to a substitute, although their terms are sold.
+    demoted = {
+        lease.seat_class
+        for lease in (site.leases.values() if state.version >= REPLACES_PROMISES_SINCE else ())
+        if lease.succession and lease.succession.day <= state.pool_day
+        for new in lease.succession.seats
+        if sales[lease.seat_class.feature].sells_dropped_term(lease.seat_class, new.seat_class)
+    }
     for feature, leased in _list_leased_seats(state, site).items():
         for seat_class, count in leased.items():
-            if not sales[feature].has_successor(seat_class):
-                known = site.withdrawn.pop(seat_class.id, WithdrawnSeats(seat_class, 0))
-                site.withdrawn[seat_class.id] = replace(known, count=max(count, known.count))
-                _summarize_oldest_classes(state, site, feature)
+            if seat_class in demoted or not sales[feature].has_successor(seat_class):
+                _remember_class(state, site, seat_class, count, is_new=seat_class in demoted)
+
+
+def _remember_class(
+    state: PoolState, site: Site, seat_class: SeatClass, count: int, *, is_new: bool
+) -> None:
+    """Add a class to `Site.withdrawn`. If it `is_new`, the site's last report does not limit it."""
+    known = site.withdrawn.pop(seat_class.id, WithdrawnSeats(seat_class, 0))
+    known = replace(known, reported_for="") if is_new else known
+    site.withdrawn[seat_class.id] = replace(known, count=max(count, known.count))
+    _summarize_oldest_classes(state, site, seat_class.feature)
 
 
 def _summarize_oldest_classes(state: PoolState, site: Site, feature: str) -> None:

@@ -9,14 +9,17 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import date
+from itertools import count as count_from
 
 from licraft.core.prices import ProductUse
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.state_version import added_in_version
 
+REPLACES_PROMISES_SINCE = 8
+"""The first state version in which a renewal replaces the `Succession` that a site was promised."""
 MAX_SITES = 1000
 DEFAULT_LEASE_S = 72 * 3600
 MIN_LEASE_S = 10
@@ -214,6 +217,11 @@ class Site:
 def site_lease_id(site: str, instance: str, class_id: str) -> str:
     """Return the ID under which `Site.leases` and `PoolState.pool_held` store leased seats."""
     return f"{SITE_ID_PREFIX}{site}/{instance}/{class_id}"
+
+
+def iter_holder_claim_ids(site: str) -> Iterator[str]:
+    """Yield, without end, the IDs for the claims of what a site runs beyond its leases."""
+    return (site_lease_id(site, "", f"holders {number}") for number in count_from())
 
 
 @dataclass(frozen=True, slots=True)
