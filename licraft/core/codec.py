@@ -23,6 +23,7 @@ from typing import Any, TypeVar, cast
 
 from licraft.core import state_version
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.licenses.running_terms import RunningTerms
 from licraft.core.log.commands import Command, LogEntry
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product, ProductUse
@@ -245,7 +246,7 @@ def _make_json_decoder(kind: Any, version: int) -> Callable[[Any], Any]:
         )
     if origin is tuple:
         return _make_tuple_decoder(arguments, version)
-    if kind in (ClientIdentity, Product, ProductUse):
+    if kind in (ClientIdentity, Product, ProductUse, RunningTerms):
         read = _make_tuple_decoder(tuple(typing.get_type_hints(kind).values()), version)
         return lambda json_value: kind(*read(json_value))
     if origin is dict:

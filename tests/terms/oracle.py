@@ -1,10 +1,15 @@
-"""Decides whether a grant raises a count above what is sold. It imports nothing from licraft."""
+"""Decides whether a grant raises a count above what is sold. It imports nothing from licraft.
+
+It counts each combination of edition, support year, version, vendor key and price.
+"""
 
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cache
-from itertools import product
+from itertools import pairwise, product
 from math import inf
+
+OPTIONS = "edition", "support"
 
 
 @dataclass(frozen=True)
@@ -30,6 +35,10 @@ class Code:
     def feature(self):
         return "flow" if self.price else "cad"
 
+    @property
+    def options(self):
+        return {(name, getattr(self, name)) for name in OPTIONS if getattr(self, name)}
+
 
 @dataclass(frozen=True)
 class Need:
@@ -39,13 +48,16 @@ class Need:
     version: int = 0
     key: str = ""
     price: int = 0
+    support: str = ""
+
+    options = Code.options
 
     def __repr__(self):
         return f"({' '.join(f'{k}={v}' for k, v in vars(self).items() if v)})"
 
     def is_within(self, other):
         """Return whether `other`, a code or a need, includes all of this."""
-        names = "edition", "key", "price"
+        names = *OPTIONS, "key", "price"
         is_same = all(getattr(self, name) in ("", 0, getattr(other, name)) for name in names)
         return is_same and self.version <= other.version
 
@@ -74,6 +86,14 @@ class Use:
     ticket: object = None
     user: str = ""
     pool: object = None
+    support: str = ""
+    """No program asks for this option, but it runs with the value that it was given."""
+    since: int = 0
+    """The position in the history of the license under which it began."""
+
+    @property
+    def runs(self):
+        return replace(self.need, support=self.support) if self.support else self.need
 
 
 def count_held(uses, feature, limit):
@@ -81,7 +101,7 @@ def count_held(uses, feature, limit):
     paid = Counter()
     for use in uses:
         is_units = use.feature != feature
-        need = Need(key=use.need.key) if is_units else use.need
+        need = Need(key=use.need.key) if is_units else use.runs
         if limit.is_within(need) and (feature == "cad" or not is_units):
             amount = use.units if feature == "cad" else use.seats
             steps = [each for each in uses if each.job == use.seat] if use.is_booking else []
@@ -102,21 +122,66 @@ def count_left(codes, uses, feature, need):
     return max(0, min(left))
 
 
-def find_excess(codes, before, after, new, *, continues=False):
-    """Return what the grant of `new` exceeds, or "".
+def count_excused(codes, history, uses, limit):
+    """Count the holders of `limit` that fall under the manual's exception for codes sold together.
+
+    "If a renewal changes an option in only some codes, running applications keep the old value, and
+    the other codes still grant it. Each holder has a seat that was sold."
+    """
+    codes = [
+        code for code in codes if code.feature == "cad" and Need(key=limit.key).is_within(code)
+    ]
+    renewals = {use: _list_renewals(codes, history[use.since :], use, limit) for use in uses}
+    seats = set().union(*renewals.values())
+    renewed = [use for use in uses if renewals[use]]
+    taken = [use for use in uses if any(use.runs.options == code.options for code in seats)]
+    taken = [use for use in taken if all(use.seat != each.seat for each in renewed)]
+    free = sum(code.count for code in seats) - count_held(taken, "cad", Need(key=limit.key))
+    return max(0, min(free, count_held(renewed, "cad", limit)))
+
+
+def _list_renewals(codes, history, use, limit):
+    """Return the codes that have renewed a holder's own without one of the options of `limit`."""
+    found = set()
+    for before, after in pairwise(history) if limit.is_within(use.runs) else ():
+        for old in before:
+            is_own = old.feature == "cad" and use.runs.options <= old.options
+            if not is_own or old in after:
+                continue
+            had = [code.options for code in before]
+            for option in limit.options:
+                if all(code.options in had for code in codes if option in code.options):
+                    others = (code for code in codes if option not in code.options)
+                    found |= {code for code in others if _renews(code, old, history, before)}
+    return found
+
+
+def _renews(code, old, history, before):
+    """A renewal names the old code, or keeps one of its options and has gained seats since."""
+    alike = [[each for each in codes if each.options == code.options] for codes in history]
+    if any(each.replaces and each.replaces.options == old.options for each in alike[-1]):
+        return True
+    seats = [sum(each.count for each in codes) for codes in alike[history.index(before) :]]
+    return bool(code.options & old.options) and any(a < b for a, b in pairwise(seats))
+
+
+def find_excess(codes, before, after, new, *, continues=False, history=()):
+    """Return what the grant of `new` exceeds, or "". `history` has the valid codes of each license.
 
     A program that `continues` on reacquired seats keeps running a term that is no longer sold.
     """
     if new.job:  # A step may use idle booked seats, also another job's.
         before, after = ([use for use in uses if not use.is_booking] for uses in (before, after))
     for feature in dict.fromkeys(("cad", new.feature)):
-        for limit in list_limits(new.need if feature == new.feature else Need(key=new.need.key)):
+        for limit in list_limits(new.runs if feature == new.feature else Need(key=new.need.key)):
             held, sold = count_held(after, feature, limit), count_sold(codes, feature, limit)
             if (
                 limit.version
                 and sold == count_sold(codes, feature, replace(limit, version=0)) < inf
             ):
                 continue  # Every seat has that version, so only a further seat can exceed it.
-            if held > max(sold, count_held(before, feature, limit)) and (sold or not continues):
+            if held <= max(sold, count_held(before, feature, limit)) or (continues and not sold):
+                continue
+            if feature != "cad" or held - count_excused(codes, history, after, limit) > sold:
                 return f"{held} {feature} with {limit} are held, and {sold} are sold"
     return ""

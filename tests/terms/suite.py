@@ -1,4 +1,4 @@
-"""Play the table of holdings and license changes, and list the cells that fail."""
+"""Play the table of terms, random histories or ordinary sales, and list the cells that fail."""
 
 import argparse
 import gc
@@ -11,18 +11,20 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from zlib import crc32
 
-from terms.table import list_cells, play
+from terms import hostile, ordinary, table
+
+SUITES = {"table": table, "hostile": hostile, "ordinary": ordinary}
 
 
-def sample_names(every):
+def sample_names(every, cells=None):
     """Return a fixed sample of the cells. A new row does not change the choice among the others."""
-    return [name for name in list_cells() if crc32(name.encode()) % every == 0]
+    return [name for name in cells or table.list_cells() if crc32(name.encode()) % every == 0]
 
 
-def find_failure(name, *, is_traced):
+def find_failure(cell, *, suite, is_traced):
     """Return the kind of a cell's failure and its trace, or None if it passes."""
     try:
-        play(list_cells()[name], is_traced=is_traced)
+        SUITES[suite].play(cell, is_traced=is_traced)
     except Exception as error:  # noqa: BLE001 - a cell that cannot be played does not pass
         is_verdict = isinstance(error, AssertionError)
         kind = str(error).partition(":")[0] if is_verdict else type(error).__name__
@@ -30,30 +32,49 @@ def find_failure(name, *, is_traced):
     return None
 
 
+def parse_seeds(text):
+    first, _, end = text.partition(":")
+    return range(int(first), int(end or int(first) + 1))
+
+
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.terms", description=__doc__)
     add = parser.add_argument
+    add("suite", nargs="?", choices=SUITES, default="table")
     add("--only", action="append", default=[], help="text that a cell's name must contain")
     add("--every", type=int, default=1, metavar="N", help="play about one in N cells")
+    add("--seeds", type=parse_seeds, default=hostile.SEEDS, metavar="FIRST:END", help="for hostile")
     add("--jobs", type=int, default=os.cpu_count(), help="the number of processes")
     add("--trace", action="store_true", help="also print the traces of cells that pass")
     arguments = parser.parse_args()
-    names = [n for n in sample_names(arguments.every) if all(t in n for t in arguments.only)]
+    suite = SUITES[arguments.suite]
+    cells = hostile.list_cells(arguments.seeds) if suite is hostile else suite.list_cells()
+    names = [n for n in sample_names(arguments.every, cells) if all(t in n for t in arguments.only)]
     if not names:
         parser.error("no cell matches")
     logging.disable(logging.WARNING)
     gc.freeze()
     gc.set_threshold(100_000)
-    failed = defaultdict(list)
+    known = ordinary.read_known_denials() if suite is ordinary else ()
+    failed, surprises = defaultdict(list), 0
     with ProcessPoolExecutor(arguments.jobs) as workers:
-        results = workers.map(partial(find_failure, is_traced=arguments.trace), names, chunksize=10)
+        play = partial(find_failure, suite=arguments.suite, is_traced=arguments.trace)
+        results = workers.map(play, map(cells.get, names), chunksize=10)
         for name, failure in zip(names, results, strict=True):
-            if failure:
-                cell, (kind, trace) = list_cells()[name], failure
-                alike = failed[kind, cell.place, cell.holding]
-                alike.append(name)
+            kind, trace = failure or ("", "")
+            alike = failed[kind, *cells[name].group] if failure else []
+            alike.append(name)
+            if name in known and not failure:
+                print(
+                    f"== {name}", "passes: remove it from the known denials", sep="\n", flush=True
+                )
+                surprises += 1
+            elif failure and not (name in known and kind in ordinary.DENIALS):
                 print(f"== {name}", *[trace] * (len(alike) == 1), sep="\n", flush=True)
+                surprises += 1
     for group, alike in sorted(failed.items()):
         print(f"{len(alike):5}  {', '.join(group)}")
-    print(f"{sum(map(len, failed.values()))} of {len(names)} cells fail")
-    sys.exit(bool(failed))
+    print(
+        f"{sum(map(len, failed.values()))} of {len(names)} cells fail, with {surprises} surprises"
+    )
+    sys.exit(bool(surprises))

@@ -13,6 +13,10 @@ from terms.oracle import Code
 from terms.world import KEYS, World
 
 LATENCY_S = 0.01
+SITES = {"site": 1, "two sites": 2}
+SITE_SECRETS = {"lyon": "6f", "oslo": "7a"}
+DEFAULT_GRACE = {"expiry_grace_s": 7 * 86_400}
+"""A setting for `open_world`. Without it, a license has no grace period."""
 
 # Licenses and their changes
 
@@ -224,7 +228,14 @@ HOLDINGS = {
 RACES = {f"race {n}": n * LATENCY_S for n in range(-1, 2)}
 """The holding is requested this long before the change is."""
 FAILOVERS = "failover after the change", "change during a failover"
-AT_SITES = "midnight", "cut link", "cut link at midnight"
+MIDNIGHTS = "midnight", "midnight, installed on the last day"
+"""The next codes are installed before the holder starts, or only while it runs."""
+AT_SITES = (
+    *MIDNIGHTS,
+    "cut link",
+    "cut link at midnight",
+    "cut link at midnight, installed on the last day",
+)
 
 
 @dataclass(frozen=True)
@@ -239,6 +250,10 @@ class Cell:
     def __str__(self):
         return " | ".join(vars(self).values())
 
+    @property
+    def group(self):
+        return self.place, self.holding
+
 
 @cache
 def list_cells():
@@ -250,7 +265,7 @@ def list_cells():
                 new = CHANGES[change](old)
                 if new == old or all(code.feature != feature for code in new):
                     continue
-                plays = [("pool", each) for each in (*holding.operations, "midnight", *RACES)]
+                plays = [("pool", each) for each in (*holding.operations, *MIDNIGHTS, *RACES)]
                 plays += [("three", each) for each in FAILOVERS]
                 has_cap = any(code.price and code.count < inf for code in old)
                 if not (has_cap or holding.mode == "named"):  # Sites refuse those.
@@ -265,19 +280,20 @@ def play(cell, *, is_traced=False):
 
 
 @asynccontextmanager
-async def open_world(place, mode="", feature="cad", ttl_s=600):
+async def open_world(place, mode="", feature="cad", ttl_s=600, **settings):
     """Start the pools of a place. A site connects when the first license is installed."""
-    settings = {"lease_s": 6.0, "ttl_s": ttl_s, "tick_s": 0.5}
+    settings |= {"lease_s": 6.0, "ttl_s": ttl_s, "tick_s": 0.5}
     settings |= {"wall_believed_after_s": 0.0, "key": KEYS["A"]}
     async with AsyncExitStack() as stack:
         names = ["hq", "hq2", "hq3"] if place == "three" else ["hq"]
         pool = InProcessPool(names, secret="5e" * 32, **settings)
-        home = await stack.enter_async_context(pool)
+        await stack.enter_async_context(pool)
         pool.log.latency_s = LATENCY_S, LATENCY_S
-        if place == "site":
-            site = InProcessPool(["lyon"], strangers=["lyon"], secret="6f" * 32, **settings)
-            home = await stack.enter_async_context(site)
-        world = World(pool, home, mode, feature)
+        sites = []
+        for name, secret in list(SITE_SECRETS.items())[: SITES.get(place, 0)]:
+            site = InProcessPool([name], strangers=[name], secret=secret * 32, **settings)
+            sites.append(await stack.enter_async_context(site))
+        world = World(pool, sites, mode, feature)
         try:
             yield world
         except Exception as failure:
@@ -306,12 +322,14 @@ async def _play(w, cell):
         )
         later = tuple(added)
         new = (*(code for code in new if code in old), *later)
-        await w.install(tuple(today.values()), later=later)
+        await w.install(tuple(today.values()), later=() if "last day" in operation else later)
     else:
         await w.install(old)
     if operation in RACES:
         await _race(w, holding, old, new, RACES[operation])
     elif held := await holding.take(w):
+        if "last day" in operation:
+            await w.install(tuple(today.values()), later=later)
         await _change(w, new, operation)
         await holding.operations.get(operation, NOTHING["nothing"])(w, held)
     else:

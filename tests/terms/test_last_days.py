@@ -48,7 +48,6 @@ async def test_a_site_without_a_link_follows_the_renewal(renewal):
     async with open_world("site") as w:
         await run_pro_at_site(w)
         await w.install((BASIC, PRO), later=(renewal,))
-        await w.wait_for_report()
         await w.set_link(is_cut=True)
         await w.pass_midnight((BASIC, renewal))
         await w.leave(w.uses[0])

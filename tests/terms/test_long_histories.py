@@ -41,8 +41,8 @@ async def rename_at_site(w, changes, **fields):
 
 def count_remembered(w):
     state = w.pool.server("hq").state
-    holdings = (*state.quotas.claims.values(), *state.sites.values())
-    return max(len(each.withdrawn) for each in holdings)
+    leases = (each.earlier for site in state.sites.values() for each in site.holders.values())
+    return max(map(len, (*leases, *(each.withdrawn for each in state.quotas.claims.values()))))
 
 
 @pytest.mark.parametrize("place", ["pool", "site"])

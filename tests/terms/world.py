@@ -13,6 +13,7 @@ from zlib import crc32
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from licraft.bookings import BookingChange, BookingRequest
+from licraft.core.licenses.license_terms import terms_of_code
 from licraft.licensing.keys import VendorPrivateKey, public_key_from_hex
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.named_users import NamedUserRequest
@@ -78,14 +79,16 @@ def _sign(code, mode, pool_key):
 
 
 class World:
-    """A pool, perhaps with a site. Ann works at `home`.
+    """A pool, perhaps with `sites`. Ann works at `home`, which is the first of them.
 
     `mode` is a term of all codes: "share", "linger", "level", "table" or "named".
     """
 
-    def __init__(self, pool, home, mode, feature):
-        self.pool, self.home, self.mode, self.feature = pool, home, mode, feature
+    def __init__(self, pool, sites, mode, feature):
+        self.pool, self.sites, self.mode, self.feature = pool, sites, mode, feature
+        self.home = sites[0] if sites else pool
         self.link = self.site_limits = None
+        self.history = []
         self._expired = []
         self._heartbeats_s = pool.now()
         self._has_removed_users = False
@@ -116,8 +119,12 @@ class World:
         """A request that overlaps a license change is right if either license allows it."""
         self.trace.append(f"  {what} -> {new.seats} {new.feature}, {new.units} units, {new.need}")
         after = [use for use in self.uses if use is not old] + [new]
-        before = after[:-1] if is_extension else self.uses
-        faults = [find_excess(c, before, after, new, continues=continues) for c in self.licenses]
+        judged = after
+        if is_extension and old.ticket:  # Other tickets may end before the added time begins.
+            judged = [use for use in after if not use.ticket or use.ticket.until > old.ticket.until]
+        before = judged[:-1] if is_extension else self.uses
+        how = {"continues": continues, "history": self.history}
+        faults = [find_excess(codes, before, judged, new, **how) for codes in self.licenses]
         assert not all(faults), f"excess: {faults[-1]}"
         if shown and not new.seat.startswith("group"):
             due = shown.price * self._count_paid(new.seats)
@@ -138,14 +145,15 @@ class World:
         signed = (_sign(code, self.mode, server.state.pool_key) for code in (*codes, *later))
         lines = "".join(f"- code: {text}\n" for text in signed)
         self.licenses.append(codes)
+        self.history.append(codes)
         text = f"sequence: {next(self._numbers)}\ncodes:\n{lines}"
         done = await server.install_license(text, alone=True, force=True)
         assert not isinstance(done, Problem), done
         if settle:
             await self.settle()
-        if self.home is not self.pool and self.link is None:
+        for site in reversed(self.sites) if self.link is None else ():
             link = SiteLink(self.pool, delay_s=0.02)
-            self.link = await link.connect(self.home, "lyon", self.site_limits)
+            self.link = await link.connect(site, site.names[0], self.site_limits)
 
     async def set_policy(self, *rules):
         self.trace.append(f"install the policy {rules}")
@@ -158,7 +166,8 @@ class World:
     async def pass_midnight(self, codes):
         self.trace.append("the next day begins")
         self.licenses.append(codes)
-        pools = {self.pool, self.home}
+        self.history.append(codes)
+        pools = self.pool, *self.sites
         day = self._server(self.pool).state.pool_day
         for clock in (clock for pool in pools for clock in pool.clocks.values()):
             clock.set_wall(clock.wall() + 86_400)
@@ -194,7 +203,8 @@ class World:
         """Let Ann's seats expire. Her next heartbeat tries to reacquire them."""
         self.trace.append("  Ann's laptop sleeps")
         await self.pool.advance(self.pool.ttl_s + 10)
-        sleeping, self.uses = self.uses, []
+        sleeping = [use for use in self.uses if not use.ticket]
+        self.uses = [use for use in self.uses if use.ticket]
         return sleeping
 
     async def set_link(self, *, is_cut):
@@ -207,8 +217,28 @@ class World:
             await self.wait_for_report()
             await self.settle()
 
-    async def wait_for_report(self):
-        uplink = self._server(self.home).state.uplink
+    def lose_next_move(self, site=None):
+        """Lose a site's responses, from the first that moves a seat under the license it knows."""
+        site = site or self.home
+        link = site.parent_link
+
+        def list_seats():
+            leases = self._server(self.pool).state.sites[site.names[0]].leases.values()
+            return Counter({lease.seat_class: lease.promised for lease in leases})
+
+        async def deliver(name, path, body):
+            before = list_seats()
+            status, response = await SiteLink.deliver(link, name, path, body)
+            is_moved = before - list_seats() and list_seats() - before
+            if is_moved and b'catalog\\":null' in response and not link.loses_responses:
+                self.trace.append(f"  the response that moves a seat of {site.names[0]} is lost")
+                link.loses_responses = True
+            return status, response
+
+        link.deliver = deliver
+
+    async def wait_for_report(self, site=None):
+        uplink = self._server(site or self.home).state.uplink
         serial = uplink.serial
         await self.pool.until(lambda: uplink.accepted > serial, within_s=90)
 
@@ -229,6 +259,8 @@ class World:
         price = units // self._count_paid(response.count) if has_own_price else 0
         need = replace(need, edition=(options or {}).get("edition", ""), price=price)
         seat = f"{seat} at {pool.names[0]}"
+        more["since"] = max(0, len(self.history) - len(self.licenses))
+        more["support"] = (options or {}).get("support", "") if response.feature == "cad" else ""
         return Use(seat, response.feature, response.count, units, need, pool=pool, **more)
 
     async def take(self, need=ANY, user="ann", *, at=None, job=None, old=None, **request):
@@ -320,26 +352,28 @@ class World:
 
     # Seats that the pool holds
 
-    async def take_offline(self, need, old=None):
-        server = self._server(self.home)
+    async def take_offline(self, need, old=None, *, user="ann", at=None, seconds=1e5):
+        """Take a seat offline, or extend the seat `old` to twice as many `seconds`."""
+        user, pool = (old.user, old.pool) if old else (user, at or self.home)
+        server = self._server(pool)
         more = {"machine": ["id.laptop"], "accepts_renewals": True}
         if old:
-            what = "ann extends her offline seat"
-            renewal = OfflineRenewal(old.ticket.key, seconds=2e5, **more)
+            what = f"{user} at {pool.names[0]} extends an offline seat"
+            renewal = OfflineRenewal(old.ticket.key, seconds=2 * seconds, **more)
             response = await self._call(what, server, "renew_offline", old.ticket.id, renewal)
         else:
-            what = f"ann takes {need} offline"
+            what = f"{user} at {pool.names[0]} takes {need} offline"
             request = OfflineRequest(
-                self.feature, seconds=1e5, **more, **self._make_body(need, "ann")
+                self.feature, seconds=seconds, **more, **self._make_body(need, user)
             )
             response = await self._call(what, server, "take_offline", request)
         ticket = response and parse_ticket(response.ticket)[0]
         if not ticket or (old and ticket.until <= old.ticket.until):
             return None
-        shown = _SIGNED.get(ticket.code) if self.home is self.pool else None
+        shown = _SIGNED.get(ticket.code) if pool is self.pool else None
         need = replace(need, key=shown.key if shown else "")
-        seat = "ann" if self.mode == "named" else response.id
-        new = self._read(response, ticket.options, need, seat, self.home, ticket=ticket, user="ann")
+        seat = user if self.mode == "named" else response.id
+        new = self._read(response, ticket.options, need, seat, pool, ticket=ticket, user=user)
         new.need = replace(new.need, price=0) if old else new.need
         return self._admit(what, new, shown, old, is_extension=bool(old))
 
@@ -354,7 +388,7 @@ class World:
             self._admit(what, replace(old, need=replace(old.need, key=shown.key)), old=old)
         return shown.key if shown else ""
 
-    async def book(self, seats, feature=None, old=None, *, longer=False):
+    async def book(self, seats, feature=None, old=None, *, longer=False, seconds=1e5):
         feature = old.feature if old else feature or self.feature
         server, client = self._server(self.home), ClientInfo("c", "ann", "ws1")
         what = f"ann books {seats} {feature}" + " for longer" * longer
@@ -362,7 +396,7 @@ class World:
             change = BookingChange({feature: seats}, client=client)
             response = await self._call(what, server, "change_booking", "job", change)
         else:
-            request = BookingRequest("job", {feature: seats}, 2e5 if longer else 1e5, client=client)
+            request = BookingRequest("job", {feature: seats}, seconds * (1 + longer), client=client)
             response = await self._call(what, server, "book", request)
         if not response:
             return None
@@ -372,6 +406,11 @@ class World:
         return self._admit(what, new, None, old, is_extension=longer)
 
     # The checks
+
+    def find_terms(self, code):
+        """Return the key under which the pool counts the seats of an installed code."""
+        codes = self._server(self.pool).state.license.codes
+        return next(terms_of_code(each).key for each in codes if _SIGNED[each.code] == code)
 
     def find_best(self, *, proof=False, version=True):
         """Return a need that only the newest and scarcest of today's codes satisfies."""
@@ -398,7 +437,7 @@ class World:
                     await self.send_heartbeats()
         await self.send_heartbeats()  # Only now, because a heartbeat can repair a count.
 
-    async def ask_for_everything(self):
+    async def ask_for_everything(self, *, one_by_one=False):
         """Once Ann has left, strangers get all seats together, and each product's whole cap."""
         self.trace.append("Ann leaves")
         self.uses += self._expired
@@ -410,14 +449,15 @@ class World:
             units = count_left(codes, [], "cad", Need(key=code.key))
             await self._take_all([(code, min(code.count, units // code.price))])
         seats = sorted((code for code in codes if not code.price), key=_rank_by_demands)
-        await self._take_all([(code, code.count) for code in seats])
+        await self._take_all([(code, code.count) for code in seats], one_by_one)
 
-    async def _take_all(self, wishes):
+    async def _take_all(self, wishes, one_by_one=False):
         wait = 30 if self.home is self.pool else 90
         for code, sold in wishes:
             need = Need(code.edition, code.version, code.key)
             seats = 3 if sold == inf else sold
-            for part in [1] * seats if code.price or self.mode == "named" else [seats]:
+            is_single = one_by_one or code.price or self.mode == "named"
+            for part in [1] * seats if is_single else [seats]:
                 request = {"feature": code.feature, "count": part, "wait": wait}
                 assert await self.take(need, "", at=self.pool, **request), f"missing: {code}"
         await self._leave_all(list(self.uses))

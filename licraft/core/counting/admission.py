@@ -19,6 +19,7 @@ from enum import IntEnum, auto
 from itertools import accumulate
 from typing import NamedTuple
 
+from licraft.core.counting.combinations import limit_combinations
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.leveling import MAX_GROUP_MEMBERS, seats_left_in_table
 from licraft.core.licenses import editions
@@ -30,6 +31,7 @@ from licraft.core.licenses.license_terms import (
     free_seats_within_limits,
     parse_terms,
 )
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE, find_newest
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductDemand
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
@@ -151,9 +153,23 @@ def _terms_quota(
 
 
 def list_free_terms(
+    state: PoolState,
+    other_claims: QuotaState,
+    seats: FeatureSeats,
+    claim: ProposedClaim,
+    own: QuotaClaim | None = None,
+) -> list[tuple[str, int]]:
+    """Return the free seats under each of the license terms that a claim may get.
+
+    `own` is the claim that its holders have now, if they move to other terms.
+    """
+    free = _list_unclaimed_terms(state, other_claims, seats, claim)
+    return limit_combinations(free, claim, other_claims, state.editions, own)
+
+
+def _list_unclaimed_terms(
     state: PoolState, other_claims: QuotaState, seats: FeatureSeats, claim: ProposedClaim
 ) -> list[tuple[str, int]]:
-    """Return the free seats under each of the license terms that a claim may get."""
     proved = (
         None
         if claim.proofs is None
@@ -199,6 +215,12 @@ def find_proved_version(state: PoolState, feature: str, terms: SeatsByTerms) -> 
         versions
     )
     return version if is_newer else None
+
+
+def find_step_version(state: PoolState, id: str, terms: SeatsByTerms) -> str | None:
+    """Return `QuotaClaim.step_version` for the claim `id`, if it gets these `terms`."""
+    is_step = is_step_checkout(id) and state.version >= COMBINATIONS_SINCE
+    return find_newest(parse_terms(key).version for key, _ in terms) if is_step else None
 
 
 # The replaced claim

@@ -37,6 +37,7 @@ from licraft.core.licenses.license_terms import (
 )
 from licraft.core.licenses.licensed_prices import find_current_price, merge_price_codes
 from licraft.core.licenses.named_users import NamedUser, NamedUserList, PlaceRequest, user_key
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.log.commands import ChangeBooking
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductClaim
@@ -304,6 +305,9 @@ class _Holding:
             if self._state.version < editions.SINCE:  # Superseded codes did not count in full.
                 demand = replace(demand, licensed=licensed)
             part = ProposedClaim(feature, count, proofs=proofs)
+            if self._state.version >= COMBINATIONS_SINCE:
+                part.version = claim.version
+                demand = replace(demand, signer=self._limits.vendor)
             part = limit_to_terms(self._state, part, demand, other_claims)
             shortage = shortage or find_shortage(self._state, part, other_claims, seats)
             counted = ((key, count),)

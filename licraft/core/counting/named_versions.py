@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from licraft.core.counting import named_combinations
 from licraft.core.licenses import named_places
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.named_users import PlaceRequest
@@ -19,7 +20,7 @@ from licraft.core.seats.quota import QuotaClaim
 def has_room(state: PoolState, request: PlaceRequest) -> bool:
     """Return whether the user has the requested places, or can take them beside running users."""
     names = state.named_users[request.feature]
-    if not named_places.has_room(names, request):
+    if not (named_places.has_room(names, request) and named_combinations.has_room(state, request)):
         return False
     if not names.downgraded:
         return True

@@ -159,6 +159,8 @@ class NamedUserList:
     """The versions of the places of each user who has used a newer version than those."""
     downgrades: int = field(default=0, metadata=added_in_version(7))
     """How often users have been downgraded. Claims from before the last time may be theirs."""
+    unplaced: tuple[Place, ...] = field(default=(), metadata=added_in_version(8))
+    """Places that a user has used, and that have terms on sale which the user's places do not."""
 
     def list_current_options(self, options: str) -> tuple[str, ...]:
         """Return the options of the classes in which a place with `options` may be counted."""

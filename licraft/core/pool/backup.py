@@ -15,6 +15,7 @@ from dataclasses import replace
 
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.named_users import NamedUserList
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.ldap_groups import LdapState
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.seats.allocation_table import AllocationTable, FeatureSeats
@@ -92,7 +93,11 @@ def extract_backup(state: PoolState) -> PoolState:
         },
         sites={
             name: replace(
-                site, limits=dict(site.limits), leases=dict(site.leases), protected_seats=None
+                site,
+                limits=dict(site.limits),
+                leases=dict(site.leases),
+                protected_seats=None,
+                holders=dict(site.holders),
             )
             for name, site in state.sites.items()
         },
@@ -123,6 +128,14 @@ def _iter_edition_references(state: PoolState, quotas: QuotaState) -> Iterator[s
     yield from (each.product.terms for each in state.pool_held.values() if each.product)
     for names in state.named_users.values():
         yield from (place.options for user in names.users.values() for place in user.used)
+    if state.version < COMBINATIONS_SINCE:
+        return
+    holders = [holder for held in quotas.holders.values() for holder in held]
+    for site in state.sites.values():
+        yield from (parse_terms(old.seat_class.terms).options for old in site.withdrawn.values())
+        for record in site.holders.values():
+            holders += (h for bound in record.earlier + (record.reported or ()) for h, _ in bound)
+    yield from (terms.options for holder in holders for terms in holder)
 
 
 def _copy_without_job_step_seats(holding: PoolHeldSeats, state_version: int) -> PoolHeldSeats:

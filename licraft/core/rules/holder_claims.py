@@ -11,14 +11,15 @@ vendor later sells the old edition again, that code would look unused. These rul
 `remember_move` sets `withdrawn`, and only when a claim moves. `follow_license` recomputes `resold`.
 `docs/internals/claims.rst` has the whole example.
 
-The parent does not see a site's checkouts. It remembers the site's withdrawn classes instead, and
-keeps claims without seats for those that are sold again, and for the products that run there.
+The parent does not see a site's checkouts. It keeps claims without seats for the products that run
+there, and for what the holders run (`core.rules.site_holders`). For a site that does not report
+that, it remembers the withdrawn classes instead, and counts those that are sold again.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property, partial
 
@@ -31,8 +32,10 @@ from licraft.core.counting.withdrawn_terms import (
 )
 from licraft.core.licenses.license import CodeStatus, LicenseCode, license_code_statuses
 from licraft.core.licenses.license_terms import SeatsByTerms, parse_terms
+from licraft.core.log.commands import RenewSite
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductClaim
+from licraft.core.rules import site_holders
 from licraft.core.rules.lease_records import move_leased_seats, remove_lease
 from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaClaim
 from licraft.core.site_records.sites import (
@@ -143,18 +146,40 @@ def note_uncovered_seats(state: PoolState, site: Site, uncovered: Mapping[str, i
                 del site.withdrawn[id]  # Its holders have leased seats again, or have ended.
 
 
-def remember_replaced_promises(
-    state: PoolState, site: Site, changes: Mapping[str, tuple[SiteLease, int] | None]
+def record_renewal(state: PoolState, command: RenewSite, before: Mapping[str, SiteLease]) -> None:
+    """Record what a site has reported, and what it may run on the leases that it had `before`."""
+    if state.version < REPLACES_PROMISES_SINCE:
+        return
+    site = state.sites[command.site]
+    if command.holders is not None and not site.reports_holders:
+        site_holders.begin_reports(state, command.site, command.instance)
+    site.reports_holders = command.holders is not None
+    reports = command.holders if command.sequence == state.license.sequence else None
+    if site.reports_holders:
+        site_holders.record_leases(
+            state, command.site, before.values(), reports or {}, _Sales(state)
+        )
+    else:
+        _remember_replaced_promises(state, site, before)
+    update_site_claims(state, command.site)
+
+
+def record_successions(state: PoolState, name: str, before: Iterable[SiteLease]) -> None:
+    """Record that a site's holders may still run the leases that it had `before` today."""
+    if state.sites[name].reports_holders:
+        site_holders.record_leases(state, name, before, {}, _Sales(state))
+
+
+def _remember_replaced_promises(
+    state: PoolState, site: Site, before: Mapping[str, SiteLease]
 ) -> None:
     """Count both ends of the move that a site will make if it misses the answer's new promise."""
-    for id, change in changes.items() if state.version >= REPLACES_PROMISES_SINCE else ():
-        old = site.leases[id].succession if id in site.leases else None
-        if old and change:
-            new = change[0].succession.seats if change[0].succession else ()
-            for seat_class, count in old.split(change[1]).items():
-                if all(seat_class != each.seat_class for each in new):
-                    for each in seat_class, change[0].seat_class:
-                        _remember_class(state, site, each, count, is_new=True)
+    for id, lease in site.leases.items():
+        if id in before and (old := before[id].succession):
+            new = [each.seat_class for each in lease.succession.seats] if lease.succession else []
+            for seat_class, count in old.split(lease.promised).items():
+                for each in () if seat_class in new else (seat_class, lease.seat_class):
+                    _remember_class(state, site, each, count, is_new=True)
 
 
 def forget_site_holders(state: PoolState, name: str) -> None:
@@ -172,6 +197,7 @@ def update_site_claims(state: PoolState, name: str) -> None:
 
 def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
     site = state.sites[name]
+    site_holders.update_claims(state, name, sales)
     claims = [
         _claim_dropped_terms(site, old, count, sales[old.feature])
         for old, count in _count_resold_seats(state, site, sales).items()
@@ -212,6 +238,8 @@ def _list_leased_seats(state: PoolState, site: Site) -> dict[str, Counter[SeatCl
 
 
 def _remember_withdrawn_classes(state: PoolState, site: Site, sales: _Sales) -> None:
+    if site.reports_holders:
+        return
     # A promise from before a renewal moves seats to a substitute, although their terms are sold.
     demoted = {
         lease.seat_class

@@ -15,7 +15,7 @@ from licraft.core.command_outcomes import (
     DenialCode,
     refused_outcome,
 )
-from licraft.core.counting import named_versions
+from licraft.core.counting import named_combinations, named_versions
 from licraft.core.licenses import named_places
 from licraft.core.licenses.license import CodeStatus, LicenseCode, license_code_statuses
 from licraft.core.licenses.named_users import (
@@ -45,7 +45,7 @@ def assign_user(state: PoolState, command: AssignUser, events: list[Event]) -> C
             # The user goes to the end of the list, so that nobody else is suspended instead.
             del names.users[name]
             names.users[name] = replace(user, free_at_s=0)
-            named_places.redistribute_places(names)
+            _redistribute_places(state, command.feature)
     return outcome
 
 
@@ -120,8 +120,13 @@ def remove_user(state: PoolState, command: RemoveUser, events: list[Event]) -> C
         free_at_s = max(user.reassign_at_s, state.time_s + _longest_hold_s(state))
         names.users[name] = replace(user, free_at_s=free_at_s, is_suspended=False)
         state.named_users_due_s = min(state.named_users_due_s or free_at_s, free_at_s)
-    named_places.redistribute_places(names)
+    _redistribute_places(state, command.feature)
     return DONE
+
+
+def _redistribute_places(state: PoolState, feature: str) -> None:
+    named_places.redistribute_places(state.named_users[feature])
+    named_combinations.record_unplaced(state, feature)
 
 
 def _longest_hold_s(state: PoolState) -> int:
@@ -154,7 +159,7 @@ def free_due_places(state: PoolState) -> None:
             else:
                 del names.users[name]
         if names.classes and len(names.users) < listed:
-            named_places.redistribute_places(names)
+            _redistribute_places(state, feature)
     state.named_users_due_s = min(due, default=0)
 
 
@@ -181,6 +186,7 @@ def sync_lists_with_license(state: PoolState) -> None:
         names.keeps_proofs = state.version >= COVERS_HOLDERS_SINCE
         history = feature if state.version >= REPLACES_SINCE else ""
         named_places.set_classes(names, classes if has_classes else (), state.editions, history)
+        named_combinations.record_unplaced(state, feature)
         if not (names.limit or names.users):
             del lists[feature]
 

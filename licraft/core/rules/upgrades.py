@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.log.commands import StartOfflineCheckout
 from licraft.core.log.events import Event
 from licraft.core.pool.state import PoolState
@@ -22,6 +23,8 @@ def advance_version(state: PoolState, version: int, events: list[Event]) -> None
     if version <= before:
         return
     state.version = version
+    if before < COMBINATIONS_SINCE <= version:
+        state.quotas.rebuild_holders()
     if before < StartOfflineCheckout.SINCE and version >= SINCE:
         state.has_own_holder_keys = True
     if state.license.sequence:  # A newer version may interpret the license differently.

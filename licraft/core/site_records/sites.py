@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from datetime import date
 from itertools import count as count_from
 
+from licraft.core.licenses.running_terms import SeatsByHolder
 from licraft.core.prices import ProductUse
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.state_version import added_in_version
@@ -159,6 +160,34 @@ class WithdrawnSeats:
     reported_for: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class HolderReport:
+    """What the holders of one feature run at a site, and the seats that it can still grant."""
+
+    running: SeatsByHolder
+    keeps: tuple[tuple[str, int], ...]
+    """By class ID."""
+
+
+@dataclass(frozen=True, slots=True)
+class SiteHolders:
+    """Upper bounds on what one instance of a site runs of a feature, if its lease is not one.
+
+    No combination of terms is run by more holders than the lease or one of the bounds has of it.
+    """
+
+    instance: str
+    feature: str
+    earlier: tuple[SeatsByHolder, ...] = ()
+    """Earlier leases and reports, oldest first. They apply unless something is `reported`."""
+    reported: tuple[SeatsByHolder, ...] | None = None
+    """The last report, and the leases since. It says nothing about terms that were not on sale."""
+    reported_for: str = ""
+    """The `SoldTerms.digest` at that time."""
+    is_confirmed: bool = False
+    """Whether nothing has changed since the site's last report."""
+
+
 @dataclass(slots=True)
 class Site:
     """One site. Times named `_at_s` come from wall clocks, and are only for display."""
@@ -204,7 +233,10 @@ class Site:
     products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(6))
     """What it last reported that its units are spent on."""
     withdrawn: dict[str, WithdrawnSeats] = field(default_factory=dict, metadata=added_in_version(7))
-    """By class ID, the most recently withdrawn last."""
+    """By class ID, the most recently withdrawn last. It is unused if the site `reports_holders`."""
+    reports_holders: bool = field(default=False, metadata=added_in_version(8))
+    holders: dict[str, SiteHolders] = field(default_factory=dict, metadata=added_in_version(8))
+    """By `site_holders_id`, which is also the ID of their claim."""
 
     @property
     def longest_restored_lease_s(self) -> int:
@@ -219,8 +251,13 @@ def site_lease_id(site: str, instance: str, class_id: str) -> str:
     return f"{SITE_ID_PREFIX}{site}/{instance}/{class_id}"
 
 
+def site_holders_id(site: str, instance: str, feature: str) -> str:
+    """Return the ID of a `SiteHolders` record."""
+    return site_lease_id(site, instance, f"holders of {feature}")
+
+
 def iter_holder_claim_ids(site: str) -> Iterator[str]:
-    """Yield, without end, the IDs for the claims of what a site runs beyond its leases."""
+    """Yield, without end, the IDs for the claims of a site's products and withdrawn classes."""
     return (site_lease_id(site, "", f"holders {number}") for number in count_from())
 
 

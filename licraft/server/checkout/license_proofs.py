@@ -565,6 +565,8 @@ class ProofIssuer:
             return
         command = self._build_claim(id, feature, checkout.count, code_filter)
         if command is not None and self._has_room(command):
+            if command.terms is None:  # It records a proof that is in use, even beyond the codes.
+                command = replace(command, provable=())
             self._context.proposer.submit(command)
 
     def _has_room(self, command: ClaimQuota) -> bool:
@@ -611,6 +613,7 @@ class ProofIssuer:
             has_one_key = code_filter.vendors and len(provable.signers) == 1
             if has_one_key and state.version >= COVERS_HOLDERS_SINCE:
                 new = replace(new, signer=provable.signers[0])  # A site must keep that key's seat.
+            new.provable = tuple((key, group.seats) for key, group in provable.groups.items())
             return new.to_command(self._server) if is_needed else None
         if is_counted_under(claim, provable, code_filter):
             return None

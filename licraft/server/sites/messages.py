@@ -6,6 +6,7 @@ a site and its parent are upgraded at different times. Seats are listed by `Seat
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import date
 from typing import Annotated
@@ -13,6 +14,7 @@ from typing import Annotated
 from msgspec import Meta, Raw, Struct, structs
 
 from licraft.core.licenses.license_ends import LicenseEnds
+from licraft.core.licenses.running_terms import Holder
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.site_records.sites import MAX_LEASE_S, SiteLimits
 from licraft.core.site_records.uplink import FeatureLease
@@ -23,6 +25,7 @@ from licraft.server.usage.log_transfer import CopyProgress, LogBatch
 _MAX_FEATURES = 10_000
 MAX_PRODUCTS = 1000
 _MAX_CLASSES = 5000
+MAX_HOLDER_KINDS = 1000
 MAX_WISHES = 16
 MAX_QUEUED = 128
 WATCH_S = 25.0
@@ -33,6 +36,7 @@ _Digest = Annotated[str, Meta(max_length=64)]
 _Number = Annotated[int, Meta(ge=0, lt=2**53)]
 _Seats = Annotated[int, Meta(ge=0, le=MAX_SEATS)]
 _SeatsByClass = Annotated[dict[_Id, _Seats], Meta(max_length=_MAX_CLASSES)]
+_HolderSeats = tuple[Annotated[Holder, Meta(min_length=1, max_length=_MAX_CLASSES)], _Number]
 
 Contested = dict[str, list[tuple[str, ...]]]
 """The features that other pools wait for. Each lists the terms or codes that some requests need."""
@@ -121,7 +125,8 @@ class FeatureReport(Struct, omit_defaults=True):
     A contested feature has a `queue` instead of `first`. No holder needs the terms of the `spare`
     seats, so the parent takes those back first. The seats that `trades` request are also in `more`
     or `queue`. At most `uncovered` seats are in use for terms that are on sale, but that no single
-    leased class has.
+    leased class has. `running` has what the holders run, if the feature has several classes or has
+    had them. It is None while the site is recounting its checkouts.
     """
 
     holds: _SeatsByClass = {}
@@ -136,6 +141,12 @@ class FeatureReport(Struct, omit_defaults=True):
     spare: _SeatsByClass = {}
     trades: Annotated[list[Trade], Meta(max_length=MAX_WISHES)] = []
     uncovered: _Seats = 0
+    running: Annotated[list[_HolderSeats], Meta(max_length=MAX_HOLDER_KINDS)] | None = []
+
+    def count_grantable(self) -> Counter[str]:
+        """Return the seats that the site can grant if it misses the answer."""
+        suspended = (Counter(each.gives) for each in self.trades if each.is_suspended)
+        return Counter(self.keeps) - sum(suspended, Counter[str]())
 
     def count_seats_during_trades(self, cap: int) -> int:
         """Return the most seats that the parent may keep, though it offers no more than `cap`."""
@@ -169,6 +180,8 @@ class LeaseRequest(SiteRequest):
     """Whether the site is leaving, and has no more holders."""
     products: Annotated[list[ProductReport], Meta(max_length=MAX_PRODUCTS)] = []
     """What the units in use at the site are spent on."""
+    accepted: _Number = 0
+    """The serial number of the last request whose answer has reached the site."""
 
 
 class CatalogCode(Struct, array_like=True):
@@ -224,6 +237,8 @@ class LeaseAnswer(Struct, tag=True):
     calls: list[SiteCall] = []
     contested: Contested | None = None
     served: dict[str, list[str]] = {}
+    counts_holders: bool = False
+    """Whether the parent counts `FeatureReport.running`, so that no holder needs a second seat."""
 
 
 class WatchRequest(SiteRequest):

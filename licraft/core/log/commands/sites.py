@@ -10,6 +10,7 @@ from licraft.core.prices import ProductUse
 from licraft.core.site_records.sites import (
     ClassSeats,
     DaySupply,
+    HolderReport,
     SeatClass,
     SiteLimits,
     Succession,
@@ -128,6 +129,8 @@ class RenewSite(Command):
     has not leased.
     """
     sequence: int = field(default=0, metadata=added_in_version(7))
+    holders: dict[str, HolderReport] | None = field(default=None, metadata=added_in_version(8))
+    """The reports that are complete for that license, by feature. None for an older site."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from licraft.core.pool.state import PoolState
 from licraft.core.site_records.sites import SeatClass
 from licraft.server.sites.messages import FeatureReport, Trade, Wish, limit_wishes
 from licraft.server.sites.parent.catalog import OfferedClass, list_sold_seats
+from licraft.server.sites.parent.reseating import reseat_holders
 
 OfferedClasses = Mapping[str, OfferedClass]
 
@@ -46,6 +47,7 @@ def plan_offer(
     cap: int,
     *,
     is_believed: bool,
+    may_reseat: bool = False,
 ) -> Offer:
     """Answer a site's report from the seats that are held for it.
 
@@ -66,6 +68,8 @@ def plan_offer(
                 {own.id: offered_classes[own.id].seat_class}, there, offer, [], must_wait=False
             )
     moved = move_to_sold_classes(state, list_sold_seats(offered_classes), held_seats)
+    if may_reseat and len(offered_classes) > 1 and moved == held_seats:
+        moved, report = reseat_holders(state, list_sold_seats(offered_classes), held_seats, report)
     classes = {each.id: each for each in moved}
     classes |= {id: each.seat_class for id, each in offered_classes.items()}
     there = Counter({each.id: count for each, count in moved.items()})

@@ -14,6 +14,7 @@ from licraft.core.counting.lease_admission import (
     count_rotated_proofs,
     has_complete_counters,
     list_held_seats,
+    without_own_holders,
 )
 from licraft.core.counting.lease_periods import SuccessionPlanner
 from licraft.core.counting.leased_license import count_covering_seats
@@ -54,7 +55,8 @@ def add_promises(
         if site_version >= admission.SINCE:
             rows[:], check = _plan_later_days(state, command, planner, feature, rows, check)
             later = {row.seat_class.id: row.succession for row in rows if row.succession}
-            proofs = _allow_rotated_proofs(state, feature, before, leases[name].seats)
+            others = without_own_holders(state, command.site, command.instance, name)
+            proofs = _allow_rotated_proofs(others, feature, before, leases[name].seats)
             leases[name] = replace(leases[name], later=later, proofs=proofs)
         if check.current or check.later:
             checks.append(check)

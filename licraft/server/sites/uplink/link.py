@@ -283,6 +283,7 @@ class ParentLink:
         if self._error:
             log.info("the parent pool answers again")
         self._answered = serial
+        self._planner.parent_counts_holders = response.counts_holders
         self._failures = 0
         self._error = ""
         self._renew_at_s = sent_s + response.renew_s
@@ -311,6 +312,7 @@ class ParentLink:
             is_closed=is_closed(state),
             products=[ProductReport(*use) for use in self.list_product_use()[:MAX_PRODUCTS]],
             takes_calls=True,
+            accepted=uplink.accepted,
         )
 
     def _record_refusals(self, request: LeaseRequest, response: LeaseAnswer) -> None:

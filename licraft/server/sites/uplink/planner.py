@@ -8,6 +8,7 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from licraft.core.counting.lease_admission import awaits_license_recount
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -20,7 +21,11 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.sites.messages import Contested, FeatureReport
 from licraft.server.sites.uplink.planning.class_mix import ClassMix
 from licraft.server.sites.uplink.planning.feature_plan import plan_feature
-from licraft.server.sites.uplink.planning.held_seats import count_held_seats
+from licraft.server.sites.uplink.planning.held_seats import (
+    count_held_seats,
+    drop_second_seats,
+    list_running_terms,
+)
 from licraft.server.sites.uplink.planning.model import (
     Demand,
     DemandByServer,
@@ -28,6 +33,7 @@ from licraft.server.sites.uplink.planning.model import (
     Holdings,
     Trend,
 )
+from licraft.server.sites.uplink.planning.trades import without_idle_seats
 
 _NO_LEASE = FeatureLease({}, {}, 0)
 _NOT_OFFERED = LeasableFeature((), EffectiveLimits(0, 0, 0), 0)
@@ -66,6 +72,8 @@ class LeasePlanner:
         self._grants = grants
         self._leased_seats = leased_seats
         self._trends: dict[str, Trend] = {}
+        self.parent_counts_holders = False
+        """See `LeaseAnswer.counts_holders`."""
 
     def plan(self, short_features: Container[str], contested: Contested | None) -> LeasePlan:
         """Plan the next request. Requests have lately waited for `short_features`."""
@@ -89,6 +97,13 @@ class LeasePlanner:
                 holdings = self._read_holdings(seats, feature, held, demand.by_server)
                 planned = plan_feature(holdings, demand, self._trends.get(name, _NO_TREND), now)
                 self._trends[name] = planned.trend
+                if state.version >= COMBINATIONS_SINCE:
+                    # The parent would otherwise undo a trade before its request has the seat.
+                    mix = holdings.class_mix
+                    own_seats = planned.trend.own_seats
+                    held.running = list_running_terms(
+                        without_idle_seats(mix, own_seats) if own_seats else mix
+                    )
                 plan.add_feature(name, held, planned)
         age_s = self._leased_seats.clock.age_s()
         for name, report in plan.reports.items():
@@ -164,6 +179,8 @@ class LeasePlanner:
         lease = self._leased_seats.uplink.leases.get(seats.feature, _NO_LEASE)
         class_mix = ClassMix(self._context.state, seats, feature, lease.seats)
         holds = count_held_seats(class_mix, lease.kept)
+        if self.parent_counts_holders:
+            holds = drop_second_seats(class_mix, holds, lease.kept)
         left_s = self._count_seconds_left(seats.feature, promised_s)
         uncovered = 0
         if awaits_license_recount(seats):

@@ -8,7 +8,11 @@ from dataclasses import replace
 
 from licraft.core.counting.lease_admission import awaits_license_recount
 from licraft.core.counting.leased_license import count_claimed_seats
+from licraft.core.licenses.license_terms import parse_terms
+from licraft.core.licenses.running_terms import Holder, RunningTerms
+from licraft.core.product_version import count_too_old_versions
 from licraft.core.seat_distribution import MAX_SEATS
+from licraft.server.sites.messages import MAX_HOLDER_KINDS
 from licraft.server.sites.uplink.planning.class_mix import ClassMix
 
 
@@ -19,6 +23,40 @@ def count_held_seats(mix: ClassMix, kept: Mapping[str, int]) -> dict[str, int]:
     if ids and not mix.seats.is_unlimited:
         holds[ids[0]] += max(0, min(mix.seats.deployed, MAX_SEATS) - holds.total())
     return dict(+holds)
+
+
+def drop_second_seats(
+    mix: ClassMix, holds: Mapping[str, int], kept: Mapping[str, int]
+) -> dict[str, int]:
+    """Return `holds` with one seat for each holder, for a parent that counts what they run."""
+    seats = mix.seats
+    if not mix.is_mixed or seats.is_unlimited or awaits_license_recount(seats):
+        return dict(holds)
+    found = Counter(holds)
+    for floor in Counter(kept) | Counter(mix.leased), Counter(mix.leased):
+        for id, count in (found - floor).items():
+            found[id] -= max(0, min(count, found.total() - seats.deployed))
+    return dict(+found)
+
+
+def list_running_terms(mix: ClassMix) -> list[tuple[Holder, int]] | None:
+    """Return `FeatureReport.running`. Holders without a claim run only what all classes have."""
+    if awaits_license_recount(mix.seats):
+        return None
+    versions = mix.seats.versions
+    classes = [parse_terms(each.terms) for each in mix.feature.classes]
+
+    def complete(terms: RunningTerms) -> RunningTerms:
+        """Fill in what the claim leaves out, because a later license may make it matter."""
+        position = 0 if terms.version is None else count_too_old_versions(versions, terms.version)
+        version = versions[position][0] if position < len(versions) else terms.version
+        options = terms.options or (classes[0].options if classes else "")
+        return RunningTerms(options, version, terms.signer)
+
+    found = Counter[Holder]()
+    for holder, count in mix.state.quotas.holders.get(mix.seats.feature, {}).items():
+        found[tuple(dict.fromkeys(map(complete, holder)))] += count
+    return list((+found).items()) if len(found) <= MAX_HOLDER_KINDS else None
 
 
 def _count_by_class(mix: ClassMix, retained: Mapping[str, int]) -> Counter[str]:

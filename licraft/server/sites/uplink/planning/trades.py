@@ -176,13 +176,18 @@ def _covers_programs(
     class_mix: ClassMix, leased: Mapping[str, int], own_seats: Mapping[str, OwnSeats]
 ) -> bool:
     """Return whether `leased` has the classes for all claims but those on idle `own_seats`."""
+    rest = without_idle_seats(class_mix, own_seats)
+    return rest.covers_holders(leased) and not awaits_license_recount(class_mix.seats)
+
+
+def without_idle_seats(class_mix: ClassMix, own_seats: Mapping[str, OwnSeats]) -> ClassMix:
+    """Return a copy that does not count the idle ones of these seats as in use."""
     state = class_mix.state
     other_claims = state.quotas.copy_counters(class_mix.seats.feature, (), "")
     for id in {id for own in own_seats.values() if own.are_idle for id in own.claim_ids}:
         if (claim := find_replaced_claim(state, id)) is not None:
             other_claims.adjust_counters(claim, -1)
-    rest = replace(class_mix, state=replace(state, quotas=other_claims))
-    return rest.covers_holders(leased) and not awaits_license_recount(class_mix.seats)
+    return replace(class_mix, state=replace(state, quotas=other_claims))
 
 
 def _choose_spare(class_mix: ClassMix, count: int, order: Sequence[str]) -> Counter[str]:

@@ -1,0 +1,318 @@
+"""The rule that no grant exceeds a combination of terms, such as pro at version 2 with one key.
+
+The counters of `core.licenses.license_terms` choose a code for each seat. That is enough while
+every holder has a seat of a code with all that it runs. After a license change, a holder can be
+*displaced*: one code has its edition and another its version, or its own code is full.
+
+This rule assigns no holder to a code. For each combination of a new seat's options and version,
+fewer holders may run it than the valid codes sell. For a proof, the same goes for the holders and
+the codes of one vendor key. It applies to checkouts, offline seats, the leases of sites and named
+places. `docs/internals/claims.rst` has examples, and `tests/terms/oracle.py` checks it.
+
+There is one exception. If a renewal has dropped an option that only older codes still sell, those
+codes keep their seats, provided that the old holder has a seat of the renewal.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from functools import cache, cached_property, lru_cache
+from itertools import accumulate
+from typing import NamedTuple
+
+from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.licenses.editions import Editions
+from licraft.core.licenses.license import UNCOUNTED_SEATS
+from licraft.core.licenses.license_terms import SeatsByTerms, parse_terms
+from licraft.core.licenses.running_terms import ANY_OPTIONS, Holder, RunningTerms
+from licraft.core.product_version import SeatsByVersion, count_too_old_versions
+from licraft.core.product_version import version_coverage_sort_key as reach
+from licraft.core.seats.quota import QuotaClaim, QuotaState
+
+_MAX_OPTION_SETS = 256
+"""Beyond this many sets of options for one seat, each displaced holder counts toward all."""
+
+_Options = frozenset[str]
+
+
+class Combinations(NamedTuple):
+    """A set of options, together with each sold version in a range of positions or a newer one."""
+
+    options: _Options
+    oldest: int
+    newest: int
+    counts_all: bool
+    """Whether every displaced holder is taken to have the options (see `_MAX_OPTION_SETS`)."""
+
+
+class _SoldSeats(NamedTuple):
+    """Seats by the digest of their options, and then by their position in `versions`."""
+
+    by_options: dict[str, Counter[int]]
+    versions: SeatsByVersion
+
+    def find_position(self, version: str | None) -> int:
+        """Return the position of the oldest sold version that serves a holder, or the newest's."""
+        if version is None:
+            return 0
+        return min(count_too_old_versions(self.versions, version), len(self.versions) - 1)
+
+
+@lru_cache(maxsize=64)
+def _index_seats(sold: SeatsByTerms) -> _SoldSeats:
+    terms = [(parse_terms(key), count) for key, count in sold]
+    versions = {reach(each.version): each.version for each, _ in terms} or {reach(""): ""}
+    positions = {key: position for position, key in enumerate(sorted(versions))}
+    by_options: dict[str, Counter[int]] = {}
+    for each, count in terms:
+        by_options.setdefault(each.options, Counter())[positions[reach(each.version)]] += count
+    return _SoldSeats(by_options, tuple((versions[key], 0) for key in positions))
+
+
+def list_displaced(sold: SeatsByTerms, holders: Mapping[Holder, int]) -> list[Holder]:
+    """Return the holders that may have no seat among the `sold` ones with all that they run."""
+    seats = _index_seats(sold)
+    left: dict[str, dict[int, int]] = {}
+    for holder, count in holders.items():
+        options, version, _ = holder[0]
+        if options and len(holder) == 1:  # Without options, the version has its own counter.
+            own = left.get(options) or left.setdefault(
+                options, dict(seats.by_options.get(options, {}))
+            )
+            position = seats.find_position(version)
+            own[position] = own.get(position, 0) - count
+    full = {
+        options
+        for options, own in left.items()
+        if min(accumulate([own[position] for position in sorted(own, reverse=True)])) < 0
+    }
+    return [holder for holder in holders if len(holder) > 1 or holder[0].options in full]
+
+
+class CombinationRoom:
+    """The room that `holders` leave in each combination of the terms that are `sold`."""
+
+    def __init__(
+        self, feature: str, sold: SeatsByTerms, holders: Mapping[Holder, int], editions: Editions
+    ) -> None:
+        self._feature = feature
+        self._sold = _index_seats(sold)
+        self._editions = editions
+        self._holders = holders
+        self._displaced = set(list_displaced(sold, holders))
+        self._on_sale = frozenset[str]().union(*map(editions.of, self._sold.by_options))
+        self._added: list[tuple[_Options, int, int]] = []
+        self._rooms: dict[tuple[_Options, bool], list[int]] = {}
+        self._find_renewals = cache(self._search_renewals)
+
+    def count(self, wanted: Holder, own: Iterable[Holder] = ()) -> int:
+        """Return how many more seats may be held by `wanted`. See `list_combinations`."""
+        rooms = (min(self.list_rooms(each)) for each in self.list_combinations(wanted, own))
+        return max(0, min(rooms, default=UNCOUNTED_SEATS))
+
+    def list_combinations(self, wanted: Holder, own: Iterable[Holder] = ()) -> set[Combinations]:
+        """Return those combinations of a new holder's terms that can have the least room.
+
+        A holder that moves needs no room for the combinations that it runs as `own` already.
+        """
+        seat, *earlier = self._list_runs(wanted)
+        runs = {seat}
+        for options, version in earlier:  # Nothing limits a combination that no code sells.
+            for digest, seats in self._sold.by_options.items():
+                runs.add((options & self._options_of(digest), min(version, max(seats))))
+        has = [run for holder in own for run in self._list_runs(holder)]
+        found = set()
+        for options, newest in runs:
+            subsets = self._list_subsets(options)
+            for each in subsets or [options]:
+                oldest = max((position + 1 for its, position in has if each <= its), default=0)
+                if oldest <= newest:
+                    found.add(Combinations(each, oldest, newest, counts_all=not subsets))
+        return found
+
+    def list_rooms(self, combinations: Combinations) -> list[int]:
+        """Return the room in each of these combinations. It is negative if one is exceeded."""
+        options, oldest, newest, counts_all = combinations
+        if (options, counts_all) not in self._rooms:
+            self._rooms[options, counts_all] = self._count_rooms(options, counts_all=counts_all)
+        return self._rooms[options, counts_all][oldest : newest + 1]
+
+    def is_scarce(self, options: _Options) -> bool:
+        """Return whether some code does not have all of these options."""
+        return not all(options <= self._options_of(digest) for digest in self._sold.by_options)
+
+    def add(self, terms: RunningTerms, count: int) -> None:
+        """Count more seats, which a valid code has room for."""
+        options, newest = self._options_of(terms.options), self._sold.find_position(terms.version)
+        self._added.append((options, newest, count))
+        for (subset, _), rooms in self._rooms.items():
+            if subset <= options:
+                rooms[: newest + 1] = [room - count for room in rooms[: newest + 1]]
+
+    def count_missing_terms(self, holder: Holder, seat: RunningTerms) -> int:
+        """Return for how many options and versions a holder still counts if it has this seat."""
+        (has, newest), *runs = self._list_runs((seat, *holder))
+        missing = frozenset[str]().union(*(options for options, _ in runs)) - has
+        return len(missing) + max([newest, *(position for _, position in runs)]) - newest
+
+    def _options_of(self, digest: str) -> _Options:
+        if digest == ANY_OPTIONS:
+            return self._on_sale
+        return self._on_sale.intersection(self._editions.of(digest))
+
+    def _list_subsets(self, options: _Options) -> set[_Options]:
+        """Return the subsets of `options` that can have the least room, or none if too many.
+
+        Adding an option to a set leaves out codes, and with them only holders that fit into those
+        codes. The set thus loses room, for as long as it leaves out no displaced holder.
+        """
+        found = {options}
+        for its in {options & each for each in self._displaced_options}:
+            found |= {its & each for each in found}
+            if len(found) > _MAX_OPTION_SETS:
+                return set()
+        return found
+
+    def _count_rooms(self, options: _Options, *, counts_all: bool) -> list[int]:
+        """Return the room for `options` together with each sold version or a newer one."""
+        balance = [0] * len(self._sold.versions)
+        for digest, seats in self._sold.by_options.items():
+            for position, count in seats.items() if options <= self._options_of(digest) else ():
+                balance[position] += count
+        for runs, count, is_displaced in self._counted:
+            matches = [at for its, at in runs if options <= its or (counts_all and is_displaced)]
+            if matches:
+                balance[max(matches)] -= count
+        for its, position, count in self._added:
+            balance[position] -= count if options <= its else 0
+        return list(accumulate(reversed(balance)))[::-1]
+
+    # What the holders count toward
+
+    @cached_property
+    def _displaced_options(self) -> set[_Options]:
+        return {its for runs, _, is_displaced in self._counted if is_displaced for its, _ in runs}
+
+    @cached_property
+    def _counted(self) -> list[tuple[list[tuple[_Options, int]], int, bool]]:
+        """For each kind of holder: what it counts toward, its seats, and if it is displaced."""
+        free = Counter({digest: seats.total() for digest, seats in self._sold.by_options.items()})
+        for holder, count in self._holders.items():
+            free[holder[0].options] -= count
+        found = []
+        for holder, count in self._holders.items():
+            runs, is_displaced = self._list_runs(holder), holder in self._displaced
+            changed, renewals = self._find_renewals(holder[0].options)
+            for renewal in renewals:  # Its code is gone, but it has not moved yet.
+                if (seated := min(count, free[renewal])) > 0:
+                    free[renewal] -= seated
+                    count -= seated
+                    found.append(([(runs[0][0] - changed, runs[0][1]), *runs[1:]], seated, True))
+            found.append((runs, count, is_displaced))
+        return found
+
+    def _list_runs(self, holder: Holder) -> list[tuple[_Options, int]]:
+        """Return the options on sale and the version of each of a holder's terms."""
+        runs = []
+        for terms in holder:
+            options = self._options_of(terms.options)
+            changed, renewals = self._find_renewals(terms.options)
+            if any(each.options in renewals for each in holder):
+                options -= changed
+            runs.append((options, self._sold.find_position(terms.version)))
+        return runs
+
+    def _search_renewals(self, old: str) -> tuple[_Options, list[str]]:
+        """Return the options of a code that is gone which only older codes sell, and its renewals.
+
+        A renewal says which code it replaces, or else is a newer code with one of its options.
+        """
+        sold, history = self._sold.by_options, self._editions.history
+        if old in sold:
+            return frozenset(), []
+        options = self._options_of(old)
+        new = [each for each in sold if not history.was_sold_beside(self._feature, old, each)]
+        if not (changed := options.difference(*map(self._editions.of, new))):
+            return changed, []
+        alike = [each for each in new if not options.isdisjoint(self._editions.of(each))]
+        return changed, history.list_named_renewals(self._feature, old, sold) or alike
+
+
+# The rule for claims
+
+
+def select_proved(
+    holders: Mapping[Holder, int], signer: str, foreign: SeatsByTerms
+) -> Counter[Holder]:
+    """Return the holders that count against a vendor key. See `TermsDemand` for the arguments."""
+    others = {key.partition(" ")[0] for key, _ in foreign}
+
+    def is_rival(terms: RunningTerms) -> bool:
+        if terms.signer in (None, "", signer):
+            return terms.signer is not None
+        return not signer and terms.signer not in others
+
+    found = Counter[Holder]()
+    for holder, count in holders.items():
+        if proved := tuple(filter(is_rival, holder)):
+            found[proved] += count
+    return found
+
+
+def has_room_for_proof(
+    claim: ProposedClaim, old: QuotaClaim, other_claims: QuotaState, editions: Editions
+) -> bool:
+    """Return whether the holders of `old`, who had no proof here, fit into a vendor key's codes.
+
+    A program that has reacquired its seat verifies the code that it had, if no other succeeds it.
+    """
+    holders = other_claims.holders.get(claim.feature, {})
+    rivals = select_proved(holders, claim.signer, claim.foreign)
+    room = CombinationRoom(claim.feature, claim.provable, rivals, editions)
+    return all(room.count((RunningTerms(""), *holder)) >= n for holder, n in old.list_holders())
+
+
+def limit_combinations(
+    free: list[tuple[str, int]],
+    claim: ProposedClaim,
+    other_claims: QuotaState,
+    editions: Editions,
+    old: QuotaClaim | None = None,
+) -> list[tuple[str, int]]:
+    """Lower the `free` seats under each terms, so that a claim may take any or all of them.
+
+    `old` is the claim that its holders have now, if they move to other terms.
+    """
+    if not claim.licensed:
+        return free
+    holders = other_claims.holders.get(claim.feature, {})
+    own = dict(old.list_holders() if old else ())
+    rooms = [(CombinationRoom(claim.feature, claim.licensed, holders, editions), own)]
+    if claim.proofs is not None:
+        rivals, proved = (select_proved(its, claim.signer, claim.foreign) for its in (holders, own))
+        rooms.append((CombinationRoom(claim.feature, claim.provable, rivals, editions), proved))
+
+    # A program that moves, or reacquires a lost seat, goes on running the options that it had.
+    earlier = [terms for holder in own for terms in holder]
+    if claim.succeeds and not own:
+        earlier = [RunningTerms(parse_terms(claim.succeeds).options, claim.version)]
+
+    def find_wanted(key: str) -> Holder:
+        terms = parse_terms(key)  # A proof shows the version of its code.
+        version = claim.version if claim.proofs is None else terms.version
+        return RunningTerms(terms.options, version), *earlier
+
+    def count_room(key: str, count: int) -> int:
+        return min(
+            [count, *(room.count(find_wanted(key), has) for room, has in rooms if count > 0)]
+        )
+
+    # Terms share their room. One that suffices by itself goes first, because a proof may need that.
+    whole = next(([each] for each in free if count_room(*each) >= claim.count), [])
+    found = {}
+    for key, count in dict([*whole, *free]).items():
+        found[key] = count_room(key, count)
+        for room, _ in rooms if found[key] > 0 else ():
+            room.add(find_wanted(key)[0], found[key])
+    return [(key, found[key]) for key, _ in free]

@@ -1,0 +1,109 @@
+"""Applies `core.counting.combinations` to named places, where the holders are users.
+
+A user counts toward the classes of its places. One who has lost a place in a license change also
+counts toward what it used there, but only while it may still be running that. Claims do not name
+their users, so there are two upper bounds: one counts all such users, and one all such claims.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+from licraft.core.counting.combinations import CombinationRoom
+from licraft.core.licenses.license_terms import SeatsByTerms, SeatTerms
+from licraft.core.licenses.named_users import NamedUserList, Place, PlaceClass, PlaceRequest
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE, Holder, RunningTerms
+from licraft.core.pool.state import PoolState
+from licraft.core.product_version import version_coverage_sort_key as reach
+
+
+def record_unplaced(state: PoolState, feature: str) -> None:
+    """Set `NamedUserList.unplaced`, after the places have been redistributed."""
+    names = state.named_users[feature]
+    if state.version < COMBINATIONS_SINCE:
+        return
+    room = CombinationRoom(feature, _list_sold(names.classes), {}, state.editions)
+    found = {}
+    for classes, used in dict.fromkeys((user.classes, user.used) for user in names.users.values()):
+        own = _describe(names.classes[each] for each in classes) or (RunningTerms(""),)
+        for place in used:
+            if all(room.count_missing_terms(_describe([place]), seat) for seat in own):
+                found[place.unproved] = True
+    names.unplaced = tuple(found)
+
+
+def has_room(state: PoolState, request: PlaceRequest) -> bool:
+    """Return whether the requested places exceed no combination of terms."""
+    names = state.named_users[request.feature]
+    return state.version < COMBINATIONS_SINCE or all(
+        _fits(state, request, place)
+        for place in request.places
+        if not place.is_proved or request.provable != names.classes
+    )
+
+
+def _fits(state: PoolState, request: PlaceRequest, place: Place) -> bool:
+    names = state.named_users[request.feature]
+    if len(names.classes) < 2:
+        return True  # The length of the list is the only limit.
+    if not (place.is_proved or _select_claims(state, request.feature, names.unplaced)):
+        return True
+    by_claims, by_users = Counter[Holder](), Counter[Holder]()
+    lost = set[Place]()
+    others = Counter((u.classes, u.used) for name, u in names.users.items() if name != request.user)
+    for (classes, used), count in others.items():
+        placed, unplaced = _split_places(names, classes, used, place)
+        lost.update(each for each in unplaced if each.is_proved or each in names.unplaced)
+        for counter, holder in (by_claims, placed), (by_users, placed + _describe(unplaced)):
+            counter.update({holder: count} if holder else {})
+    by_claims.update(_select_claims(state, request.feature, lost))
+    user = names.users.get(request.user)
+    own = [_split_places(names, user.classes, user.used, place)[0]] if user else []
+    sold = _list_sold(request.provable if place.is_proved else names.classes)
+    first, second = (
+        CombinationRoom(request.feature, sold, bound, state.editions)
+        for bound in (by_claims, by_users)
+    )
+    wanted = _describe([place])
+    return all(
+        min(map(max, first.list_rooms(each), second.list_rooms(each))) > 0
+        for each in first.list_combinations(wanted, own) | second.list_combinations(wanted, own)
+        if place.is_proved or first.is_scarce(each.options)  # See `core.counting.named_versions`.
+    )
+
+
+def _split_places(
+    names: NamedUserList, classes: tuple[int, ...], used: tuple[Place, ...], wanted: Place
+) -> tuple[Holder, list[Place]]:
+    """Return what a user's places count toward, and the used ones that it has lost.
+
+    If the `wanted` place has a proof, only those with a proof of the same key matter.
+    """
+    held = [names.classes[each] for each in classes]
+    rivals = [p for p in used if p.is_proved == wanted.is_proved and p.shares_signer_with(wanted)]
+    served = [place for place in rivals if any(_serves(each, place) for each in held)]
+    lost = [place for place in rivals if place not in served]
+    return _describe(served) if wanted.is_proved else _describe(held), lost
+
+
+def _select_claims(state: PoolState, feature: str, places: Iterable[Place]) -> dict[Holder, int]:
+    """Return the seats whose programs may have been started with one of these places."""
+    wanted = {(place.options, place.is_proved) for place in places}
+    return {
+        holder: count
+        for holder, count in state.quotas.holders.get(feature, {}).items()
+        if any(wanted & {(t.options, False), (t.options, t.signer is not None)} for t in holder)
+    }
+
+
+def _serves(own: PlaceClass, place: Place) -> bool:
+    return own.options == place.options and reach(own.version) >= reach(place.version)
+
+
+def _describe(places: Iterable[Place | PlaceClass]) -> Holder:
+    return tuple(RunningTerms(each.options, each.version) for each in places)
+
+
+def _list_sold(classes: Iterable[PlaceClass]) -> SeatsByTerms:
+    return tuple((SeatTerms(c.options, 0, False, -1, "", c.version).key, c.places) for c in classes)
