@@ -51,7 +51,6 @@ from licraft.core.seats.pool_held_seats import (
     job_of_checkout,
 )
 from licraft.core.seats.quota import QuotaClaim, QuotaState
-from licraft.core.site_records.sites import REPLACES_PROMISES_SINCE
 
 _DAY_S = 86_400
 
@@ -397,9 +396,10 @@ class _Holding:
             if id not in state.pool_held:
                 other_claims.adjust_counters(claim, 1)
         # A site's holders may be offline, and a site may have missed the answer that moved a seat.
-        if day > state.pool_day and state.version >= REPLACES_PROMISES_SINCE:
-            for claim in list_holder_claims(state, self._holding.feature, state.sites):
-                other_claims.adjust_counters(claim, 1)
+        for claim in (
+            list_holder_claims(state, self._holding.feature) if day > state.pool_day else ()
+        ):
+            other_claims.adjust_counters(claim, 1)
         return other_claims
 
     def _iter_lasting(self, since_s: int) -> Iterator[tuple[str, PoolHeldSeats]]:

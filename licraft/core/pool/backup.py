@@ -132,7 +132,6 @@ def _iter_edition_references(state: PoolState, quotas: QuotaState) -> Iterator[s
         return
     holders = [holder for held in quotas.holders.values() for holder in held]
     for site in state.sites.values():
-        yield from (parse_terms(old.seat_class.terms).options for old in site.withdrawn.values())
         for record in site.holders.values():
             holders += (h for bound in record.earlier + (record.reported or ()) for h, _ in bound)
     yield from (terms.options for holder in holders for terms in holder)

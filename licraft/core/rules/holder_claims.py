@@ -12,8 +12,8 @@ vendor later sells the old edition again, that code would look unused. These rul
 `docs/internals/claims.rst` has the whole example.
 
 The parent does not see a site's checkouts. It keeps claims without seats for the products that run
-there, and for what the holders run (`core.rules.site_holders`). For a site that does not report
-that, it remembers the withdrawn classes instead, and counts those that are sold again.
+there, and for what the holders run (`core.rules.site_holders`). In state version 7, it remembers
+the site's withdrawn classes instead, and counts those that are sold again.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property, partial
+from itertools import count as count_from
 
 from licraft.core.counting.lease_admission import make_lease_claim
 from licraft.core.counting.withdrawn_terms import (
@@ -32,19 +33,19 @@ from licraft.core.counting.withdrawn_terms import (
 )
 from licraft.core.licenses.license import CodeStatus, LicenseCode, license_code_statuses
 from licraft.core.licenses.license_terms import SeatsByTerms, parse_terms
-from licraft.core.log.commands import RenewSite
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductClaim
 from licraft.core.rules import site_holders
 from licraft.core.rules.lease_records import move_leased_seats, remove_lease
 from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaClaim
 from licraft.core.site_records.sites import (
-    REPLACES_PROMISES_SINCE,
+    HolderReport,
     SeatClass,
     Site,
     SiteLease,
     WithdrawnSeats,
-    iter_holder_claim_ids,
+    site_lease_id,
 )
 
 
@@ -137,49 +138,20 @@ def remember_site_terms(state: PoolState, site: Site) -> None:
 def note_uncovered_seats(state: PoolState, site: Site, uncovered: Mapping[str, int]) -> None:
     """Record how many holders of each feature run a sold term that the site has not leased."""
     sales = _Sales(state)
-    for id, old in list(site.withdrawn.items()):
+    for id, old in site.withdrawn.items():
         if (feature := old.seat_class.feature) in uncovered:
             reported_for = sales[feature].digest
             site.withdrawn[id] = replace(old, needed=uncovered[feature], reported_for=reported_for)
-            is_covered = not uncovered[feature] and old.seat_class in sales[feature].list_classes()
-            if is_covered and state.version >= REPLACES_PROMISES_SINCE:
-                del site.withdrawn[id]  # Its holders have leased seats again, or have ended.
 
 
-def record_renewal(state: PoolState, command: RenewSite, before: Mapping[str, SiteLease]) -> None:
-    """Record what a site has reported, and what it may run on the leases that it had `before`."""
-    if state.version < REPLACES_PROMISES_SINCE:
-        return
-    site = state.sites[command.site]
-    if command.holders is not None and not site.reports_holders:
-        site_holders.begin_reports(state, command.site, command.instance)
-    site.reports_holders = command.holders is not None
-    reports = command.holders if command.sequence == state.license.sequence else None
-    if site.reports_holders:
-        site_holders.record_leases(
-            state, command.site, before.values(), reports or {}, _Sales(state)
-        )
-    else:
-        _remember_replaced_promises(state, site, before)
-    update_site_claims(state, command.site)
-
-
-def record_successions(state: PoolState, name: str, before: Iterable[SiteLease]) -> None:
-    """Record that a site's holders may still run the leases that it had `before` today."""
-    if state.sites[name].reports_holders:
-        site_holders.record_leases(state, name, before, {}, _Sales(state))
-
-
-def _remember_replaced_promises(
-    state: PoolState, site: Site, before: Mapping[str, SiteLease]
+def record_lease_change(
+    state: PoolState, name: str, before: Iterable[SiteLease], reports: Mapping[str, HolderReport]
 ) -> None:
-    """Count both ends of the move that a site will make if it misses the answer's new promise."""
-    for id, lease in site.leases.items():
-        if id in before and (old := before[id].succession):
-            new = [each.seat_class for each in lease.succession.seats] if lease.succession else []
-            for seat_class, count in old.split(lease.promised).items():
-                for each in () if seat_class in new else (seat_class, lease.seat_class):
-                    _remember_class(state, site, each, count, is_new=True)
+    """Record what a site has reported, and what it may run on the leases that it had `before`."""
+    if state.version >= COMBINATIONS_SINCE:
+        sales = _Sales(state)
+        site_holders.record_leases(state, name, before, reports, sales)
+        site_holders.update_claims(state, name, sales)
 
 
 def forget_site_holders(state: PoolState, name: str) -> None:
@@ -197,7 +169,8 @@ def update_site_claims(state: PoolState, name: str) -> None:
 
 def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
     site = state.sites[name]
-    site_holders.update_claims(state, name, sales)
+    if state.version >= COMBINATIONS_SINCE:
+        site_holders.update_claims(state, name, sales)
     claims = [
         _claim_dropped_terms(site, old, count, sales[old.feature])
         for old, count in _count_resold_seats(state, site, sales).items()
@@ -207,7 +180,7 @@ def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
         if site.leases or (units and units.is_unlimited):  # Uncounted units need no lease.
             product = ProductClaim(use.product, use.seats, use.terms)
             claims.append(QuotaClaim(("",), use.feature, 0, product=product))
-    ids = iter_holder_claim_ids(name)
+    ids = (site_lease_id(name, "", f"holders {number}") for number in count_from())
     for claim, id in zip(claims, ids, strict=False):
         state.quotas.replace_claim(id, claim)
     while (id := next(ids)) in state.quotas.claims:
@@ -238,30 +211,14 @@ def _list_leased_seats(state: PoolState, site: Site) -> dict[str, Counter[SeatCl
 
 
 def _remember_withdrawn_classes(state: PoolState, site: Site, sales: _Sales) -> None:
-    if site.reports_holders:
+    if state.version >= COMBINATIONS_SINCE:
         return
-    # A promise from before a renewal moves seats to a substitute, although their terms are sold.
-    demoted = {
-        lease.seat_class
-        for lease in (site.leases.values() if state.version >= REPLACES_PROMISES_SINCE else ())
-        if lease.succession and lease.succession.day <= state.pool_day
-        for new in lease.succession.seats
-        if sales[lease.seat_class.feature].sells_dropped_term(lease.seat_class, new.seat_class)
-    }
     for feature, leased in _list_leased_seats(state, site).items():
         for seat_class, count in leased.items():
-            if seat_class in demoted or not sales[feature].has_successor(seat_class):
-                _remember_class(state, site, seat_class, count, is_new=seat_class in demoted)
-
-
-def _remember_class(
-    state: PoolState, site: Site, seat_class: SeatClass, count: int, *, is_new: bool
-) -> None:
-    """Add a class to `Site.withdrawn`. If it `is_new`, the site's last report does not limit it."""
-    known = site.withdrawn.pop(seat_class.id, WithdrawnSeats(seat_class, 0))
-    known = replace(known, reported_for="") if is_new else known
-    site.withdrawn[seat_class.id] = replace(known, count=max(count, known.count))
-    _summarize_oldest_classes(state, site, seat_class.feature)
+            if not sales[feature].has_successor(seat_class):
+                known = site.withdrawn.pop(seat_class.id, WithdrawnSeats(seat_class, 0))
+                site.withdrawn[seat_class.id] = replace(known, count=max(count, known.count))
+                _summarize_oldest_classes(state, site, feature)
 
 
 def _summarize_oldest_classes(state: PoolState, site: Site, feature: str) -> None:

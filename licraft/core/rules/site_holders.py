@@ -5,15 +5,13 @@ above that. Its holders may be left from an earlier lease, however, and it may h
 answer. The parent therefore remembers each lease that the next does not include (`SiteHolders`),
 until the site reports what really runs. It pairs those holders with the leased seats, and keeps one
 claim, without seats, for the terms that the seats lack.
-
-Sites of earlier releases send no such report. `core.rules.holder_claims` counts their holders.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from functools import partial
 
 from licraft.core.counting.holder_seating import (
     HolderSeater,
@@ -26,6 +24,7 @@ from licraft.core.counting.lease_admission import HeldSeats, list_held_seats
 from licraft.core.counting.withdrawn_terms import MAX_REMEMBERED, SUMMARY, SoldTerms
 from licraft.core.licenses.running_terms import ANY_OPTIONS, Holder, RunningTerms, SeatsByHolder
 from licraft.core.pool.state import PoolState
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.quota import QuotaClaim
 from licraft.core.site_records.sites import (
     HolderReport,
@@ -39,22 +38,6 @@ _ANYTHING = (RunningTerms(ANY_OPTIONS, "", ""),)
 _Bounds = tuple[SeatsByHolder, ...]
 
 
-def begin_reports(state: PoolState, name: str, instance: str) -> None:
-    """Convert what the parent remembers of a site that has just been upgraded."""
-    site = state.sites[name]
-    for feature, seats in list_held_seats(state, site, instance).items():
-        bound = Counter[Holder]()
-        for id, old in site.withdrawn.items():
-            if old.seat_class.feature == feature:
-                is_summary = id.startswith(SUMMARY)
-                holder = _ANYTHING if is_summary else (describe_class(old.seat_class),)
-                bound[holder] += sum(seats.values()) if is_summary else old.count
-        if bound:
-            record = SiteHolders(instance, feature, (tuple(bound.items()),))
-            site.holders[site_holders_id(name, instance, feature)] = record
-    site.withdrawn = {}
-
-
 def record_leases(
     state: PoolState,
     name: str,
@@ -64,35 +47,39 @@ def record_leases(
 ) -> None:
     """Record the current instance's `reports`, and the leases that a site had `before` now."""
     site = state.sites[name]
-    old, new = _group_leases(before), _group_leases(site.leases.values())
-    for (instance, feature), leases in new.items():
-        id = site_holders_id(name, instance, feature)
+    old = _group_leases(before)
+    for (instance, feature), leases in _group_leases(site.leases.values()).items():
         report = reports.get(feature) if instance == site.instance else None
         had = old.get((instance, feature), [])
         if report is None and _list_promises(had) == _list_promises(leases):
             continue
+        id = site_holders_id(name, instance, feature)
         record = site.holders.get(id) or SiteHolders(instance, feature)
-        covering = _list_bounds(leases)
-        earlier = _extend(state, record.earlier, _list_bounds(had), covering)
-        if report is not None:
+        extend = partial(_extend, state, _list_bounds(leases))
+        earlier = extend(record.earlier, _list_bounds(had))
+        if report is None:
+            since = None if record.reported is None else extend(record.reported, _list_bounds(had))
+            record = SiteHolders(instance, feature, earlier, since, record.reported_for)
+        elif report.uncovered:
+            digest = sales[feature].digest
+            record = SiteHolders(
+                instance, feature, earlier, earlier, digest, True, report.uncovered
+            )
+        else:
             sold = sales[feature]
             earlier = tuple(bound for bound in earlier if not _is_on_sale(state, bound, sold))
+            running = extend((), [report.running])
             # The seats that it has returned need no bound: it can no longer grant them.
-            running = _extend(state, (), [report.running], covering)
-            reported = _extend(state, running, _list_bounds(had, dict(report.keeps)), covering)
-            is_confirmed = reported == running
-            record = SiteHolders(instance, feature, earlier, reported, sold.digest, is_confirmed)
-        else:
-            since = record.reported
-            since = None if since is None else _extend(state, since, _list_bounds(had), covering)
-            record = replace(record, earlier=earlier, reported=since, is_confirmed=False)
-        if record.earlier or record.reported or id in site.holders:
-            site.holders[id] = record
+            both = extend(running, _list_bounds(had, dict(report.keeps)))
+            record = SiteHolders(instance, feature, earlier, both, sold.digest, both == running)
+        site.holders[id] = record
 
 
 def update_claims(state: PoolState, name: str, sales: Mapping[str, SoldTerms]) -> None:
     """Bring the claims for a site's holders in line with its leases and the license."""
     site = state.sites[name]
+    if site.withdrawn:
+        _convert_withdrawn(state, name)
     instances = {record.instance for record in site.holders.values()}
     held = {instance: list_held_seats(state, site, instance) for instance in instances}
     for id, record in list(site.holders.items()):
@@ -103,46 +90,42 @@ def update_claims(state: PoolState, name: str, sales: Mapping[str, SoldTerms]) -
             continue
         sold = sales[record.feature]
         if record.reported is not None and record.reported_for != sold.digest:
-            earlier = _limit(_join(state, record.earlier, record.reported))
+            earlier = _join(state, record.earlier, record.reported)
             record = site.holders[id] = SiteHolders(record.instance, record.feature, earlier)
-        bounds = record.earlier if record.reported is None else record.reported
         seater = HolderSeater(record.feature, sold.list_classes(), state.editions)
-        if adjustments := _list_adjustments(seater, bounds, seats):
+        if adjustments := _list_adjustments(seater, record, seats):
             claim = QuotaClaim(("",), record.feature, 0, adjustments=adjustments)
             state.quotas.add_claim(id, claim)
 
 
-def _list_adjustments(seater: HolderSeater, bounds: _Bounds, seats: HeldSeats) -> SeatsByHolder:
-    """Return `QuotaClaim.adjustments`. Only one bound is reached, so they can share the seats."""
+def _convert_withdrawn(state: PoolState, name: str) -> None:
+    """Turn the classes that state version 7 has remembered into one bound for each lease."""
+    site = state.sites[name]
+    for instance, feature in _group_leases(site.leases.values()):
+        bound = Counter[Holder]()
+        for id, old in site.withdrawn.items():
+            if old.seat_class.feature == feature:
+                holder = _ANYTHING if id.startswith(SUMMARY) else (describe_class(old.seat_class),)
+                bound[holder] += MAX_SEATS if holder is _ANYTHING else old.count
+        record = SiteHolders(instance, feature, (tuple(bound.items()),) if bound else ())
+        site.holders[site_holders_id(name, instance, feature)] = record
+    site.withdrawn = {}
+
+
+def _list_adjustments(seater: HolderSeater, record: SiteHolders, seats: HeldSeats) -> SeatsByHolder:
+    """Return `QuotaClaim.adjustments`."""
     total = sum(seats.values())
-    displaced: dict[SeatClass | None, Counter[Holder]] = {}
-    for bound in bounds:
-        on_seats: dict[SeatClass | None, Counter[Holder]] = {}
+    displaced = Counter[tuple[Holder, Holder]]()
+    for bound in record.earlier if record.reported is None else record.reported:
         for each in seater.pair(tuple((holder, min(n, total)) for holder, n in bound), seats):
-            if each.missing:
-                on_seats.setdefault(each.seat, Counter())[each.holder] += each.seats
-        for seat, holders in on_seats.items():
-            displaced[seat] = _overlay(displaced.get(seat, Counter()), holders)
+            pair = (describe_class(each.seat),) if each.seat else (), each.holder
+            count = min(each.seats, record.uncovered or total) if each.missing else 0
+            displaced[pair] = max(displaced[pair], count)  # Only one of the bounds is reached.
     found = Counter[Holder]()
-    for seat, holders in displaced.items():
-        own = () if seat is None else (describe_class(seat),)
-        for holder, count in holders.items():
-            found[tuple(dict.fromkeys(own + holder))] += count
-            found[own] -= count
+    for (seat, holder), count in displaced.items():
+        found[tuple(dict.fromkeys(seat + holder))] += count
+        found[seat] -= count
     return tuple((holder, count) for holder, count in found.items() if holder and count)
-
-
-def _overlay(first: Counter[Holder], second: Counter[Holder]) -> Counter[Holder]:
-    """Return the holders of as few seats as can have either the `first` or the `second` ones."""
-    both = first & second
-    first, second = first - both, second - both
-    for one in first:
-        for other in second:
-            count = min(first[one], second[other])
-            both[tuple(dict.fromkeys(one + other))] += count
-            first[one] -= count
-            second[other] -= count
-    return both + first + second
 
 
 def _group_leases(leases: Iterable[SiteLease]) -> dict[tuple[str, str], list[SiteLease]]:
@@ -173,32 +156,26 @@ def _list_bounds(leases: list[SiteLease], most: Mapping[str, int] | None = None)
 
 
 def _extend(
-    state: PoolState, known: _Bounds, bounds: Iterable[SeatsByHolder], leases: _Bounds
+    state: PoolState, leases: _Bounds, known: _Bounds, bounds: Iterable[SeatsByHolder]
 ) -> _Bounds:
     """Add those `bounds` that the `leases` do not include. Both begin with today's."""
-    added = (
-        bound
-        for number, bound in enumerate(bounds)
+    for number, bound in enumerate(bounds):
         if not any(
-            is_within(state.editions, bound, each) for each in (leases if number else leases[:1])
-        )
-    )
-    return _limit(_join(state, known, added))
-
-
-def _join(state: PoolState, known: _Bounds, added: Iterable[SeatsByHolder]) -> _Bounds:
-    for new in added:
-        if not any(is_within(state.editions, new, old) for old in known):
-            known = (*(old for old in known if not is_within(state.editions, old, new)), new)
+            is_within(state.editions, bound, own) for own in leases[: None if number else 1]
+        ):
+            known = _join(state, known, [bound])
     return known
 
 
-def _limit(bounds: _Bounds) -> _Bounds:
-    """Merge the oldest bounds into one whose holders count toward all terms."""
-    if len(bounds) <= MAX_REMEMBERED:
-        return bounds
-    most = max(sum(count for _, count in bound) for bound in bounds[: 1 - MAX_REMEMBERED])
-    return ((_ANYTHING, most),), *bounds[1 - MAX_REMEMBERED :]
+def _join(state: PoolState, known: _Bounds, added: Iterable[SeatsByHolder]) -> _Bounds:
+    """Return as few bounds as include all. If those are too many, the oldest count toward all."""
+    for new in added:
+        if not any(is_within(state.editions, new, old) for old in known):
+            known = (*(old for old in known if not is_within(state.editions, old, new)), new)
+    if len(known) <= MAX_REMEMBERED:
+        return known
+    most = max(sum(count for _, count in bound) for bound in known[: 1 - MAX_REMEMBERED])
+    return ((_ANYTHING, most),), *known[1 - MAX_REMEMBERED :]
 
 
 def _is_on_sale(state: PoolState, bound: SeatsByHolder, sold: SoldTerms) -> bool:

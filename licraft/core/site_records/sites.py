@@ -9,18 +9,15 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import date
-from itertools import count as count_from
 
 from licraft.core.licenses.running_terms import SeatsByHolder
 from licraft.core.prices import ProductUse
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.state_version import added_in_version
 
-REPLACES_PROMISES_SINCE = 8
-"""The first state version in which a renewal replaces the `Succession` that a site was promised."""
 MAX_SITES = 1000
 DEFAULT_LEASE_S = 72 * 3600
 MIN_LEASE_S = 10
@@ -167,6 +164,8 @@ class HolderReport:
     running: SeatsByHolder
     keeps: tuple[tuple[str, int], ...]
     """By class ID."""
+    uncovered: int = 0
+    """A site of an earlier release says only how many holders run terms that its seats lack."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +185,8 @@ class SiteHolders:
     """The `SoldTerms.digest` at that time."""
     is_confirmed: bool = False
     """Whether nothing has changed since the site's last report."""
+    uncovered: int = 0
+    """If not 0: the most holders that the leased seats do not cover, by that report."""
 
 
 @dataclass(slots=True)
@@ -233,8 +234,7 @@ class Site:
     products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(6))
     """What it last reported that its units are spent on."""
     withdrawn: dict[str, WithdrawnSeats] = field(default_factory=dict, metadata=added_in_version(7))
-    """By class ID, the most recently withdrawn last. It is unused if the site `reports_holders`."""
-    reports_holders: bool = field(default=False, metadata=added_in_version(8))
+    """By class ID, the most recently withdrawn last. From state version 8 on, it is empty."""
     holders: dict[str, SiteHolders] = field(default_factory=dict, metadata=added_in_version(8))
     """By `site_holders_id`, which is also the ID of their claim."""
 
@@ -254,11 +254,6 @@ def site_lease_id(site: str, instance: str, class_id: str) -> str:
 def site_holders_id(site: str, instance: str, feature: str) -> str:
     """Return the ID of a `SiteHolders` record."""
     return site_lease_id(site, instance, f"holders of {feature}")
-
-
-def iter_holder_claim_ids(site: str) -> Iterator[str]:
-    """Yield, without end, the IDs for the claims of a site's products and withdrawn classes."""
-    return (site_lease_id(site, "", f"holders {number}") for number in count_from())
 
 
 @dataclass(frozen=True, slots=True)

@@ -129,8 +129,8 @@ class RenewSite(Command):
     has not leased.
     """
     sequence: int = field(default=0, metadata=added_in_version(7))
-    holders: dict[str, HolderReport] | None = field(default=None, metadata=added_in_version(8))
-    """The reports that are complete for that license, by feature. None for an older site."""
+    holders: dict[str, HolderReport] = field(default_factory=dict, metadata=added_in_version(8))
+    """The reports that are complete for that license, by feature. They replace `uncovered`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -179,7 +179,7 @@ class LeasePlanner:
         lease = self._leased_seats.uplink.leases.get(seats.feature, _NO_LEASE)
         class_mix = ClassMix(self._context.state, seats, feature, lease.seats)
         holds = count_held_seats(class_mix, lease.kept)
-        if self.parent_counts_holders:
+        if self.parent_counts_holders and self._context.state.version >= COMBINATIONS_SINCE:
             holds = drop_second_seats(class_mix, holds, lease.kept)
         left_s = self._count_seconds_left(seats.feature, promised_s)
         uncovered = 0
