@@ -180,6 +180,8 @@ def _anonymize_checkouts(listing: AuthorizationList) -> AuthorizationList:
             a.granted_at,
             a.last_heartbeat,
             a.product,
+            version=a.version,
+            options=a.options,
         )
         for a in listing.authorizations
     ]

@@ -7,16 +7,17 @@ from functools import partial
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
-from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.parameters.options import PoolOptions, license_option, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import sanitize_for_terminal
+from licraft.cli.common.views.holders import fetch_helpful_holders
 from licraft.cli.common.views.site_listings import (
     fetch_with_sites,
     format_site_suffix,
     warn_of_unreached_sites,
 )
 from licraft.schema.events import LINGERING
-from licraft.util.user_host_matching import is_same_user
+from licraft.util.user_host_matching import is_same_user, matches_user
 
 
 @click.command()
@@ -27,25 +28,47 @@ from licraft.util.user_host_matching import is_same_user
 @click.option(
     "--note", metavar="TEXT", default="", help=("A message to include, at most 200 characters.")
 )
+@click.option("--version", metavar="V", help="The version of the application that needs the seat.")
+@license_option
 @with_pool_options
-def ask(pool_options: PoolOptions, feature: str, user: str | None, note: str) -> None:
+def ask(
+    pool_options: PoolOptions,
+    feature: str,
+    user: str | None,
+    note: str,
+    version: str | None,
+    options: dict[str, str],
+) -> None:
     """Ask a colleague to release a seat.
 
     The holder's application receives the request with its next heartbeat, and `licraft exec` prints
     it. The seat is not revoked. Each checkout gets at most one request every 10 minutes: running
-    `licraft ask` again asks the holder of the next one.
+    `licraft ask` again asks the holder of the next one. With --version or --option, only a holder
+    whose seat would help you is asked.
 
     \b
     licraft ask cad --note "for an hour, please"
+    licraft ask cad --option edition=pro
     """
     from licraft.client.client_info import build_client_info
 
     me = build_client_info(None, None, None).user
     with pool_options.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
-        fetch = partial(client.authorizations, feature, user, limit=1000)
-        found = fetch_with_sites(client, "holders", fetch)
-        warn_of_unreached_sites(found.unreached)
+        if version or options:
+            check = client.check(feature, version=version, options=options)
+            if check.reason != "no_seats":
+                raise CommandError(f"no holder is in your way: {check.detail or 'a seat is free'}")
+            found = fetch_helpful_holders(client, check, version, options)
+            found.authorizations = [
+                each
+                for each in found.authorizations
+                if not user or matches_user(user, each.client.user)
+            ]
+        else:
+            fetch = partial(client.authorizations, feature, user, limit=1000)
+            found = fetch_with_sites(client, "holders", fetch)
+            warn_of_unreached_sites(found.unreached)
         holders = [
             each
             for each in found.authorizations
@@ -55,7 +78,8 @@ def ask(pool_options: PoolOptions, feature: str, user: str | None, note: str) ->
         if not holders:
             whose = f"{user} has no" if user else "nobody else has a"
             where = " in the pools that responded" if found.unreached else ""
-            raise CommandError(f"{whose} seat of {feature}{where}")
+            which = " that would help you" if version or options else ""
+            raise CommandError(f"{whose} seat of {feature}{which}{where}")
         asks = client.asks(feature, sites=any(each.site for each in holders))
         asked = {each.checkout for each in asks}
         holder = next((each for each in holders if each.id not in asked), holders[0])

@@ -62,6 +62,7 @@ ALLOCATION_COLUMNS: Columns[tuple[str, AllocationView]] = {
     "CAP": lambda part: part[1].cap,
 }
 """The columns of the table that shows one feature's allocation on each server."""
+_DISPLACED = "held for holders from an earlier license"
 
 PRODUCT_COLUMNS: Columns[ProductView] = {
     "PRODUCT": lambda product: product.name,
@@ -247,6 +248,7 @@ def _print_feature_details(pool_options: PoolOptions, seats: FeatureView) -> Non
         "lingering": counts.lingering,
         "at sites": counts.at_sites,
         "held for a down or recovering server": counts.held_for_down,
+        _DISPLACED: counts.held_for_displaced,
         "held for waiting requests": counts.held_for_queue,
         "withheld for sites": seats.withheld or 0,
         "retired": _show_if_counted(seats, seats.retired),
@@ -277,6 +279,7 @@ def _print_feature_details(pool_options: PoolOptions, seats: FeatureView) -> Non
         "options": "; ".join(
             f"{' '.join(each.options) or 'none'}: {each.in_use} "
             f"{'uncounted' if each.uncounted else f'of {each.seats}'} in use"
+            + (f", {each.held_for_displaced} {_DISPLACED}" if each.held_for_displaced else "")
             for each in seats.by_options
         ),
         "overdraft": f"{seats.overdrawn} of {seats.overdraft} in use" if seats.overdraft else "",

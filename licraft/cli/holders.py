@@ -15,7 +15,7 @@ from licraft.cli.common.checkout_filters import (
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
 from licraft.cli.common.terminal.output import Columns, print_json, print_table
-from licraft.cli.common.views.products import add_product_column
+from licraft.cli.common.views.holders import add_license_columns
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView
 
 _COLUMNS: Columns[AuthorizationView] = {
@@ -68,10 +68,11 @@ def holders(
 ) -> None:
     """List the current checkouts and who holds them.
 
-    If the seats are units that pay for a product, PRODUCT names it. A parent pool also lists the
-    holders at its sites, with SERVER as SITE/SERVER. --feature, --user and --host select the same
-    checkouts as in `licraft revoke`. For offline seats and bookings, use `licraft offline list
-    --all-machines` and `licraft booking list`.
+    If the seats are units that pay for a product, PRODUCT names it. If a feature has several
+    versions or editions, VERSION and OPTIONS show what each holder counts toward. A parent pool
+    also lists the holders at its sites, with SERVER as SITE/SERVER. --feature, --user and --host
+    select the same checkouts as in `licraft revoke`. For offline seats and bookings, use `licraft
+    offline list --all-machines` and `licraft booking list`.
 
     \b
     licraft holders cad
@@ -90,7 +91,7 @@ def holders(
     if pool_options.as_json:
         print_json(listing)
     else:
-        columns = add_product_column(_COLUMNS, listing.authorizations)
+        columns = add_license_columns(_COLUMNS, listing.authorizations)
         print_table(columns, listing.authorizations, ("PID", "GRANTED", "APP", "HEARTBEAT"))
     warn_if_incomplete(listing)
 

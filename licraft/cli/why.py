@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator, Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -30,12 +29,10 @@ from licraft.cli.common.terminal.output import (
     print_table,
     wrap_to_terminal,
 )
-from licraft.cli.common.views.products import add_product_column
+from licraft.cli.common.views.holders import add_license_columns, fetch_helpful_holders
 from licraft.cli.common.views.queue_messages import format_queue_position
 from licraft.cli.common.views.site_listings import (
-    fetch_with_sites,
     format_site_suffix,
-    warn_of_unreached_sites,
 )
 from licraft.core.seat_counts import SEAT, UNIT
 from licraft.errors import ClientError
@@ -96,9 +93,9 @@ def why(
 ) -> int:
     """Check whether seats are available, and explain why not.
 
-    If seats are short, this lists the ten oldest checkouts and suggests what you can do. SILENT is
-    the time since an application's last heartbeat; with the default ttl, a healthy application
-    sends about three per minute. No seat is checked out.
+    If seats are short, this lists the ten oldest checkouts whose seats would help, and suggests
+    what you can do. SILENT is the time since an application's last heartbeat; with the default ttl,
+    a healthy application sends about three per minute. No seat is checked out.
 
     For a product that is paid with units, this states the price. If there are several ways to pay,
     they are listed in the order in which they are tried. TO PAY differs from PRICE if the checkout
@@ -118,7 +115,9 @@ def why(
         check = client.check(
             feature, count, version, requester.user, requester.host, display, options
         )
-        sites = check.reason == "no_seats" and _add_holders_at_sites(client, check)
+        sites = check.reason == "no_seats" and _add_holders_at_sites(
+            client, check, version, options
+        )
         queue = (
             _NO_QUEUE
             if pool_options.as_json or check.granted
@@ -138,7 +137,7 @@ def why(
     if check.holders and needed.count <= _count_all_seats(check):
         click.echo()
         holders = check.holders[:_MAX_HOLDERS_SHOWN]
-        columns = add_product_column(_HOLDER_COLUMNS, holders)
+        columns = add_license_columns(_HOLDER_COLUMNS, holders)
         if any(each.site for each in holders):
             columns = {"SITE": lambda checkout: checkout.site or None, **columns}
         print_table(columns, holders)
@@ -148,7 +147,7 @@ def why(
     steps = [
         *(("Deadlock", text) for text in queue.deadlocks or ()),
         *map(_describe_queue_position, queued[:_MAX_OWN_REQUESTS_SHOWN]),
-        *suggest_actions(check, requester, own),
+        *suggest_actions(check, requester, own, _format_needs(version, options)),
     ]
     if steps:
         click.echo()
@@ -157,15 +156,23 @@ def why(
     return OK if check.granted else DENIED
 
 
-def _add_holders_at_sites(client: Client, check: Check) -> bool:
+def _add_holders_at_sites(
+    client: Client, check: Check, version: str | None, options: dict[str, str]
+) -> bool:
     """Complete a parent's list of holders. Return whether the server can query sites."""
     if not check.sites:
         return False
-    fetch = partial(client.authorizations, _needed_seats(check).feature, limit=_MAX_HOLDERS)
-    found = fetch_with_sites(client, "holders", fetch)
-    warn_of_unreached_sites(found.unreached)
-    check.holders = [each for each in found.authorizations if each.id]  # Guests may see no IDs.
+    found = fetch_helpful_holders(client, check, version, options)
+    # Guests may see no IDs.
+    check.holders = [each for each in found.authorizations if each.id][:_MAX_HOLDERS]
     return found.unreached is not UNSET
+
+
+def _format_needs(version: str | None, options: dict[str, str]) -> str:
+    """Return the command-line options that repeat what a request needs of its seats."""
+    words = [("--version", version)] if version else []
+    words += [("--option", f"{name}={text}") for name, text in options.items()]
+    return "".join(f" {flag} {quote_argument(text)}" for flag, text in words)
 
 
 def _fetch_queue(client: Client, feature: str, sites: bool) -> QueueList:
@@ -258,7 +265,7 @@ def _describe_price(check: Check, quote: Quote) -> str:
 
 
 def suggest_actions(
-    check: Check, requester: ClientInfo, releasable: Sequence[OwnSeat] = ()
+    check: Check, requester: ClientInfo, releasable: Sequence[OwnSeat] = (), needs: str = ""
 ) -> Iterator[tuple[str, str]]:
     """Yield (label, instruction) pairs that suggest what the user or an administrator can do."""
     feature = quote_argument(check.feature)
@@ -270,7 +277,7 @@ def suggest_actions(
         case "no_seats" if needed.count > _count_all_seats(check):
             yield from _suggest_for_oversized_request(check)
         case "no_seats":
-            yield from _suggest_while_all_in_use(check, requester, feature, releasable)
+            yield from _suggest_while_all_in_use(check, requester, needs, releasable)
         case "unknown_feature":
             yield "All features", "licraft features"
         case "not_licensed" if check.parent:
@@ -342,13 +349,14 @@ def _suggest_releasing_own_seats(releasable: Sequence[OwnSeat]) -> Iterator[tupl
 
 
 def _suggest_while_all_in_use(
-    check: Check, requester: ClientInfo, feature: str, releasable: Sequence[OwnSeat]
+    check: Check, requester: ClientInfo, needs: str, releasable: Sequence[OwnSeat]
 ) -> Iterator[tuple[str, str]]:
     """Yield suggestions for a request that is denied because other checkouts hold the seats."""
     needed = _needed_seats(check)
     counted = quote_argument(needed.feature)
     many = f" -n {check.count}" if check.count > 1 else ""
-    yield "Wait for it", f"licraft exec {feature}{many} --wait 1h -- COMMAND"
+    wanted = f"{quote_argument(check.feature)}{many}{needs}"
+    yield "Wait for it", f"licraft exec {wanted} --wait 1h -- COMMAND"
     if check.place:
         position = QueuePosition(check.place, ahead=check.ahead)
         yield (
@@ -377,7 +385,7 @@ def _suggest_while_all_in_use(
         held = f"{seats} for {format_age(longest.granted_at)}"
         who = f"{longest.client.user} on {longest.client.host}{format_site_suffix(longest)}"
         yield "Ask a holder", f"{who} has had {held}"
-        yield "Send a note", f"licraft ask {counted} --note TEXT"
+        yield "Send a note", f"licraft ask {counted}{'' if check.paid else needs} --note TEXT"
     others_wait = check.waiting if check.ahead is None else check.ahead
     if check.parent:
         yield "This site", "licraft site show"

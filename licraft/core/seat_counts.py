@@ -16,8 +16,8 @@ class SeatCounts:
     """Where a feature's seats are, in the whole pool.
 
     While the license is valid and covers all seats in service, `total` is the sum of `taken`,
-    `reserved`, `held_for_down`, `held_for_queue` and `available`. A product without seats of its
-    own counts all its use as `online`, and its `total` adds what the unused units could pay for.
+    `reserved`, the three `held_for_` counts and `available`. A product without seats of its own
+    counts all its use as `online`, and its `total` adds what the unused units could pay for.
     """
 
     kind: str = "seats"
@@ -61,14 +61,23 @@ class SeatCounts:
     """
     is_full: bool = False
     """Whether the license is valid, but no seat or no place is available."""
+    held_for_displaced: int = 0
+    """Further unused seats whose options or version a holder from an earlier license runs."""
 
     def add_up(
-        self, *, is_valid: bool = True, is_over: bool = False, down: int = 0, wanted: int = 0
+        self,
+        *,
+        is_valid: bool = True,
+        is_over: bool = False,
+        down: int = 0,
+        wanted: int = 0,
+        claimable: int | None = None,
     ) -> SeatCounts:
         """Compute the sums from the parts, and return this object.
 
         `is_over` means that more seats are in service than are licensed. `down` is the unused
-        allocation of down servers, and `wanted` what requests are waiting for.
+        allocation of down servers, and `wanted` what requests are waiting for. While holders are
+        displaced, `claimable` is what the license codes have left.
         """
         self.in_use = self.online + self.leveled + self.offline + self.in_use_at_sites
         self.taken = self.online + self.leveled + self.away
@@ -81,6 +90,8 @@ class SeatCounts:
             # A reservation names no particular seats, so those of a down server can cover it.
             self.held_for_down = min(left, max(0, down - self.reserved))
             left = left - self.held_for_down if is_valid and not is_over else 0
+            self.held_for_displaced = 0 if claimable is None else max(0, left - claimable)
+            left -= self.held_for_displaced
             self.held_for_queue = min(left, wanted)
             self.available = left - self.held_for_queue
         has_no_place = self.places is not None and self.places_assigned >= self.places
@@ -105,7 +116,7 @@ class SeatCounts:
     @property
     def blocked_here(self) -> int:
         """The seats outside sites that no further request can get, whatever its user."""
-        return self.taken - self.at_sites + self.held_for_down
+        return self.taken - self.at_sites + self.held_for_down + self.held_for_displaced
 
     @property
     def in_use_or_booked(self) -> int:
@@ -114,8 +125,8 @@ class SeatCounts:
 
     @property
     def set_aside(self) -> int:
-        """The idle seats that only particular users, jobs or a down server's clients can get."""
-        return self.reserved + self.booked + self.held_for_down
+        """The idle seats that are kept for particular users, jobs or running programs."""
+        return self.reserved + self.booked + self.held_for_down + self.held_for_displaced
 
     @property
     def unused(self) -> int:
@@ -124,8 +135,8 @@ class SeatCounts:
 
     @property
     def reachable(self) -> int:
-        """The unused seats, without those that are held for a down server."""
-        return self.unused - self.held_for_down
+        """The unused seats, without those that are held for a down server or a displaced holder."""
+        return self.unused - self.held_for_down - self.held_for_displaced
 
     @property
     def fullness(self) -> float:

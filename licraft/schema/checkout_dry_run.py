@@ -60,7 +60,7 @@ class Check(Struct):
     help: str = ""
     """A suggested remedy."""
     holders: list[AuthorizationView] = []
-    """Up to 100 current checkouts, longest held first."""
+    """Up to 100 current checkouts whose seats would help, longest held first."""
     in_use: int = 0
     """The seats that are checked out, not counting those offline or at sites. In some denials,
     such as for a version or a product's cap, it equals `taken`.

@@ -334,6 +334,14 @@ class AuthorizationView(Struct):
     """The idle time in the holder's last heartbeat, in seconds. Omitted if it reported none, or
     less than the minimum that the license sets.
     """
+    version: str | UnsetType = UNSET
+    """If the feature has seats for several versions: the one that the checkout counts toward.
+    Omitted if that is a code for every version.
+    """
+    options: list[str] | UnsetType = UNSET
+    """If the feature's codes differ in their options: those that the checkout counts toward, each
+    as NAME=VALUE. After a license change, they can be from several codes.
+    """
 
 
 class AuthorizationList(Struct):

@@ -124,6 +124,8 @@ class OptionSeatsView(Struct):
     """The seats that are taken: checked out, offline, booked or leased to sites."""
     uncounted: bool | UnsetType = UNSET
     """True if a code with these options is uncounted."""
+    held_for_displaced: int | UnsetType = UNSET
+    """The unused seats that cannot be granted, because other holders run their options."""
 
 
 class ProductView(Struct):

@@ -198,6 +198,7 @@ function Availability({ seats }) {
 /** The labels of the `counts` that explain why seats without a running application are not free. */
 const COUNT_LABELS = {
   held_for_down: "held for failover",
+  held_for_displaced: "held for holders from an earlier license",
   held_for_queue: "held for the queue",
   lingering: "lingering",
   reserved: "reserved",

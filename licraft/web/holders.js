@@ -110,7 +110,7 @@ export function Holders({ resource, label, emptyText, feature = "", onlySilent =
   );
   // Memoize the columns so that the rows are not rendered again when other parts of the page change.
   const all = useMemo(
-    () => columns(result?.as_of, !feature, result?.authorizations.some((item) => item.product)),
+    () => columns(result?.as_of, !feature, result?.authorizations ?? []),
     [result, feature, canSeeNames(), canChange()],
   );
   const loadStatus = html`<${LoadStatus} resource=${resource} what="the holders" />`;
@@ -136,7 +136,11 @@ export function Holders({ resource, label, emptyText, feature = "", onlySilent =
     ${old}`;
 }
 
-function columns(asOf, withFeature, withProducts) {
+/** The version and options that a holder counts toward, if its feature has several. */
+const formatEdition = ({ version, options = [] }) => [version, ...options].filter(Boolean).join(" ");
+
+function columns(asOf, withFeature, rows) {
+  const withProducts = rows.some((item) => item.product);
   const text = (title, field, kind = "") => ({
     title,
     kind: `text ${field} ${kind}`,
@@ -155,6 +159,12 @@ function columns(asOf, withFeature, withProducts) {
       kind: "text of",
       value: (item) => requested(item).feature,
       cell: (item) => html`<${FeatureLink} feature=${requested(item).feature} />`,
+    },
+    rows.some(formatEdition) && {
+      title: "Edition",
+      kind: "text edition",
+      value: formatEdition,
+      cell: (item) => html`<span title=${formatEdition(item)}>${formatEdition(item)}</span>`,
     },
     canSeeNames() && { ...text("Application", "app", "wide"), sortKey: "program" },
     {

@@ -146,6 +146,8 @@ class History:
             await self.change_links(0.2)
             await w.send_heartbeats(sleeping)
             await self.take_everything()
+            if not (w.sites or w.mode):
+                await self.take_what_is_shown()
         for site in w.sites:
             await self.set_link(site, "up")
         await w.ask_for_everything(one_by_one=True)
@@ -196,6 +198,16 @@ class History:
             await w.pool.advance(0.05)
             if w.mode == "named":
                 await w.send_heartbeats()
+
+    async def take_what_is_shown(self):
+        w, taken = self.w, []
+        await w.settle()
+        shown = w._server(w.pool).admin.views.get_feature("cad").counts.available
+        while use := await w.take(Need(), ""):
+            taken.append(use)
+        assert len(taken) == shown, f"view: {shown} available, and {len(taken)} granted"
+        await w._leave_all(taken)
+        await w.pool.advance(0.05)
 
     def is_bad(self, site):
         return site.parent_link.is_cut or site.parent_link.loses_responses

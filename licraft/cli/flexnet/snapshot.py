@@ -172,6 +172,8 @@ class LmstatSnapshot:
                 uses.append(
                     FlexnetReservation(held, "GROUP", self._name_holding_servers(seats), speaker)
                 )
+            if held := seats.seat_counts.held_for_displaced:
+                uses.append(FlexnetReservation(held, "GROUP", "earlier_license", speaker))
             uses += set_aside
             uses += [
                 _build_queued_request(request, seats, servers[request.server])

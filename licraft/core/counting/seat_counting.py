@@ -62,6 +62,7 @@ def count_seats(
     lingering: int = 0,
     wanted: int = 0,
     has_lease: bool = True,
+    claimable: int | None = None,
 ) -> SeatCounts:
     """Count a feature's seats, given the seats in use at each server.
 
@@ -91,6 +92,7 @@ def count_seats(
         is_over=seats.excess_seats > 0,
         down=sum(list_down_seats(state, seats, in_use_by_server).values()),
         wanted=wanted,
+        claimable=claimable,
     )
 
 

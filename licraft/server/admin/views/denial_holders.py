@@ -7,18 +7,25 @@ not see names, get neither these denials nor their texts in events.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from math import ceil, inf
 
+from msgspec.structs import replace
+
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.counting.competition import Competition
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.seats.pool_held_seats import HoldPurpose, PoolHeldSeats
 from licraft.offline.checkout_records import LONG_TTL_S
 from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.checkout.model.seat_request import SeatRequest
+from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.context import ServerContext
+from licraft.server.license.code_selection import filter_for_request
 from licraft.server.seats.ledger_messages import (
+    LIST_LIMIT,
     CheckoutQuery,
     CheckoutQueryResult,
     LargestCheckoutQuery,
@@ -35,6 +42,7 @@ _FRESH_PER_SEARCH_S = 20
 """A result is reused for this many times as long as the search took, so that a slow peer or a
 large ledger delays few denials.
 """
+_MAX_SEARCHES = 10_000
 _MAX_LISTED = 50
 _MAX_NAMED = 5
 _MAX_NAMES_CHARS = 150
@@ -58,10 +66,13 @@ class _Search:
 class DenialHolders:
     """Describes the holders of a feature on all servers, from cached queries."""
 
-    def __init__(self, context: ServerContext, ledger_sync: LedgerSync) -> None:
+    def __init__(
+        self, context: ServerContext, ledger_sync: LedgerSync, quota_claimer: QuotaClaimer
+    ) -> None:
         self._context = context
+        self._quota_claimer = quota_claimer
         self._ledger_sync = ledger_sync
-        self._searches: dict[tuple[str, str], _Search] = {}
+        self._searches: dict[tuple[object, str], _Search] = {}
 
     async def name_users(self, request: SeatRequest, denial: Problem) -> str:
         """Return a text such as `in use by ann@ws1, bob@ws2` for an application's user, or ""."""
@@ -71,11 +82,43 @@ class DenialHolders:
             return ""
         feature = request.client_request.feature
         query = partial(CheckoutQuery, feature=feature, limit=_MAX_LISTED)
-        listings = await self._search(("all", feature), query)
+        listings = await self._search(("all", feature), partial(self._query_servers, query))
         texts = [self._describe_silent_seat(listings, request.client.user)]
         if denial.code == DenialCode.NO_SEATS and denial.cause == (request.product and PRODUCT_CAP):
+            if not denial.cause and (competition := self.find_competition(request)):
+                search = partial(self._list_competitors, feature, competition)
+                listings = await self._search((filter_for_request(request), feature), search)
             texts.insert(0, _format_users(listings))
         return "; ".join(filter(None, texts))
+
+    def find_competition(self, request: SeatRequest) -> Competition | None:
+        """Return what a request competes for, unless any holder's seat would help it."""
+        state = self._context.state
+        demand = self._quota_claimer.required_claim(request, filter_for_request(request))
+        if demand is None or request.feature not in state.table.features:
+            return None
+        claim = ProposedClaim(
+            request.feature, request.count, version=demand.version, proofs=demand.proofs
+        )
+        competition = Competition(state, claim, demand.terms)
+        return competition if competition.is_narrow() else None
+
+    async def _list_competitors(
+        self, feature: str, competition: Competition
+    ) -> list[CheckoutQueryResult]:
+        """List the holders that compete, and look beyond the oldest only if some do not."""
+        for limit in _MAX_LISTED, LIST_LIMIT:
+            listings = await self._query_servers(
+                partial(CheckoutQuery, feature=feature, limit=limit)
+            )
+            listed = [each.id for listing in listings for each in listing.checkouts]
+            ids = competition.select_competitors(listed)
+            if ids.issuperset(listed) or not any(listing.truncated for listing in listings):
+                break
+        return [
+            replace(each, checkouts=[c for c in each.checkouts if c.id in ids][:_MAX_LISTED])
+            for each in listings
+        ]
 
     def _describe_silent_seat(self, listings: list[CheckoutQueryResult], user: str) -> str:
         ttl_s = self._context.state.ttl_s
@@ -89,12 +132,16 @@ class DenialHolders:
         return ""
 
     async def _search(
-        self, key: tuple[str, str], make_query: Callable[[str], CheckoutQuery]
+        self,
+        key: tuple[object, str],
+        run: Callable[[], Coroutine[None, None, list[CheckoutQueryResult]]],
     ) -> list[CheckoutQueryResult]:
         began_s = self._context.now()
         search = self._searches.get(key)
         if search is None or began_s >= search.stale_s:
-            new = _Search(asyncio.create_task(self._query_servers(make_query)))
+            if len(self._searches) > _MAX_SEARCHES:
+                self._searches.clear()
+            new = _Search(asyncio.create_task(run()))
             search = self._searches[key] = new
 
             def start_aging(_: object) -> None:
@@ -123,7 +170,7 @@ class DenialHolders:
         """
         feature = request.feature
         query = partial(LargestCheckoutQuery, feature=feature)
-        answers = await self._search(("largest", feature), query)
+        answers = await self._search(("largest", feature), partial(self._query_servers, query))
         state = self._context.state
         found = [(each, "") for response in answers for each in response.checkouts]
         held = (each for each in state.pool_held.values() if each.feature == feature)

@@ -42,6 +42,7 @@ from licraft.schema.pool import PoolInstanceView, PoolView
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.servers import Readiness, ServerView
+from licraft.server.admin.views.holder_terms import HolderTerms
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
 from licraft.server.admin.views.setup_progress import SetupProgress
@@ -390,6 +391,10 @@ class PoolViews:
                 charged = count if each == closest[-1] else min(count, room)
                 views[each].in_use += charged
                 count -= charged
+        if self.seat_counter.has_displaced_holders(feature):
+            for digest, view in views.items():
+                room = self.seat_counter.count_claimable(feature, options=digest)
+                view.held_for_displaced = max(0, view.seats - view.in_use - room) or UNSET
         return list(views.values())
 
     def _build_version_views(self, seats: FeatureSeats, counts: SeatCounts) -> list[VersionView]:
@@ -405,6 +410,8 @@ class PoolViews:
                 else 0
             )
             free = max(0, min(free, there - used))
+            if free and place and seats.feature in self._license_manager.terms.different_options:
+                free = min(free, self.seat_counter.count_claimable(seats.feature, version))
             is_uncounted = seats.is_unlimited and there >= UNCOUNTED_SEATS
             found.append(VersionView(version or None, count, free, is_uncounted or UNSET))
         return found
@@ -505,8 +512,9 @@ class PoolViews:
     ) -> list[AuthorizationView]:
         views: list[AuthorizationView] = []
         for start in range(0, len(lines), _LINES_AT_ONCE):
+            terms = HolderTerms(self._context.state, self._license_manager.terms)
             views += [
-                _build_checkout_view(server, line, self._context.state)
+                terms.add_to(_build_checkout_view(server, line, self._context.state))
                 for _, server, line in lines[start : start + _LINES_AT_ONCE]
             ]
             await asyncio.sleep(0)  # Yield so that checkouts are not delayed.

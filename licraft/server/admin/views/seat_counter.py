@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from licraft.core.counting.competition import Competition
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.seat_counting import (
     count_seats,
     split_reserved_seats,
     sum_pool_held_seats,
 )
+from licraft.core.counting.supply import derive_terms_demand, has_displaced_holders
+from licraft.core.licenses.license_terms import TermsDemand
+from licraft.core.product_version import version_coverage_sort_key as reach
 from licraft.core.seat_counts import SeatCounts
+from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.quota import cached_counter
 from licraft.schema.policies import RuleList, RuleView
@@ -72,7 +78,36 @@ class SeatCounter:
             lingering=lingering,
             wanted=waiting.get(WaitReason.SEATS, (0, 0))[1],
             has_lease=not self.has_lease_ended(feature),
+            claimable=self.count_claimable(feature)
+            if self.has_displaced_holders(feature)
+            else None,
         )
+
+    def has_displaced_holders(self, feature: str) -> bool:
+        """Return whether holders from an earlier license may count toward several codes."""
+        state = self._context.state
+        if feature not in self._license_manager.terms.different_options:
+            return False
+        demand = self._build_demand(feature)
+        return has_displaced_holders(state, feature, demand, state.quotas)
+
+    def count_claimable(self, feature: str, version: str | None = None, options: str = "") -> int:
+        """Return the seats that the codes have left, for a version or a digest of options."""
+        claim = ProposedClaim(feature, MAX_SEATS, version=version)
+        demand = self._build_demand(feature, version, options)
+        return Competition(self._context.state, claim, demand).room
+
+    def _build_demand(
+        self, feature: str, version: str | None = None, options: str = ""
+    ) -> TermsDemand:
+        groups = self._license_manager.terms.groups(feature).values()
+        eligible = (
+            each.key
+            for each in groups
+            if options in ("", each.terms.options)
+            and (version is None or reach(each.terms.version) >= reach(version))
+        )
+        return derive_terms_demand(eligible, ((each.key, each.seats) for each in groups))
 
     def has_lease_ended(self, feature: str) -> bool:
         """Return whether this pool is a site whose lease of a feature has ended."""

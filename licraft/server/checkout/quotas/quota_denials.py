@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.admission import Quota, QuotaKind
+from licraft.core.counting.supply import has_displaced_holders
 from licraft.core.licenses.license import UNCOUNTED_SEATS
 from licraft.core.licenses.license_terms import TermsDemand, count_free_seats
 from licraft.core.seat_counts import SEAT
@@ -184,7 +185,9 @@ class QuotaDenials:
                 "with different terms, which one license proof cannot cover: request fewer at a "
                 "time"
             )
-        elif total >= in_service and (twice := self._count_charged_twice(request.feature, terms)):
+        elif total >= in_service and (
+            twice := self._count_charged_twice(request.feature, terms, free)
+        ):
             free += twice
             detail = describe_use(request.count, total - free, total, unit, "for this request")
             detail += "; seats from an earlier license count toward every code with their options"
@@ -196,9 +199,11 @@ class QuotaDenials:
             detail += self._explain_lease(request)
         return _deny_seats(request.feature, detail, total - free, total, unit)
 
-    def _count_charged_twice(self, feature: str, terms: TermsDemand) -> int:
+    def _count_charged_twice(self, feature: str, terms: TermsDemand, left: int) -> int:
         """Return the unused seats that are not free, because held seats have their options."""
         state = self._context.state
+        if has_displaced_holders(state, feature, terms, state.quotas):
+            return max(0, self.shortages.count(state.table.features[feature]).unused - left)
         held = state.quotas.terms.get(feature, {})
         free = count_free_seats(feature, terms.licensed, held, state.editions)
         unused = sum(seats for _, seats in terms.licensed) - sum(held.values())

@@ -135,8 +135,14 @@ class RemoteSeatEstimator:
             return 0
         now_s = state.median_wall_clock_s
         for site in state.sites.values():
-            classes = (lease.seat_class for lease in site.leases.values())
-            if any(each.feature == feature and each.terms in terms for each in classes):
+            idle = sum(
+                max(0, state.pool_held[id].count - lease.in_use)
+                for id, lease in site.leases.items()
+                if lease.seat_class.feature == feature
+                and lease.seat_class.terms in terms
+                and id in state.pool_held
+            )
+            if idle:
                 seats = list_site_seats(state, site).get(feature, SeatsAtSite())
-                total += _count_spare_seats(state, site, feature, seats, now_s)
+                total += min(idle, _count_spare_seats(state, site, feature, seats, now_s))
         return total

@@ -71,3 +71,18 @@ def reseat_holders(
             offered[old.id] -= moved
     report = structs.replace(report, holds=dict(+holds), keeps=dict(+keeps))
     return {classes[id]: count for id, count in (+there).items()}, report
+
+
+def split_use(state: PoolState, seats: HeldSeats, report: FeatureReport) -> Counter[SeatClass]:
+    """Return which of a site's seats are in use. Holders that need nothing special have any."""
+    wanted: list[tuple[SeatClass | None, int]] = list(seats.items())
+    if report.running and len(seats) > 1:
+        seater = HolderSeater(next(iter(seats)).feature, seats, state.editions)
+        wanted[:0] = [(each.seat, each.seats) for each in seater.pair(tuple(report.running), seats)]
+    used, left = Counter[SeatClass](), report.in_use
+    for seat, count in wanted:
+        if seat is not None:
+            taken = min(left, count, seats[seat] - used[seat])
+            used[seat] += taken
+            left -= taken
+    return used

@@ -1,0 +1,92 @@
+"""Denials and lists show what the pool counts, if a feature has several editions or versions."""
+
+from dataclasses import replace
+
+import pytest
+from msgspec import UNSET
+
+from licraft.cli.flexnet.snapshot import LmstatSnapshot, OfflineAndReservedSeats
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from terms.oracle import Code, Need
+from terms.table import open_world
+
+pytestmark = pytest.mark.gate
+
+BASIC, PRO = Code(2, "basic", support="26"), Code(1, "pro", 2, support="27")
+MAX = ClientInfo("c", "max", "ws9", pid=1)
+
+
+async def name_holders(w, **needs):
+    """Return the end of a denial, and the users in a dry run."""
+    server = w.pool.server("hq")
+    _, denial = await w.pool.checkout("hq", CheckoutRequest("cad", client=MAX, **needs))
+    options = "\n".join(needs.get("options", ()))
+    check = await server.check("cad", 1, needs.get("version", ""), "max", "ws9", options=options)
+    return denial.detail.partition("in use by ")[2], [each.client.user for each in check.holders]
+
+
+@pytest.mark.parametrize("others", [1, 2, 120])
+@pytest.mark.parametrize("needs", [{"options": ["edition=pro"]}, {"version": "2"}])
+async def test_only_the_holder_of_the_scarce_seat_is_named(needs, others):
+    async with open_world("pool") as w:
+        await w.install((replace(BASIC, count=max(2, others)), PRO))
+        for number in range(others):
+            assert await w.take(Need("basic"), f"user{number}")
+        await w.pool.advance(1)
+        assert await w.take(Need("pro"), "zoe")
+        named, listed = await name_holders(w, **needs)
+        assert (named.split()[0], "user" in named, listed) == ("zoe@ws1", False, ["zoe"])
+
+
+async def test_a_request_for_any_seat_names_every_holder():
+    async with open_world("pool") as w:
+        await w.install((BASIC, PRO))
+        for user in "ann", "bob", "zoe":
+            assert await w.take(Need(), user)
+        assert await name_holders(w) == ("ann@ws1, bob@ws1, zoe@ws1", ["ann", "bob", "zoe"])
+
+
+async def test_a_version_without_editions_names_only_those_who_need_it():
+    async with open_world("pool") as w:
+        await w.install((Code(1), Code(1, version=2)))
+        assert await w.take(Need(), "ann")
+        assert await w.take(Need(version=2), "zoe")
+        assert await name_holders(w, version="2") == ("zoe@ws1", ["zoe"])
+        listing = await w.pool.server("hq").admin.views.list_checkouts("cad", None, None)
+        shown = [(each.version, each.options) for each in listing.authorizations]
+        assert shown == [("1", UNSET), ("2", UNSET)]
+
+
+async def test_the_holders_of_an_exceeded_edition_are_named():
+    async with open_world("pool") as w:
+        await w.install((BASIC, replace(PRO, count=2)))
+        for user, edition in ("ann", "basic"), ("yan", "pro"), ("zoe", "pro"):
+            assert await w.take(Need(edition), user)
+        await w.install((replace(BASIC, count=5), PRO))
+        assert await name_holders(w, options=["edition=pro"]) == (
+            "yan@ws1, zoe@ws1",
+            ["yan", "zoe"],
+        )
+
+
+async def test_a_seat_that_a_displaced_holder_blocks_is_not_shown_as_available():
+    async with open_world("pool") as w:
+        await w.install((BASIC, PRO))
+        assert await w.take(Need("pro"))
+        await w.install((BASIC, replace(PRO, support="26"), Code(1, "basic", 2, support="27")))
+        views = w.pool.server("hq").admin.views
+        view = views.get_feature("cad")
+        assert (view.counts.available, view.counts.held_for_displaced) == (2, 1)
+        assert [each.free for each in view.versions] == [2, 0]
+        left = [
+            each.seats - each.in_use - (each.held_for_displaced or 0) for each in view.by_options
+        ]
+        assert left == [2, 0, 0]
+        (ann,) = (await views.list_checkouts("cad", None, None)).authorizations
+        assert (ann.version, ann.options) == ("2", ["edition=pro", "support=27"])
+        assert await name_holders(w, options=["support=27"]) == ("ann@ws1", ["ann"])
+        facts = views.pool_status(), views.get_license(), [view], {}, frozenset(), []
+        report = LmstatSnapshot(*facts, OfflineAndReservedSeats([], {}, []))
+        assert "earlier_license" in "".join(next(report.feature_sections()).format_lines())
+        assert await w.take(Need(), "", count=2)
+        assert not await w.take(Need(), "")
