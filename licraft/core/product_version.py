@@ -77,6 +77,21 @@ def version_coverage_sort_key(licensed: str) -> tuple[VersionPart, ...]:
     return (*version_sort_key(licensed)[:-1], _ALL) if licensed else (_ALL,)
 
 
+def required_version_sort_key(version: str) -> tuple[VersionPart, ...]:
+    """Return a key that sorts the versions that applications need. An empty one is the newest."""
+    return version_sort_key(version) if version else (_ALL,)
+
+
+@lru_cache(maxsize=4096)
+def find_latest_covered(licensed: str) -> str:
+    """Return a product version that needs a code for `licensed`, and not for one of its updates.
+
+    A code for 2026.1 also serves the product version 2026, but only one for 2026 serves 2026.5.
+    """
+    latest = f"{licensed}.999999999"
+    return latest if licensed and covers_version(licensed, latest) else licensed
+
+
 @lru_cache(maxsize=4096)
 def count_too_old_versions(versions: SeatsByVersion, required_version: str) -> int:
     """Return how many of the licensed versions, oldest first, are too old for `required_version`.

@@ -11,6 +11,7 @@ from math import ceil, inf
 from zlib import crc32
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from support.virtual.sites import back_up, restore
 
 from licraft.bookings import BookingChange, BookingRequest
 from licraft.core.licenses.license_terms import terms_of_code
@@ -180,6 +181,14 @@ class World:
     async def settle(self):
         del self.licenses[:-1]
         await self.pool.advance(1.1 if self.home is self.pool else 3)
+
+    async def restore_parent(self, stack):
+        self.trace.append("the parent is restored from a new backup")
+        backup = back_up(self.pool)
+        self.pool = await restore(stack, self.pool, backup, wall_believed_after_s=0.0, ttl_s=600)
+        self._trust_keys()
+        for site in self.sites:
+            site.parent_link.parent = self.pool
 
     async def restart(self):
         name = self.kill()

@@ -34,7 +34,7 @@ from licraft.core.licenses.license_terms import (
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE, find_newest
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductDemand
-from licraft.core.product_version import SeatsByVersion, count_too_old_versions
+from licraft.core.product_version import SeatsByVersion, count_too_old_versions, find_latest_covered
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.pool_held_seats import (
     HoldPurpose,
@@ -220,7 +220,8 @@ def find_proved_version(state: PoolState, feature: str, terms: SeatsByTerms) -> 
 def find_step_version(state: PoolState, id: str, terms: SeatsByTerms) -> str | None:
     """Return `QuotaClaim.step_version` for the claim `id`, if it gets these `terms`."""
     is_step = is_step_checkout(id) and state.version >= COMBINATIONS_SINCE
-    return find_newest(parse_terms(key).version for key, _ in terms) if is_step else None
+    versions = (find_latest_covered(parse_terms(key).version) for key, _ in terms)
+    return find_newest(versions) if is_step else None
 
 
 # The replaced claim

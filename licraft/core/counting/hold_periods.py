@@ -131,7 +131,9 @@ def list_claims_on(state: PoolState, id: str, day: date) -> list[QuotaClaim]:
     site = state.sites.get(holding.held_for) if holding.purpose is HoldPurpose.SITE else None
     lease = site.leases.get(id) if site else None
     if lease and lease.succession and lease.succession.day <= day:
-        return [make_lease_claim(*each) for each in lease.succession.split(holding.count).items()]
+        return [
+            make_lease_claim(state, *each) for each in lease.succession.split(holding.count).items()
+        ]
     claim = state.quotas.claims.get(id) or QuotaClaim((), holding.feature, holding.count)
     product = holding.product
     if product is not None and claim.product is None:

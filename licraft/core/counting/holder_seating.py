@@ -14,6 +14,7 @@ from licraft.core.counting.combinations import CombinationRoom
 from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.running_terms import ANY_OPTIONS, Holder, RunningTerms, SeatsByHolder
+from licraft.core.product_version import find_latest_covered
 from licraft.core.product_version import version_coverage_sort_key as reach
 from licraft.core.site_records.sites import SeatClass
 
@@ -31,7 +32,7 @@ def describe_class(seat_class: SeatClass) -> RunningTerms:
     """Return the most that a site can run on a seat of a class."""
     terms = parse_terms(seat_class.terms)
     signer = seat_class.signer if seat_class.is_bound else None
-    return RunningTerms(terms.options, terms.version, signer)
+    return RunningTerms(terms.options, find_latest_covered(terms.version), signer)
 
 
 def describe_lease(seats: Mapping[SeatClass, int]) -> SeatsByHolder:

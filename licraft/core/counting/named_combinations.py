@@ -15,6 +15,7 @@ from licraft.core.licenses.license_terms import SeatsByTerms, SeatTerms
 from licraft.core.licenses.named_users import NamedUserList, Place, PlaceClass, PlaceRequest
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE, Holder, RunningTerms
 from licraft.core.pool.state import PoolState
+from licraft.core.product_version import find_latest_covered
 from licraft.core.product_version import version_coverage_sort_key as reach
 
 
@@ -102,7 +103,7 @@ def _serves(own: PlaceClass, place: Place) -> bool:
 
 
 def _describe(places: Iterable[Place | PlaceClass]) -> Holder:
-    return tuple(RunningTerms(each.options, each.version) for each in places)
+    return tuple(RunningTerms(each.options, find_latest_covered(each.version)) for each in places)
 
 
 def _list_sold(classes: Iterable[PlaceClass]) -> SeatsByTerms:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from licraft.core.product_version import version_coverage_sort_key as reach
+from licraft.core.product_version import required_version_sort_key
 
 COMBINATIONS_SINCE = 8
 """The first state version that limits combinations of terms (`core.counting.combinations`)."""
@@ -34,4 +34,5 @@ SeatsByHolder = tuple[tuple[Holder, int], ...]
 
 def find_newest(versions: Iterable[str | None]) -> str | None:
     """Return the newest of some values of `RunningTerms.version`."""
-    return max((each for each in versions if each is not None), key=reach, default=None)
+    known = (each for each in versions if each is not None)
+    return max(known, key=required_version_sort_key, default=None)

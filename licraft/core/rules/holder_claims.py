@@ -172,7 +172,7 @@ def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
     if state.version >= COMBINATIONS_SINCE:
         site_holders.update_claims(state, name, sales)
     claims = [
-        _claim_dropped_terms(site, old, count, sales[old.feature])
+        _claim_dropped_terms(state, site, old, count, sales[old.feature])
         for old, count in _count_resold_seats(state, site, sales).items()
     ]
     for use in site.products:
@@ -187,9 +187,11 @@ def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
         state.quotas.remove_claim(id)
 
 
-def _claim_dropped_terms(site: Site, old: SeatClass, count: int, sold: SoldTerms) -> QuotaClaim:
+def _claim_dropped_terms(
+    state: PoolState, site: Site, old: SeatClass, count: int, sold: SoldTerms
+) -> QuotaClaim:
     """Return a lease's claim for the class `old`, without what the site's leases count already."""
-    claim = make_lease_claim(old, count).without_keys()
+    claim = make_lease_claim(state, old, count).without_keys()
     classes = (lease.seat_class for lease in site.leases.values())
     leased = [new for new in classes if new.feature == old.feature]
     if not any(sold.sells_dropped_option(old.terms, new.terms) for new in leased):

@@ -25,7 +25,7 @@ def store_lease(state: PoolState, name: str, id: str, lease: SiteLease, count: i
         )
     holding.count = count
     state.pool_held[id] = holding
-    state.quotas.replace_claim(id, make_lease_claim(lease.seat_class, count))
+    state.quotas.replace_claim(id, make_lease_claim(state, lease.seat_class, count))
 
 
 def identify_site(name: str) -> ClientIdentity:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from licraft.core.counting.lease_admission import make_lease_claim
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.log.commands import StartOfflineCheckout
 from licraft.core.log.events import Event
@@ -25,6 +28,11 @@ def advance_version(state: PoolState, version: int, events: list[Event]) -> None
     state.version = version
     if before < COMBINATIONS_SINCE <= version:
         state.quotas.rebuild_holders()
+        for site in state.sites.values():
+            for id, lease in site.leases.items():
+                if (old := state.quotas.claims.get(id)) is not None:
+                    claim = make_lease_claim(state, lease.seat_class, old.count)
+                    state.quotas.replace_claim(id, replace(old, version=claim.version))
     if before < StartOfflineCheckout.SINCE and version >= SINCE:
         state.has_own_holder_keys = True
     if state.license.sequence:  # A newer version may interpret the license differently.

@@ -115,9 +115,8 @@ async def restore(company, old, backup, part_bytes=10**6, **options):
     saved, license_text, seed = backup
     for name in old.running:
         old.crash(name)
-    new = InProcessPool(
-        len(old.names), ttl_s=TTL_S, tick_s=0.1, secret=seed, key=old.key, **options
-    )
+    options = {"ttl_s": TTL_S, "tick_s": 0.1} | options
+    new = InProcessPool(old.names, secret=seed, key=old.key, **options)
     new.parent_link = old.parent_link
     await company.enter_async_context(new)
     head, *parts = [piece for piece, _ in split_backup(saved, part_bytes)]

@@ -7,8 +7,8 @@ from functools import cache
 from msgspec import UNSET
 
 from licraft.core.licenses.editions import edition_of
-from licraft.core.licenses.running_terms import find_newest
 from licraft.core.pool.state import PoolState
+from licraft.core.product_version import covers_version
 from licraft.schema.checkouts import AuthorizationView
 from licraft.server.license.terms import LicensedTerms
 
@@ -28,7 +28,8 @@ class HolderTerms:
         own = claims.get(view.id)
         if len(self._terms.by_version.get(feature, ())) > 1 and feature in state.table.features:
             given, _ = self._terms.of_checkout(state, view.id, feature)
-            view.version = find_newest((given or "", own.version if own else None)) or UNSET
+            is_newer = own is not None and not covers_version(given, own.version or None)
+            view.version = (own.version if own and is_newer else given) or UNSET
         if feature in self._terms.different_options:
             # A job step without a claim has the terms of its booking.
             claim = own if own and own.list_holders() else None

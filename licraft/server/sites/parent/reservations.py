@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from msgspec import structs
 
 from licraft.core.counting.lease_admission import HeldSeats
-from licraft.core.product_version import count_too_old_versions
+from licraft.core.product_version import count_too_old_versions, find_latest_covered
 from licraft.core.seats.quota import QuotaState
 from licraft.core.site_records.sites import Site, resolve_limits
 from licraft.policies.schedule import to_utc_datetime
@@ -94,7 +94,10 @@ class ReservationGuard:
                 ids = frozenset(
                     id
                     for id, each in classes.items()
-                    if count_too_old_versions(versions, each.code.version or "") >= place
+                    if count_too_old_versions(
+                        versions, find_latest_covered(each.code.version or "")
+                    )
+                    >= place
                 )
                 yield UnreservedSeats(ids, sum(n for _, n in versions[place:]) - used - idle)
 

@@ -10,7 +10,7 @@ from licraft.core.counting.lease_admission import awaits_license_recount
 from licraft.core.counting.leased_license import count_claimed_seats
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.running_terms import Holder, RunningTerms
-from licraft.core.product_version import count_too_old_versions
+from licraft.core.product_version import count_too_old_versions, find_latest_covered
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.server.sites.messages import MAX_HOLDER_KINDS
 from licraft.server.sites.uplink.planning.class_mix import ClassMix
@@ -49,7 +49,8 @@ def list_running_terms(mix: ClassMix) -> list[tuple[Holder, int]] | None:
     def complete(terms: RunningTerms) -> RunningTerms:
         """Fill in what the claim leaves out, because a later license may make it matter."""
         position = 0 if terms.version is None else count_too_old_versions(versions, terms.version)
-        version = versions[position][0] if position < len(versions) else terms.version
+        is_sold = position < len(versions)
+        version = find_latest_covered(versions[position][0]) if is_sold else terms.version
         options = terms.options or (classes[0].options if classes else "")
         return RunningTerms(options, version, terms.signer)
 

@@ -1,0 +1,107 @@
+"""Pools of 1.1 are upgraded while programs run terms whose code has been replaced."""
+
+from functools import partial
+
+import pytest
+from support.real.bound_licenses import install
+from support.real.processes import wait_for
+from support.real.site_processes import add_site, join
+
+from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.vendor import make_code
+from released import holdings
+from released.upgrade_fixtures import PATIENCE_S, post, renew_all, run_released_pool, state_version
+from released.upgrade_fixtures import python as python
+from released.upgrade_fixtures import site as site
+
+pytestmark = [pytest.mark.gate, pytest.mark.parametrize("python", ["3c3c8051"], indirect=True)]
+
+PRO = {"options": ["edition=pro"], "version": "2"}
+
+
+@pytest.fixture
+def three(python, tmp_path):
+    yield from run_released_pool(python, tmp_path / "three", 3)
+
+
+@pytest.fixture
+def parent(python, tmp_path):
+    yield from run_released_pool(python, tmp_path / "parent", 1)
+
+
+def make_seller(pool):
+    pool.wait_ready()
+    key = wait_for(lambda: pool.get("alpha", "/v1/pool")["pool_key"], PATIENCE_S, "a pool key")
+
+    def sell(count, version, **options):
+        terms = {"count": count, "version": version, "options": options, "pool_key": key}
+        return make_code(pool.vendor, feature="cad", **terms)
+
+    return sell
+
+
+def hold(pool, user, **needs):
+    token = pool.grant("alpha", wait=30, client={"user": user}, **needs)["token"]
+    return {"name": user, "token": token, "code": None}
+
+
+def upgrade(pool, name):
+    pool.stop(name)
+    pool.start(name)
+    pool.wait_ready(within_s=PATIENCE_S)
+
+
+def await_new_version(pool):
+    wait_for(lambda: state_version(pool) == LATEST_STATE_VERSION, PATIENCE_S, "the new version")
+
+
+def assert_denied(pool, **needs):
+    response = pool.checkout("alpha", wait=2, **needs)
+    assert response.code == "no_seats", response
+
+
+def test_three_servers_keep_all_seats_and_then_count_the_combination(three):
+    sell = make_seller(three)
+    kept = sell(1, "1", edition="pro"), sell(2, "2", edition="basic")
+    install(three, *kept, sell(1, "2", edition="pro"), sequence=1, at="alpha")
+    ann = hold(three, "ann", **PRO)
+    laptop = holdings.build_request("cy", feature="cad", machine=["laptop"], seconds=3600)
+    laptop |= {"options": ["edition=basic"]}
+    offline = wait_for(lambda: post(three, "alpha", "/v1/offline", laptop).get("id"), 30, "a seat")
+    install(three, *kept, sell(1, "2", edition="pro", cloud="yes"), sequence=2, at="alpha")
+    for name in three.names:
+        upgrade(three, name)
+        renew_all(three, "alpha", [ann])
+    await_new_version(three)
+    assert_denied(three, **PRO)
+    assert offline in str(three.get("beta", "/v1/offline").body)
+    hold(three, "dee", options=["edition=basic"])
+    assert_denied(three, options=["edition=basic"])
+    renew_all(three, "alpha", [ann])
+    three.checkin("alpha", ann["token"])
+    hold(three, "bob", **PRO)
+    assert "Traceback" not in three.logs()
+
+
+@pytest.mark.parametrize("first", ["parent", "site"])
+def test_a_sites_withdrawn_edition_stays_counted_through_both_upgrades(parent, site, first):
+    sell = make_seller(parent)
+    site.wait_ready()
+    pro, basic = sell(1, "2", edition="pro"), partial(sell, version="2", edition="basic")
+    install(parent, pro, basic(2), sequence=1, at="alpha")
+    join(site, add_site(parent, "lyon"))
+    ann = hold(site, "ann", **PRO)
+    order = (parent, site) if first == "parent" else (site, parent)
+    for number, upgraded in enumerate(order, 1):
+        install(parent, basic(3), sequence=2 * number, at="alpha")
+        site.checkin("alpha", hold(site, "bob", options=["edition=basic"])["token"])
+        upgrade(upgraded, "alpha")
+        await_new_version(upgraded)
+        install(parent, pro, basic(3), sequence=2 * number + 1, at="alpha")
+        for pool in parent, site:
+            assert_denied(pool, **PRO)
+            pool.checkin("alpha", hold(pool, "bob", options=["edition=basic"], count=2)["token"])
+        renew_all(site, "alpha", [ann])
+    site.checkin("alpha", ann["token"])
+    hold(parent, "dee", **PRO)
+    assert "Traceback" not in parent.logs() + site.logs()
