@@ -1,7 +1,7 @@
 # The seeds that are known to fail, by suite. `make soak` replays those of `consistency` and
 # `simulation`, and fails if one passes, or fails without its `error`. tests/README.rst has the
 # rule for other seeds, and docs/reference/known-faults.rst describes the faults for users.
-# The known excesses need no seed, and are in tests/terms/test_known_excesses.py.
+# The known denials after ordinary sales need no seed, and are in tests/terms/ordinary_denials.txt.
 #
 # class:
 #   excess     more is granted than was sold

@@ -10,6 +10,7 @@ from support.state.pools import ALPHA, BETA, CAD, CAM, GAMMA, NAMES, TODAY, code
 
 from licraft.core.apply import apply
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.counting.holder_seating import describe_class
 from licraft.core.counting.withdrawn_terms import MAX_REMEMBERED, SoldTerms
 from licraft.core.licenses.license import LicenseCode, LicenseFile, pack_license
 from licraft.core.licenses.license_terms import terms_of_code
@@ -76,7 +77,7 @@ from licraft.core.prices import ProductClaim, ProductDemand, ProductUse
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, LendLevel
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, job_step_checkout_id
 from licraft.core.seats.quota import HolderNeeds
-from licraft.core.site_records.sites import OwnSeats, SeatDemand, WaitingRequest
+from licraft.core.site_records.sites import HolderReport, OwnSeats, SeatDemand, WaitingRequest
 from licraft.core.state_version import LATEST_STATE_VERSION
 
 ANN = ClientIdentity("c-1", "ann", "ws1", 17, "cad")
@@ -169,6 +170,7 @@ def stories() -> list[list[LogEntry]]:
         idle_seats,
         resold_edition,
         resold_edition_at_a_site,
+        displaced_holders,
     )
     return [story().log for story in told]
 
@@ -742,4 +744,49 @@ def resold_edition_at_a_site() -> Story:
     pool.license(editions[0], editions[-2], editions[-1])
     _recount(pool)
     renew(editions[-1], 2, uncovered={CAD: 1})
+    return pool
+
+
+def displaced_holders() -> Story:
+    """Version 8: holders in the pool and at a site run terms that no single code has anymore."""
+    old, basic, pro = _edition("pro", "2"), _edition("basic", "2"), _edition("pro")
+    pool = Story(old, formed_at=8)
+    pool.ask(AddSite("north", "credential", {}))
+
+    def take(id: str, edition: LicenseCode, *sold: LicenseCode) -> None:
+        claim = ClaimQuota(
+            *(ALPHA, id, CAD, 3, pool.state.quotas.policy, (), (), ()),
+            version=edition.version,
+            terms=((terms_of_code(edition).key, edition.count, 0),),
+            sequence=pool.state.license.sequence,
+            licensed=tuple((terms_of_code(each).key, each.count) for each in sold),
+        )
+        pool.say(claim, by=ALPHA)
+
+    def renew(edition: LicenseCode, count: int, *running: LicenseCode) -> None:
+        site = pool.state.sites["north"]
+        (sold,) = SoldTerms(CAD, [edition], pool.state.editions).list_classes()
+        if count and not site.leases:
+            pool.say(AddSiteSeats(ALPHA, "north", "instance", "a", sold, count), by=ALPHA)
+        seats = (RenewedSeats(sold, count, count, DAY_S, count),) if count else ()
+        classes = SoldTerms(CAD, running, pool.state.editions).list_classes()
+        runs = tuple(((describe_class(each),), 1) for each in classes)
+        reports = {CAD: HolderReport(runs, ((sold.id, count),))} if running else {}
+        renewal = RenewSite(
+            "north", "credential", "instance", site.serial + 1, site.serial, seats, 60
+        )
+        pool.say(replace(renewal, sequence=pool.state.license.sequence, holders=reports))
+
+    renew(old, 0)
+    renew(old, 2)
+    take("a", old)
+    pool.license(basic, pro)
+    _recount(pool)
+    renew(basic, 2)
+    renew(basic, 2, old)
+    again = replace(old, id="again", count=5, options=(*old.options, ("cloud", "yes")))
+    pool.license(basic, pro, again)
+    _recount(pool)
+    take("b", again, basic, pro, again)
+    take("c", pro, basic, pro, again)
     return pool

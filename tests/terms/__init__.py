@@ -14,5 +14,7 @@ holding, term or operation needs a row, and so does any case in which a random s
     oracle   the rule, which sees only license codes and responses
     world    pools and their clients, which show each grant to the oracle
     table    the licenses, changes, holdings and operations, and how a cell is played
+    ordinary the usual renewals and upgrades on a full pool, which must also deny no seat that fits
+    hostile  random histories of licenses, also with cut links and lost responses
     suite    the command line, `python -m tests.terms`
 """
