@@ -202,12 +202,15 @@ class History:
     async def take_what_is_shown(self):
         w, taken = self.w, []
         await w.settle()
-        shown = w._server(w.pool).admin.views.get_feature("cad").counts.available
+        views = w._server(w.pool).admin.views
+        shown = [views.get_feature("cad").counts.available]
         while use := await w.take(Need(), ""):
             taken.append(use)
-        assert len(taken) == shown, f"view: {shown} available, and {len(taken)} granted"
         await w._leave_all(taken)
         await w.pool.advance(0.05)
+        if w._expired:  # The pool may have freed an expired offline seat meanwhile.
+            shown.append(views.get_feature("cad").counts.available)
+        assert len(taken) in shown, f"view: {shown} available, and {len(taken)} granted"
 
     def is_bad(self, site):
         return site.parent_link.is_cut or site.parent_link.loses_responses

@@ -14,7 +14,10 @@ OPTIONS = "edition", "support"
 
 @dataclass(frozen=True)
 class Code:
-    """Seats of `cad`. With a `price`, it sells `flow` for seats of `cad`, and `count` is a cap."""
+    """Seats of `cad`. With a `price`, it sells `flow` for seats of `cad`, and `count` is a cap.
+
+    Without a `key`, it is not bound to the pool, and gives no proof.
+    """
 
     count: float
     edition: str = ""

@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from licraft.core.command_outcomes import CommandEffect
+from licraft.core.counting.proposed_claim import ProposedClaim
 from terms.oracle import Code, Need
 from terms.resold import BASIC, NEED, OLD_VERSION, OTHER_KEY, PRO, sell_pro_again
 from terms.table import open_world
@@ -40,3 +42,31 @@ async def test_the_first_extension_of_an_offline_seat_keeps_the_key_of_an_earlie
         await w.install((Code(1), first_key))
         assert not await w.take(Need(key="B"), "")
         await w.ask_for_everything()
+
+
+async def test_a_proof_that_has_moved_to_an_older_version_still_counts_toward_the_newer():
+    async with open_world("pool") as w:
+        await sell_pro_again(w, (OLD_VERSION, BASIC), replace(NEED, version=0))
+        assert not await w.take(Need("pro", 2), "")
+
+
+async def test_an_offline_seat_ends_before_its_combination_becomes_scarce():
+    pro = Code(1, "pro", 2, key="", support="26")
+    others = Code(1, "pro", key=""), Code(1, "basic", 2, key=""), replace(pro, support="")
+    async with open_world("pool") as w:
+        await w.install((replace(pro, support="25"),))
+        assert await w.take_offline(Need("pro", 2))
+        await w.install((*others, replace(pro, days=(-9, 0))))
+        bob = await w.take_offline(Need("pro", 2), user="bob")
+        await w.pass_midnight(others)
+        assert bob not in w.uses
+
+
+async def test_a_claim_from_before_a_holder_moved_is_proposed_again():
+    async with open_world("pool") as w:
+        await sell_pro_again(w, (OTHER_KEY, BASIC))
+        server = w.pool.server("hq")
+        state = server.state
+        terms = ((w.find_terms(BASIC), 9, 0),)
+        claim = ProposedClaim("cad", 1, "late", sequence=state.license.sequence, terms=terms)
+        assert (await server.proposer.submit(claim.to_command("hq"))).effect is CommandEffect.NONE

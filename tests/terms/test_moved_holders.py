@@ -103,14 +103,80 @@ async def test_a_moved_offline_seat_is_counted_after_midnight(taker):
             assert await w.take_offline(Need("basic"), seconds=2e5)
         await w.install((ONE_BASIC, THREE_PRO))
         await w.wait_for_report()
-        today = replace(BASIC, count=3, days=(-8, 0)), THREE_PRO
-        await w.install(today, later=(tomorrow := replace(BASIC, days=(1, 300)),))
         w.link.is_cut = True
+        today = ONE_BASIC, replace(BASIC, days=(-8, 0)), THREE_PRO
+        await w.install(today, later=(renewal := replace(BASIC, count=1, days=(1, 300)),))
         if taker == "offline":  # Its ticket must end with today's code.
             await w.take_offline(Need("basic"), user="bob", at=w.pool, seconds=2e5)
-        await w.pass_midnight((tomorrow, THREE_PRO))
+        await w.pass_midnight((ONE_BASIC, renewal, THREE_PRO))
         assert sum(use.need.edition == "basic" for use in w.uses) == 2
         assert not await w.take(Need("basic"), "", at=w.pool)
         await w.set_link(is_cut=False)
         await w.ask_for_too_much(everywhere=True)
         await w.ask_for_everything()
+
+
+async def test_another_site_is_not_promised_the_seat_that_a_moved_holder_needs_tomorrow():
+    async with open_world("two sites") as w:
+        first, second = w.sites
+        await move_a_basic_holder_to_pro(w, first)
+        await w.wait_for_report(first)
+        first.parent_link.is_cut = True
+        today = ONE_BASIC, replace(BASIC, days=(-8, 0)), THREE_PRO
+        await w.install(today, later=(renewal := replace(BASIC, count=1, days=(1, 300)),))
+        (last,) = await run(w, "basic", at=second)
+        await w.wait_for_report(second)
+        second.parent_link.is_cut = True
+        await w.pass_midnight((ONE_BASIC, renewal, THREE_PRO))
+        await w.leave(last)
+        assert not await w.take(Need("basic"), "", at=second)
+
+
+async def test_a_site_that_misses_a_move_can_still_use_its_old_seat():
+    async with open_world("site") as w:
+        w.site_limits = SiteLimitsBody(cap=1)
+        await w.install((BASIC, PRO))
+        (holder,) = await run(w, "pro")
+        await w.install((BASIC,))
+        await w.wait_for_report()
+        w.lose_next_move()
+        await w.install((BASIC, PRO))
+        await w.pool.advance(70)
+        assert w.link.loses_responses
+        await w.leave(holder)
+        await run(w, "basic")
+        await w.ask_for_too_much()
+
+
+@pytest.mark.parametrize("report", ["before the site knows", "while pro is not sold"])
+async def test_a_report_without_claims_does_not_end_the_count_of_an_edition(report):
+    """A site that leases only one code has no claims, so it reports no holders."""
+    async with open_world("site") as w:
+        await w.install((PRO,))
+        await run(w, "pro", "pro")
+        await w.wait_for_report()
+        if report == "before the site knows":
+            w.link.loses_responses = True
+            await w.install((Code(1, "pro"), ONE_BASIC))
+            await w.pool.advance(70)
+        else:
+            await w.install((BASIC,))
+            await w.wait_for_report()
+        w.link.is_cut = True
+        await w.install((Code(1, "pro"), Code(1, "pro", days=(-8, 300)), BASIC))
+        assert not await w.take(Need("pro"), "", at=w.pool)
+
+
+async def test_a_backup_has_the_earlier_leases_of_a_site_without_claims():
+    async with open_world("site") as w, AsyncExitStack() as stack:
+        w.site_limits = SiteLimitsBody(cap=2)
+        await w.install((replace(PRO, support="26"),))
+        await run(w, "pro", "pro")
+        await w.install((BASIC,))
+        await w.wait_for_report()
+        await w.restore_parent(stack)
+        await w.wait_for_report()
+        await w.set_link(is_cut=True)
+        await w.install((replace(BASIC, count=5), PRO))
+        assert not await w.take(Need("pro"), "", at=w.pool)
+        await run(w, "basic", at=w.pool)

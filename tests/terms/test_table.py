@@ -9,9 +9,10 @@ from functools import partial
 import pytest
 from support.runner.mutants import Mutant, assert_killed
 
+from licraft.core import state_version
 from licraft.core.licenses import named_places
 from licraft.core.rules import bookings, holder_claims, job_steps, quota
-from licraft.core.seats.quota import QuotaState
+from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaState
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.offline_tickets import TicketIssuer
 from licraft.server.checkout.quotas.shared_claims import SharedClaims
@@ -168,7 +169,9 @@ def test_no_grant_exceeds_what_is_sold_and_nothing_stays_taken(holding):
 
 @pytest.mark.mutant
 @pytest.mark.parametrize(("mutant", "name"), RULES, ids=[mutant.name for mutant, _ in RULES])
-def test_a_cell_fails_without_each_rule(mutant, name):
+def test_a_cell_fails_without_each_rule(mutant, name, monkeypatch):
+    # Later state versions also limit combinations, which hides some of these mutants.
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", COVERS_HOLDERS_SINCE)
     assert_killed(mutant, partial(play, list_cells()[name]))
 
 

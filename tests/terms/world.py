@@ -64,14 +64,14 @@ def _sign(code, mode, pool_key):
     elif mode == "named":
         terms = {"count": 10, "named_users": code.count, "reassign_after": 0}
     text = _make_code(
-        KEYS[code.key],
+        KEYS[code.key or "A"],
         id=_name_code(code),
         feature=code.feature,
         version=str(code.version),
         starts=TODAY + timedelta(code.days[0]),
         expires=TODAY + timedelta(code.days[1]),
         options={name: given for name, given in options.items() if given},
-        pool_key=pool_key,
+        pool_key=pool_key if code.key else None,
         replaces=[_name_code(code.replaces)] if code.replaces else (),
         **terms,
     )

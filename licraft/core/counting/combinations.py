@@ -293,9 +293,8 @@ def limit_combinations(
         rivals, proved = (select_proved(its, claim.signer, claim.foreign) for its in (holders, own))
         rooms.append((CombinationRoom(claim.feature, claim.provable, rivals, editions), proved))
 
-    # A program that moves, or reacquires a lost seat, goes on running the options that it had.
-    earlier = [terms for holder in own for terms in holder]
-    if claim.succeeds and not own:
+    earlier = []
+    if claim.succeeds and not own:  # A program that reacquires a seat still runs its old options.
         earlier = [RunningTerms(parse_terms(claim.succeeds).options, claim.version)]
 
     def find_wanted(key: str) -> Holder:

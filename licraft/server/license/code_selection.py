@@ -18,7 +18,6 @@ from typing import Protocol
 from msgspec import Struct, UnsetType, structs
 
 from licraft.core.counting import admission
-from licraft.core.counting.combinations import limit_combinations
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import derive_terms_demand, limit_to_terms
 from licraft.core.licenses.editions import SERVER_OPTIONS, edition_of
@@ -305,7 +304,6 @@ class CodeSelector:
             held if demand.licensed else None,
             others.count_proved_terms(feature, demand.foreign),
         )
-        free = limit_combinations(free, claim, others, state.editions, own)
         return claim if choose_terms(free, claim.count, proved=True) else replace(claim, terms=())
 
     def find_proving_group(

@@ -1,0 +1,81 @@
+"""Fixed samples of the random histories and the ordinary sales pass. `make soak` plays the rest."""
+
+from functools import partial
+
+import pytest
+from support.runner.mutants import Mutant, assert_killed
+
+from licraft.core.counting import admission, named_combinations
+from licraft.core.counting.combinations import CombinationRoom
+from licraft.core.rules import quota, site_holders
+from terms import hostile, ordinary
+from terms.suite import sample_names
+
+pytestmark = pytest.mark.gate
+
+SEEDS = range(4)
+EVERY = 50
+
+_list_combinations = CombinationRoom.list_combinations
+_fits = named_combinations._fits
+
+
+def keep_free_seats(free, claim, other_claims, editions, old=None):
+    return free
+
+
+def forget_old_options(self, wanted, own=()):
+    return _list_combinations(self, wanted[:1], own)
+
+
+def ignore_proved_places(state, request, place):
+    return place.is_proved or _fits(state, request, place)
+
+
+def remove_rule(name, owner, attribute, replacement, kind, seed, killed_by="excess"):
+    mutant = Mutant(name, {(owner, attribute): replacement}, killed_by=killed_by)
+    return mutant, hostile.Cell(kind, seed)
+
+
+RULES = [
+    remove_rule("claims", admission, "limit_combinations", keep_free_seats, "pool", 11),
+    remove_rule("shared room", CombinationRoom, "add", lambda *_, **__: None, "booked", 11, "view"),
+    remove_rule(
+        "reacquired seats", CombinationRoom, "list_combinations", forget_old_options, "sleeping", 93
+    ),
+    remove_rule(
+        "first proofs", quota, "has_room_for_proof", lambda *_, **__: True, "sleeping", 125
+    ),
+    remove_rule("job steps", admission, "find_step_version", lambda *_, **__: None, "booked", 113),
+    remove_rule("places", named_combinations, "has_room", lambda *_, **__: True, "named", 8),
+    remove_rule("proved places", named_combinations, "_fits", ignore_proved_places, "named", 175),
+    remove_rule("sites", site_holders, "_list_adjustments", lambda *_, **__: (), "site", 3),
+]
+
+
+@pytest.mark.parametrize("kind", hostile.KINDS)
+def test_no_grant_in_a_random_history_exceeds_what_is_sold(kind):
+    seeds = {*SEEDS, *(cell.seed for _, cell in RULES if cell.kind == kind)}
+    for seed in sorted(seeds):
+        assert hostile.play(hostile.Cell(kind, seed)).grants.total() > hostile.CHANGES
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize(("mutant", "cell"), RULES, ids=[mutant.name for mutant, _ in RULES])
+def test_a_history_fails_without_each_rule(mutant, cell):
+    assert_killed(mutant, partial(hostile.play, cell))
+
+
+@pytest.mark.parametrize("holders", ordinary.HOLDERS)
+def test_after_an_ordinary_sale_every_seat_can_be_used_once(holders):
+    cells = ordinary.list_cells()
+    names = set(sample_names(EVERY, cells)) - ordinary.read_known_denials()
+    worlds = [
+        ordinary.play(cells[name]) for name in sorted(names) if cells[name].holders == holders
+    ]
+    assert worlds
+    assert all(world.grants for world in worlds)
+
+
+def test_the_known_denials_name_cells():
+    assert ordinary.read_known_denials() <= ordinary.list_cells().keys()
