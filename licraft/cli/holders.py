@@ -92,7 +92,11 @@ def holders(
         print_json(listing)
     else:
         columns = add_license_columns(_COLUMNS, listing.authorizations)
-        print_table(columns, listing.authorizations, ("PID", "GRANTED", "APP", "HEARTBEAT"))
+        print_table(
+            columns,
+            listing.authorizations,
+            ("PID", "GRANTED", "APP", "HEARTBEAT", "VERSION", "OPTIONS"),
+        )
     warn_if_incomplete(listing)
 
 

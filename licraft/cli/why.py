@@ -140,7 +140,7 @@ def why(
         columns = add_license_columns(_HOLDER_COLUMNS, holders)
         if any(each.site for each in holders):
             columns = {"SITE": lambda checkout: checkout.site or None, **columns}
-        print_table(columns, holders)
+        print_table(columns, holders, ("VERSION", "OPTIONS"))
         if len(check.holders) > _MAX_HOLDERS_SHOWN:
             click.echo(f"and more: `licraft holders --feature {quote_argument(needed.feature)}`")
     queued = [each for each in queue.waiting if is_same_user(each.client.user, requester.user)]

@@ -340,7 +340,7 @@ class AuthorizationView(Struct):
     """
     options: list[str] | UnsetType = UNSET
     """If the feature's codes differ in their options: those that the checkout counts toward, each
-    as NAME=VALUE. After a license change, they can be from several codes.
+    as NAME=VALUE, without the ones that all codes have.
     """
 
 

@@ -621,7 +621,7 @@ class AdminComponents:
             context, sites.parent_client, sites.link, *handlers, flush_ledger
         )
         sites.link.start_calls = parent_calls.start
-        holders = DenialHolders(context, ledger_sync, clients.quota_claimer)
+        holders = DenialHolders(context, ledger_sync, clients.quota_claimer, leased_seats)
         clients.checkouts.describe_holders = holders.describe_largest
         clients.checkouts.name_holders = holders.name_users
         self.dry_run = CheckoutDryRun(

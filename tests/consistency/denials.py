@@ -46,7 +46,12 @@ def read_why(client, check, units):
     """Return the figures in a dry run, and in what `licraft why` prints for it."""
     connection = Connection(check=lambda *_: check, queue=lambda _: QueueList([], 0, {}, []))
     text = connection.run(
-        why, feature=check.feature, count=check.count, user=client.user, host=client.host
+        why,
+        feature=check.feature,
+        count=check.count,
+        user=client.user,
+        host=client.host,
+        options={},
     )
     check_wording("why", text)
     headline = text.partition("\n")[0]

@@ -77,7 +77,7 @@ def test_a_seat_that_cannot_be_granted_is_not_shown_as_free(open_ui, pool):
 
 def test_the_commands_send_a_user_to_the_holder_of_the_edition(pool):
     (zoe,) = (row for row in pool.licraft("holders").stdout.splitlines() if "zoe" in row)
-    assert zoe.split()[-2:] == ["2026", "edition=pro"]
+    assert zoe.split()[-3:-1] == ["2026", "edition=pro"]
     for need in ("--option", "edition=pro"), ("--version", "2026"):
         why = pool.licraft("why", "cad", *need).stdout
         assert [user in why for user in ("ws-ann", "ws-bob", "ws-zoe")] == [False, False, True], why

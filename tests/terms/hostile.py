@@ -150,6 +150,7 @@ class History:
                 await self.take_what_is_shown()
         for site in w.sites:
             await self.set_link(site, "up")
+        await self.check_that_sites_are_quiet()
         await w.ask_for_everything(one_by_one=True)
 
     def list_needs(self):
@@ -211,6 +212,15 @@ class History:
         if w._expired:  # The pool may have freed an expired offline seat meanwhile.
             shown.append(views.get_feature("cad").counts.available)
         assert len(taken) in shown, f"view: {shown} available, and {len(taken)} granted"
+
+    async def check_that_sites_are_quiet(self):
+        w = self.w
+        for site in w.sites:
+            await w.pool.advance(3)
+            uplink = w._server(site).state.uplink
+            before = uplink.serial
+            await w.pool.advance(5)
+            assert uplink.serial - before < 4, f"traffic: {uplink.serial - before} renewals in 5 s"
 
     def is_bad(self, site):
         return site.parent_link.is_cut or site.parent_link.loses_responses

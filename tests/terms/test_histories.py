@@ -14,6 +14,8 @@ from terms.suite import sample_names
 pytestmark = pytest.mark.gate
 
 SEEDS = range(4)
+FOUND = {"pool": [1144], "named": [1028], "site": [1161], "bad link": [1177], "two sites": [1067]}
+"""Seeds that exposed an excess which no other test of the gate shows."""
 EVERY = 50
 
 _list_combinations = CombinationRoom.list_combinations
@@ -55,7 +57,7 @@ RULES = [
 
 @pytest.mark.parametrize("kind", hostile.KINDS)
 def test_no_grant_in_a_random_history_exceeds_what_is_sold(kind):
-    seeds = {*SEEDS, *(cell.seed for _, cell in RULES if cell.kind == kind)}
+    seeds = {*SEEDS, *FOUND.get(kind, ()), *(cell.seed for _, cell in RULES if cell.kind == kind)}
     for seed in sorted(seeds):
         assert hostile.play(hostile.Cell(kind, seed)).grants.total() > hostile.CHANGES
 

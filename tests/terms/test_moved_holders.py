@@ -180,3 +180,13 @@ async def test_a_backup_has_the_earlier_leases_of_a_site_without_claims():
         await w.install((replace(BASIC, count=5), PRO))
         assert not await w.take(Need("pro"), "", at=w.pool)
         await run(w, "basic", at=w.pool)
+
+
+async def test_a_site_with_a_displaced_holder_renews_its_lease_at_the_usual_rate():
+    async with open_world("site") as w:
+        await move_a_basic_holder_to_pro(w, w.home)
+        await w.pool.advance(10)
+        uplink = w.home.server("lyon").state.uplink
+        before = uplink.serial
+        await w.pool.advance(30)
+        assert uplink.serial - before <= 3

@@ -7,6 +7,7 @@ from msgspec import UNSET
 
 from licraft.cli.flexnet.snapshot import LmstatSnapshot, OfflineAndReservedSeats
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.sites import SiteLimitsBody
 from terms.oracle import Code, Need
 from terms.table import open_world
 
@@ -90,3 +91,29 @@ async def test_a_seat_that_a_displaced_holder_blocks_is_not_shown_as_available()
         assert "earlier_license" in "".join(next(report.feature_sections()).format_lines())
         assert await w.take(Need(), "", count=2)
         assert not await w.take(Need(), "")
+
+
+async def test_at_a_site_that_has_reached_its_cap_every_holder_is_in_the_way():
+    async with open_world("site") as w:
+        w.site_limits = SiteLimitsBody(cap=2)
+        await w.install((BASIC, PRO))
+        for user in "ann", "bob":
+            assert await w.take(Need("basic"), user)
+        check = await w.home.server("lyon").check("cad", 1, "", "max", "ws9", options="edition=pro")
+        assert [each.client.user for each in check.holders] == ["ann", "bob"]
+
+
+async def test_a_parent_counts_only_the_idle_seats_of_the_edition_at_a_site():
+    async def is_pro_free():
+        await w.settle()
+        await w.home.server("lyon").sites.link.report_use(5)
+        return (await w.pool.server("hq").check("cad", 1, "2", "max", "ws9")).granted
+
+    async with open_world("site") as w:
+        await w.install((replace(BASIC, count=4), PRO))
+        assert await w.take(Need("basic"))
+        bob = await w.take(Need("pro"), "bob")
+        assert not await is_pro_free()
+        await w.leave(bob)
+        assert await w.take(Need("basic"), "cy")
+        assert await is_pro_free()

@@ -153,6 +153,9 @@ class CombinationRoom:
     def count_missing_terms(self, holder: Holder, seat: RunningTerms) -> int:
         """Return for how many options and versions a holder still counts if it has this seat."""
         (has, newest), *runs = self._list_runs((seat, *holder))
+        changed, renewals = self._find_renewals(seat.options)
+        if renewals and any(each.options != seat.options for each in holder):
+            has -= changed  # The exception may apply to the seat, but not to this holder.
         missing = frozenset[str]().union(*(options for options, _ in runs)) - has
         return len(missing) + max([newest, *(position for _, position in runs)]) - newest
 
@@ -233,7 +236,12 @@ class CombinationRoom:
             return frozenset(), []
         options = self._options_of(old)
         new = [each for each in sold if not history.was_sold_beside(self._feature, old, each)]
-        if not (changed := options.difference(*map(self._editions.of, new))):
+        changed = options.difference(*map(self._editions.of, new))
+        for before, after in history.list_replacements_since(self._feature, old) if changed else ():
+            changed -= self._options_of(after) - self._options_of(
+                before
+            )  # An upgrade sells it anew.
+        if not changed:
             return changed, []
         alike = [each for each in new if not options.isdisjoint(self._editions.of(each))]
         return changed, history.list_named_renewals(self._feature, old, sold) or alike

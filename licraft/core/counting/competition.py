@@ -32,6 +32,10 @@ class Competition:
         """Return whether the claim is short of seats that only some holders compete for."""
         return any(each.is_short for each in self._quotas)
 
+    def has_no_seats(self) -> bool:
+        """Return whether the claim would not even fit into an empty pool."""
+        return any(each.is_short for each in self._list_quotas(QuotaState()))
+
     def select_competitors(self, ids: Iterable[str]) -> set[str]:
         """Return those checkouts whose seats would help the claim most, if it `is_narrow`."""
         kinds: dict[object, tuple[QuotaState, list[str]]] = {}

@@ -90,12 +90,15 @@ def _split_places(
 
 def _select_claims(state: PoolState, feature: str, places: Iterable[Place]) -> dict[Holder, int]:
     """Return the seats whose programs may have been started with one of these places."""
-    wanted = {(place.options, place.is_proved) for place in places}
-    return {
-        holder: count
-        for holder, count in state.quotas.holders.get(feature, {}).items()
-        if any(wanted & {(t.options, False), (t.options, t.signer is not None)} for t in holder)
-    }
+    editions = state.editions
+    wanted = {(frozenset(editions.of(place.options)), place.is_proved) for place in places}
+
+    def may_run(terms: RunningTerms) -> bool:  # A claim can move to a code with further options.
+        own, has_proof = editions.of(terms.options), terms.signer is not None
+        return any(options.issubset(own) and has_proof >= proved for options, proved in wanted)
+
+    holders = state.quotas.holders.get(feature, {}) if wanted else {}
+    return {holder: count for holder, count in holders.items() if any(map(may_run, holder))}
 
 
 def _serves(own: PlaceClass, place: Place) -> bool:

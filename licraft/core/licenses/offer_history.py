@@ -89,6 +89,16 @@ class OfferHistory:
             if each.since < gone.ended <= (each.ended or gone.ended)
         ]
 
+    def list_replacements_since(self, feature: str, old: str) -> list[tuple[str, str]]:
+        """Return each offer that has ended with `old` or later, paired with each replacement."""
+        gone = self.offers.get(offer_key(feature, old))
+        return [
+            (key.partition(" ")[2], new.partition(" ")[2])
+            for key, each in self.offers.items()
+            if gone and each.renewals and each.ended >= gone.ended and _feature_of(key) == feature
+            for new in each.renewals
+        ]
+
     def list_named_renewals(self, feature: str, old: str, sold: Iterable[str]) -> list[str]:
         """Return those of `sold` whose codes say that they replace one of `old`."""
         gone = self.offers.get(offer_key(feature, old))

@@ -42,6 +42,7 @@ from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, terms_of_cod
 from licraft.core.licenses.licensed_prices import merge_price_codes
 from licraft.core.licenses.named_users import NAMED_USERS_SINCE
 from licraft.core.licenses.offer_history import REPLACES_SINCE, Offer, offer_key
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.log.commands import InstallLicense, ReportLicenseConflict
 from licraft.core.log.events import AllocationsChanged, Event, LicenseChanged
 from licraft.core.pool.state import PoolState
@@ -198,7 +199,12 @@ def _list_offers(state: PoolState) -> dict[str, Offer]:
         replaced = tuple(id for code in codes for id in code.replaces or ())
         return replace(offer, ids=tuple(code.id for code in codes), replaces=replaced)
 
-    offers = {key: name_codes(Offer(sum(c.count for c in own)), own) for key, own in seats.items()}
+    # A site's counts are those of its lease, whose growth says nothing about a renewal.
+    is_leased = state.uplink is not None and state.version >= COMBINATIONS_SINCE
+    offers = {
+        key: name_codes(Offer(1 if is_leased else sum(code.count for code in own)), own)
+        for key, own in seats.items()
+    }
     for product, codes in prices.items():
         by_price: dict[str, list[LicenseCode]] = {}
         for code in codes:

@@ -118,14 +118,14 @@ def _list_adjustments(seater: HolderSeater, record: SiteHolders, seats: HeldSeat
     displaced = Counter[tuple[Holder, Holder]]()
     for bound in record.earlier if record.reported is None else record.reported:
         for each in seater.pair(tuple((holder, min(n, total)) for holder, n in bound), seats):
-            pair = (describe_class(each.seat),) if each.seat else (), each.holder
+            pair = (describe_class(each.seat or next(iter(seats))),), each.holder
             count = min(each.seats, record.uncovered or total) if each.missing else 0
             displaced[pair] = max(displaced[pair], count)  # Only one of the bounds is reached.
     found = Counter[Holder]()
     for (seat, holder), count in displaced.items():
         found[tuple(dict.fromkeys(seat + holder))] += count
         found[seat] -= count
-    return tuple((holder, count) for holder, count in found.items() if holder and count)
+    return tuple((holder, count) for holder, count in found.items() if count)
 
 
 def _group_leases(leases: Iterable[SiteLease]) -> dict[tuple[str, str], list[SiteLease]]:

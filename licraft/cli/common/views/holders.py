@@ -27,12 +27,13 @@ def add_license_columns(
     columns: Columns[AuthorizationView], rows: Sequence[AuthorizationView]
 ) -> Columns[AuthorizationView]:
     """Return `columns` with PRODUCT, VERSION and OPTIONS, as far as any row has them."""
-    found = dict(add_product_column(columns, rows))
+    *first, last = add_product_column(columns, rows).items()
+    found = dict(first)  # Scripts can rely on the last column, and on the positions of the others.
     if any(row.version for row in rows):
         found["VERSION"] = lambda row: row.version or None
     if any(row.options for row in rows):
-        found["OPTIONS"] = lambda row: " ".join(row.options or ()) or None
-    return found
+        found["OPTIONS"] = lambda row: ",".join(row.options or ()) or None
+    return found | dict([last])
 
 
 def fetch_helpful_holders(
@@ -44,6 +45,8 @@ def fetch_helpful_holders(
     found = fetch_with_sites(client, "holders", fetch)
     warn_of_unreached_sites(found.unreached)
     wanted = {f"{name}={text}" for name, text in options.items() if name not in SERVER_OPTIONS}
+    if wanted and (editions := client.feature(feature).by_options):
+        wanted -= set(editions[0].options).intersection(*(each.options for each in editions))
     at_sites = [each for each in found.authorizations if each.site]
     if not check.paid:
         at_sites = [h for h in at_sites if h.options is UNSET or wanted.issubset(h.options)]

@@ -12,7 +12,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.counting.competition import Competition
 from licraft.core.counting.site_seats import list_site_seats
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.named_users import user_key
@@ -26,7 +25,6 @@ from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import (
     AuthorizationList,
-    AuthorizationView,
     CheckoutRequest,
     ClientInfo,
     FeatureCount,
@@ -51,7 +49,7 @@ from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.health.checks import HealthChecks
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.ledger_messages import LIST_LIMIT, LendableSeats
+from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.token_fields import client_fields
 from licraft.server.seats.waiters import Waiter
@@ -432,30 +430,15 @@ class CheckoutDryRun:
         check.place = await self._queue.get_queue_position(feature, own_turn)
         check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
         check.usual = self._queue.median_wait_s(feature)
-        if check.cause == PRODUCT_CAP:
-            check.holders = await self._list_holders(request.client_request.feature, None)
-        else:
-            check.holders = await self._list_holders(
-                feature, self._holders.find_competition(request)
-            )
+        is_capped = check.cause == PRODUCT_CAP
+        held = request.client_request.feature if is_capped else feature
+        competition = None if is_capped else self._holders.find_competition(request)
+        holders = await self._views.list_checkouts(
+            held, None, None, limit=MAX_HOLDERS, competition=competition
+        )
+        if isinstance(holders, AuthorizationList):
+            check.holders = holders.authorizations
         return check
-
-    async def _list_holders(
-        self, feature: str, competition: Competition | None
-    ) -> list[AuthorizationView]:
-        """List the oldest checkouts whose seats would help."""
-        found: list[AuthorizationView] = []
-        for limit in MAX_HOLDERS, LIST_LIMIT:
-            listing = await self._views.list_checkouts(feature, None, None, limit=limit)
-            if not isinstance(listing, AuthorizationList):
-                break
-            found = listing.authorizations
-            if competition is not None:
-                ids = competition.select_competitors(each.id for each in found)
-                found = [each for each in found if each.id in ids]
-            if len(found) == len(listing.authorizations) or not listing.truncated:
-                break
-        return found[:MAX_HOLDERS]
 
     def _explain_missing_feature(self, request: SeatRequest) -> Problem:
         """Return the denial for a feature that has no seats: no price fits, or it is unknown."""

@@ -20,12 +20,13 @@ from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.seats.pool_held_seats import HoldPurpose, PoolHeldSeats
 from licraft.offline.checkout_records import LONG_TTL_S
 from licraft.schema.problems import PRODUCT_CAP, Problem
+from licraft.server.admin.views.holder_terms import select_checkouts
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import filter_for_request
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.seats.ledger_messages import (
-    LIST_LIMIT,
     CheckoutQuery,
     CheckoutQueryResult,
     LargestCheckoutQuery,
@@ -67,8 +68,13 @@ class DenialHolders:
     """Describes the holders of a feature on all servers, from cached queries."""
 
     def __init__(
-        self, context: ServerContext, ledger_sync: LedgerSync, quota_claimer: QuotaClaimer
+        self,
+        context: ServerContext,
+        ledger_sync: LedgerSync,
+        quota_claimer: QuotaClaimer,
+        leased_seats: LeasedSeats,
     ) -> None:
+        self._leased_seats = leased_seats
         self._context = context
         self._quota_claimer = quota_claimer
         self._ledger_sync = ledger_sync
@@ -81,12 +87,12 @@ class DenialHolders:
         if not (is_full and denial.in_use != 0 and request.client and request.client.pid):
             return ""
         feature = request.client_request.feature
-        query = partial(CheckoutQuery, feature=feature, limit=_MAX_LISTED)
+        query = CheckoutQuery("", feature, limit=_MAX_LISTED)
         listings = await self._search(("all", feature), partial(self._query_servers, query))
         texts = [self._describe_silent_seat(listings, request.client.user)]
         if denial.code == DenialCode.NO_SEATS and denial.cause == (request.product and PRODUCT_CAP):
             if not denial.cause and (competition := self.find_competition(request)):
-                search = partial(self._list_competitors, feature, competition)
+                search = partial(select_checkouts, self._query_servers, query, competition)
                 listings = await self._search((filter_for_request(request), feature), search)
             texts.insert(0, _format_users(listings))
         return "; ".join(filter(None, texts))
@@ -101,24 +107,13 @@ class DenialHolders:
             request.feature, request.count, version=demand.version, proofs=demand.proofs
         )
         competition = Competition(state, claim, demand.terms)
+        leased = state.table.features[request.feature].entitled
+        is_at_cap = state.uplink and leased >= self._leased_seats.max_leasable_seats(
+            request.feature
+        )
+        if is_at_cap and competition.has_no_seats():
+            return None  # The site can exchange any seat that is checked in.
         return competition if competition.is_narrow() else None
-
-    async def _list_competitors(
-        self, feature: str, competition: Competition
-    ) -> list[CheckoutQueryResult]:
-        """List the holders that compete, and look beyond the oldest only if some do not."""
-        for limit in _MAX_LISTED, LIST_LIMIT:
-            listings = await self._query_servers(
-                partial(CheckoutQuery, feature=feature, limit=limit)
-            )
-            listed = [each.id for listing in listings for each in listing.checkouts]
-            ids = competition.select_competitors(listed)
-            if ids.issuperset(listed) or not any(listing.truncated for listing in listings):
-                break
-        return [
-            replace(each, checkouts=[c for c in each.checkouts if c.id in ids][:_MAX_LISTED])
-            for each in listings
-        ]
 
     def _describe_silent_seat(self, listings: list[CheckoutQueryResult], user: str) -> str:
         ttl_s = self._context.state.ttl_s
@@ -151,10 +146,8 @@ class DenialHolders:
             new.result.add_done_callback(start_aging)
         return await asyncio.shield(search.result)
 
-    async def _query_servers(
-        self, make_query: Callable[[str], CheckoutQuery]
-    ) -> list[CheckoutQueryResult]:
-        queries = map(make_query, self._context.state.servers)
+    async def _query_servers(self, query: CheckoutQuery) -> list[CheckoutQueryResult]:
+        queries = (replace(query, server=name) for name in self._context.state.servers)
         tasks = [asyncio.create_task(self._ledger_sync.query_checkouts(each)) for each in queries]
         try:
             await asyncio.wait(tasks, timeout=_TIMEOUT_S)
@@ -169,7 +162,7 @@ class DenialHolders:
         Offline checkouts, bookings and leases count too.
         """
         feature = request.feature
-        query = partial(LargestCheckoutQuery, feature=feature)
+        query = LargestCheckoutQuery("", feature)
         answers = await self._search(("largest", feature), partial(self._query_servers, query))
         state = self._context.state
         found = [(each, "") for response in answers for each in response.checkouts]

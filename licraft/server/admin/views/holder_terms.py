@@ -1,16 +1,21 @@
-"""The version and options that the pool counts a holder under, for lists of holders."""
+"""What lists of holders say about versions and options, and whom they leave out."""
 
 from __future__ import annotations
 
-from functools import cache
+from collections.abc import Awaitable, Callable
+from functools import cache, cached_property
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
+from licraft.core.counting.competition import Competition
 from licraft.core.licenses.editions import edition_of
+from licraft.core.licenses.license import LicenseCode
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import covers_version
 from licraft.schema.checkouts import AuthorizationView
 from licraft.server.license.terms import LicensedTerms
+from licraft.server.seats.ledger_messages import LIST_LIMIT, CheckoutQuery, CheckoutQueryResult
 
 
 class HolderTerms:
@@ -42,7 +47,37 @@ class HolderTerms:
         return view
 
     def _index_options(self, feature: str) -> list[tuple[str, str]]:
-        """Return each application option in the license file: its digest and `NAME=VALUE`."""
-        codes = (code for code in self._state.license.codes if code.feature == feature)
-        options = dict.fromkeys(each for code in codes for each in code.program_options.items())
-        return [(key, f"{n}={text}") for n, text in options for key in edition_of({n: text})]
+        """Return the application options that not all valid codes have: digest and `NAME=VALUE`."""
+        first, *others = (code.program_options.items() for code in self._terms.valid_codes(feature))
+        common = set(first).intersection(*others)
+        options = dict.fromkeys(
+            o for code in self._codes[feature] for o in code.program_options.items()
+        )
+        own = (each for each in options if each not in common)
+        return [(key, f"{name}={text}") for name, text in own for key in edition_of({name: text})]
+
+    @cached_property
+    def _codes(self) -> dict[str, list[LicenseCode]]:
+        found: dict[str, list[LicenseCode]] = {}
+        for code in self._state.license.codes:
+            found.setdefault(code.feature, []).append(code)
+        return found
+
+
+async def select_checkouts(
+    fetch: Callable[[CheckoutQuery], Awaitable[list[CheckoutQueryResult]]],
+    query: CheckoutQuery,
+    competition: Competition | None,
+) -> list[CheckoutQueryResult]:
+    """Query the servers for checkouts that compete. Look beyond the oldest only if some do not."""
+    listings = await fetch(query)
+    if competition is None:
+        return listings
+    ids = competition.select_competitors(c.id for each in listings for c in each.checkouts)
+    if any(each.truncated and any(c.id not in ids for c in each.checkouts) for each in listings):
+        listings = await fetch(replace(query, limit=LIST_LIMIT))
+        ids = competition.select_competitors(c.id for each in listings for c in each.checkouts)
+    return [
+        replace(each, checkouts=[c for c in each.checkouts if c.id in ids][: query.limit])
+        for each in listings
+    ]

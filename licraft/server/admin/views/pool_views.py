@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Awaitable, Container
 from dataclasses import asdict
 from datetime import date
+from functools import partial
 from operator import itemgetter
 from typing import cast
 
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 
 from licraft import __version__
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.counting.competition import Competition
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, license_code_statuses
 from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, parse_terms
 from licraft.core.log.commands import RecordBackup
@@ -42,7 +44,7 @@ from licraft.schema.pool import PoolInstanceView, PoolView
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.servers import Readiness, ServerView
-from licraft.server.admin.views.holder_terms import HolderTerms
+from licraft.server.admin.views.holder_terms import HolderTerms, select_checkouts
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
 from licraft.server.admin.views.setup_progress import SetupProgress
@@ -462,6 +464,7 @@ class PoolViews:
         limit: int = 0,
         silent_s: int = 0,
         from_s: float = 0.0,
+        competition: Competition | None = None,
     ) -> AuthorizationList | Problem:
         """List the checkouts on all servers or on one. Each server that responds reports its own
         checkouts.
@@ -469,7 +472,7 @@ class PoolViews:
         `search` is a substring of the user, host or application name. With a `limit`, the
         longest-held checkouts come first, and the response's `next` is the `from_s` of the next
         page. With `silent_s`, only checkouts that have had no heartbeat for that many seconds are
-        listed.
+        listed. With a `competition`, only those whose seats would help it are.
         """
         known = self._context.state.servers
         if server and server not in known:
@@ -481,9 +484,7 @@ class PoolViews:
         query = CheckoutQuery(
             "", feature or "", user or "", sought, limit=maximum, silent_s=silent_s, from_s=from_s
         )
-        parts = await asyncio.gather(
-            *(self._ledger_sync.query_checkouts(replace(query, server=name)) for name in names)
-        )
+        parts = await select_checkouts(partial(self._query_servers, names), query, competition)
         lines: list[tuple[float, str, ReportedCheckout]] = []
         for name, part in zip(names, parts, strict=True):
             lines += [
@@ -507,12 +508,18 @@ class PoolViews:
             next=repr(listed[-1][0]) if goes_on else UNSET,
         )
 
+    async def _query_servers(
+        self, names: list[str], query: CheckoutQuery
+    ) -> list[CheckoutQueryResult]:
+        queries = (replace(query, server=name) for name in names)
+        return await asyncio.gather(*map(self._ledger_sync.query_checkouts, queries))
+
     async def _build_checkout_views(
         self, lines: list[tuple[float, str, ReportedCheckout]]
     ) -> list[AuthorizationView]:
         views: list[AuthorizationView] = []
+        terms = HolderTerms(self._context.state, self._license_manager.terms)
         for start in range(0, len(lines), _LINES_AT_ONCE):
-            terms = HolderTerms(self._context.state, self._license_manager.terms)
             views += [
                 terms.add_to(_build_checkout_view(server, line, self._context.state))
                 for _, server, line in lines[start : start + _LINES_AT_ONCE]

@@ -86,7 +86,8 @@ class SeatCounter:
     def has_displaced_holders(self, feature: str) -> bool:
         """Return whether holders from an earlier license may count toward several codes."""
         state = self._context.state
-        if feature not in self._license_manager.terms.different_options:
+        has_editions = feature in self._license_manager.terms.different_options
+        if not (has_editions and feature in state.quotas.holders):
             return False
         demand = self._build_demand(feature)
         return has_displaced_holders(state, feature, demand, state.quotas)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
-from licraft.core.counting.lease_admission import list_held_seats
+from licraft.core.counting.lease_admission import list_held_seats, without_own_holders
 from licraft.core.site_records.sites import Site, resolve_limits
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquisition.site_demand import DemandPublisher
@@ -119,7 +119,7 @@ class SiteWatches:
             )
             # The next request takes a site away from a server that has stopped granting.
             should_renew = was_serving != self._lease.may_grant() or self._has_news(
-                site, request, catalog
+                name, site, request, catalog
             )
             is_over = (
                 loop.time() >= timer.when() - _CATCH_UP_S
@@ -134,7 +134,9 @@ class SiteWatches:
                 return WatchAnswer(short, should_renew, contested=contested)
             await wakeup.wait()
 
-    def _has_news(self, site: Site, request: WatchRequest, catalog: ParentCatalog) -> bool:
+    def _has_news(
+        self, site_name: str, site: Site, request: WatchRequest, catalog: ParentCatalog
+    ) -> bool:
         """Return whether a request for a lease would get another answer than the last one."""
         if site.candidates:  # The renewal shows that this pool is still connected.
             return True
@@ -152,7 +154,8 @@ class SiteWatches:
             if not offer.keys() <= classes.keys():
                 return True
             cap = resolve_limits(site.limits, name).cap
-            if trim_offer(state, offer, held.get(name, {}), classes, cap) != offer:
+            others = without_own_holders(state, site_name, site.instance, name)
+            if trim_offer(others, offer, held.get(name, {}), classes, cap) != offer:
                 return True
             if self._reservations.has_reserved_seats(site, held.get(name, {}), classes, offer):
                 return True

@@ -87,7 +87,7 @@ class ParentLink:
         self._planner = planner
         self.start_calls: Callable[[list[SiteCall]], None] = unset_hook
         self.list_product_use: Callable[[], list[ProductUse]] = unset_hook
-        self._reported_use: dict[str, int] = {}
+        self._reported_use: dict[str, object] = {}
         self._reported_closed = False
         self._reported_trades: list[Trade] = []
         self._due_serial = 0
@@ -457,5 +457,6 @@ def _list_trades(reports: dict[str, FeatureReport]) -> list[Trade]:
     return [trade for report in reports.values() for trade in report.trades if trade.can_suspend]
 
 
-def _list_use(reports: dict[str, FeatureReport]) -> dict[str, int]:
-    return {name: report.in_use for name, report in reports.items() if report.in_use}
+def _list_use(reports: dict[str, FeatureReport]) -> dict[str, object]:
+    used = ((name, each) for name, each in reports.items() if each.in_use)
+    return {name: (each.in_use, dict(each.running or ())) for name, each in used}
