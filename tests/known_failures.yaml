@@ -17,10 +17,6 @@ consistency:
     class: denial
     fault: An offline seat that was extended under a second vendor key is not extended again.
     error: renewal denied for no reason
-  - seed: 20272950
-    class: denial
-    fault: The same as seed 20270890, after a renewal of the second key's code.
-    error: renewal denied for no reason
   - seed: 20271590
     class: denial
     fault: Named users block the places of two codes after one has taken their options, and one their key.
@@ -75,17 +71,9 @@ consistency --sites:
     class: denial
     fault: A request waits at a site beside products that are paid with the seats of two codes.
     error: left waiting for no reason
-  - seed: 20270950
-    class: denial
-    fault: The same as seed 20270748.
-    error: left waiting for no reason
   - seed: 20271103
     class: denial
     fault: A request at a site for a version and a product waits, although the seats of two codes would do.
-    error: left waiting for no reason
-  - seed: 20271150
-    class: denial
-    fault: The same as seed 20270748, at the parent.
     error: left waiting for no reason
   - seed: 20271537
     class: denial
@@ -95,10 +83,6 @@ consistency --sites:
     class: denial
     fault: A site's ended booking still counts against a product's new cap.
     error: denied with no_seats for no reason
-  - seed: 20271671
-    class: denial
-    fault: An offline seat is not extended after seats were retired, because the parent counts one too many.
-    error: renewal denied for no reason
   - seed: 20270260
     class: denial
     fault: A job step waits after the license was reduced.
@@ -107,17 +91,9 @@ consistency --sites:
     class: denial
     fault: A free seat is denied.
     error: denied with no_seats for no reason
-  - seed: 20270147
-    class: denial
-    fault: A free seat is denied.
-    error: denied with no_seats for no reason
   - seed: 20280269
     class: denial
     fault: A request waits at a site beside an offline seat whose code was replaced.
-    error: left waiting for no reason
-  - seed: 20290132
-    class: denial
-    fault: The same as seed 20280269, with offline seats at two sites.
     error: left waiting for no reason
   - seed: 20270119
     class: order

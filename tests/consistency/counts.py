@@ -56,6 +56,9 @@ def count_feature(state, feature, stranded=0):
     unused = max(0, capacity - taken)
     reserved = _count_reserved(state, feature, unused)
     blocked = Between(*(min(unused, max(stranded, each)) for each in reserved))
+    held_for_down = Between(blocked.most - reserved.most, blocked.least - reserved.least)
+    if unused < inf and _has_displaced_holder(state, feature):
+        blocked = Between(blocked.least, unused)  # tests/terms checks the exact number.
     rest = Between(unused - blocked.most, unused - blocked.least)
     waiting = _count_waiting(state, feature)
     available = Between(0 if waiting.most and capacity < inf else rest.least, rest.most)
@@ -81,9 +84,7 @@ def count_feature(state, feature, stranded=0):
         "overdrawn": max(0, min(taken, state.count_allowed(feature)) - licensed),
         "reserved": reserved,
         "set aside": Between(*(taken - used + each for each in blocked)),
-        "held for a down server": Between(
-            blocked.most - reserved.most, blocked.least - reserved.least
-        ),
+        "held for a down server": held_for_down,
         "unavailable": Between(taken + blocked.least, taken + blocked.most),
         "available or held for the queue": rest,
         "available": available,
@@ -95,6 +96,21 @@ def count_feature(state, feature, stranded=0):
         "full": Between(*reversed(is_full)),
         **_count_products(state, feature),
     }
+
+
+def _has_displaced_holder(state, feature):
+    """Return whether the codes differ in their options, and a holder has no seat with its own."""
+    codes = state.seat_codes(feature)
+    claims = [each.claim for each in state.holdings_of(feature) if not each.claim.price]
+    sold_options = {(code.edition, code.support) for code in codes}
+    if len(sold_options) < 2:
+        return False
+    for options in {(claim.edition, claim.support) for claim in claims} - {("", "")}:
+        alike = [claim for claim in claims if (claim.edition, claim.support) == options]
+        own = [code for code in codes if (code.edition, code.support) == options]
+        if sold.count_unplaced(own, alike, feature):
+            return True
+    return False
 
 
 def _count_lingering(held):

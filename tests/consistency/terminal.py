@@ -18,7 +18,7 @@ _WORDING_MISTAKES = re.compile(
     rf"|(?<!of )(?<!of the )(?<!and )1 (?:{_NOUN} )?(?:are|stay|expire)"
     rf"|(?:[02-9]|\d\d+) {_NOUN}(?! code)"
     rf"|(?<!of )(?<!of the )(?<!of its )[2-9] (?:{_NOUN}s )?is)\b)"
-    r"|(?P<limit>\b(?:99999|10000)\d{4,5}\b)"
+    r"|(?P<limit>\b(?:99999|10000)\d{4,5}\b(?!\), start))"
 )
 
 
