@@ -14,7 +14,14 @@ from terms.suite import sample_names
 pytestmark = pytest.mark.gate
 
 SEEDS = range(4)
-FOUND = {"pool": [1144], "named": [1028], "site": [1161], "bad link": [1177], "two sites": [1067]}
+FOUND = {
+    "shared": [2170],
+    "pool": [1144],
+    "named": [1028],
+    "site": [1161],
+    "bad link": [1177],
+    "two sites": [1067],
+}
 """Seeds that exposed an excess which no other test of the gate shows."""
 EVERY = 50
 

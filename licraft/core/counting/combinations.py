@@ -202,7 +202,7 @@ class CombinationRoom:
         """For each kind of holder: what it counts toward, its seats, and if it is displaced."""
         free = Counter({digest: seats.total() for digest, seats in self._sold.by_options.items()})
         for holder, count in self._holders.items():
-            free[holder[0].options] -= count
+            free.subtract({each.options: count for each in holder})
         found = []
         for holder, count in self._holders.items():
             runs, is_displaced = self._list_runs(holder), holder in self._displaced
@@ -221,7 +221,7 @@ class CombinationRoom:
         for terms in holder:
             options = self._options_of(terms.options)
             changed, renewals = self._find_renewals(terms.options)
-            if any(each.options in renewals for each in holder):
+            if holder[0].options in renewals:
                 options -= changed
             runs.append((options, self._sold.find_position(terms.version)))
         return runs
