@@ -16,8 +16,9 @@ class SeatCounts:
     """Where a feature's seats are, in the whole pool.
 
     While the license is valid and covers all seats in service, `total` is the sum of `taken`,
-    `reserved`, the three `held_for_` counts and `available`. A product without seats of its own
-    counts all its use as `online`, and its `total` adds what the unused units could pay for.
+    `reserved`, `available` and the counts of seats that are held for others. A product without
+    seats of its own counts all its use as `online`, and its `total` adds what the unused units
+    could pay for.
     """
 
     kind: str = "seats"
