@@ -56,6 +56,7 @@ from licraft.server.checkout.ending.site_excess import ExcessTerminator
 from licraft.server.checkout.ending.termination import CheckoutTerminator
 from licraft.server.checkout.failover import FailoverHandler
 from licraft.server.checkout.former_holders import FormerHolders
+from licraft.server.checkout.grant_responder import GrantResponder
 from licraft.server.checkout.heartbeat import HeartbeatCheckinHandler
 from licraft.server.checkout.heartbeat_forwarding import HeartbeatForwarder
 from licraft.server.checkout.license_proofs import ProofIssuer
@@ -353,8 +354,12 @@ class ClientComponents:
             seat_modes,
             terminator,
             self.excess_terminator,
+            license_manager.expiry,
         )
         direct_claims = DirectClaims(grants, admission, responses, policy_evaluator, quota_claimer)
+        responder = GrantResponder(
+            context.replicated, responses, proof_issuer, seat_modes, acquirer.undelivered
+        )
         retries = RetryResolver(
             context,
             grants,
@@ -362,7 +367,7 @@ class ClientComponents:
             policy_evaluator,
             self.job_steps,
             acquirer,
-            proof_issuer,
+            responder,
             direct_claims,
             heartbeat_checkin.checkin,
             seat_modes.sharing,
@@ -375,7 +380,7 @@ class ClientComponents:
             seats.borrower,
             acquirer,
             responses,
-            proof_issuer,
+            responder,
             activity.denials,
             seat_modes,
             heartbeat_checkin.checkin,
@@ -388,9 +393,7 @@ class ClientComponents:
         self.referrals = ParentReferrals(
             responses, policy_evaluator, license_manager, activity.denials
         )
-        self.multi_feature = MultiFeatureHandler(
-            checkouts, grants, admission, responses, proof_issuer, retries
-        )
+        self.multi_feature = MultiFeatureHandler(checkouts, grants, admission, responses, retries)
         self.offline = OfflineCheckoutHandler(
             context,
             grants,

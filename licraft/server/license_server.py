@@ -178,9 +178,7 @@ class LicenseServer:
             clients.heartbeat_checkin.heartbeat, is_forwarded=True
         )
         self._heartbeats, self._forwarded_heartbeats = (
-            HeartbeatHandlerSelector(
-                lease, grants, license_manager, renew, self._drainer, admin.release_requests
-            )
+            HeartbeatHandlerSelector(lease, renew, self._drainer, admin.release_requests)
             for renew in (self.heartbeat, self._renew_forwarded)
         )
         peers.register(
@@ -348,6 +346,7 @@ class LicenseServer:
         selected after `lease.tick`, which determines whether the server is draining.
         """
         self.lease.tick(status)
+        self.clients.heartbeat_checkin.tick()
         self.heartbeat = self._heartbeats.select_handler()
         self._renew_forwarded = self._forwarded_heartbeats.select_handler()
         self.clients.terminator.tick()

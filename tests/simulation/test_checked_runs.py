@@ -41,7 +41,11 @@ GROWS_TOO_FAR = Mutant(
 )
 LOSES_SEATS = Mutant(
     "rejects the heartbeats for other servers' checkouts",
-    {(FailoverHandler, "heartbeat"): lambda self, heartbeat, confirm: HeartbeatResult("", "lost")},
+    {
+        (FailoverHandler, "heartbeat"): lambda self, fields, heartbeat, confirm: HeartbeatResult(
+            "", "lost"
+        )
+    },
     killed_by="were lost though all faults were mended",
 )
 RECOVERS_LATE = Mutant(

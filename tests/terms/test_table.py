@@ -50,7 +50,7 @@ def choose_the_code_again(self, id, holding, request, plan=None):
 
 def omit_signer(self):
     _index_selection(self)
-    self.signer = ""
+    self.best = self.best._replace(signer="")
 
 
 def reacquire_at_any_price(self, client_request, feature, key):

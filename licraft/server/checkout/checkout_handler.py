@@ -23,8 +23,8 @@ from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.alternatives import AlternativeAcquirer, Choices
 from licraft.server.checkout.acquisition.direct_claims import DirectClaims
 from licraft.server.checkout.former_holders import FormerHolders
+from licraft.server.checkout.grant_responder import GrantResponder
 from licraft.server.checkout.heartbeat import CheckinResult
-from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.acquire_request import (
     AcquiredCheckout,
     AcquireRequest,
@@ -77,7 +77,7 @@ class CheckoutHandler:
         borrower: Borrower,
         acquirer: SeatAcquirer,
         responses: ResponseBuilder,
-        proof_issuer: ProofIssuer,
+        responder: GrantResponder,
         denials: DenialTracker,
         seat_modes: SeatModes,
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
@@ -100,7 +100,7 @@ class CheckoutHandler:
         self._borrower = borrower
         self._acquirer = acquirer
         self._responses = responses
-        self._proof_issuer = proof_issuer
+        self._responder = responder
         self._denials = denials
         self._seat_modes = seat_modes
         self._checkin = checkin
@@ -118,35 +118,35 @@ class CheckoutHandler:
         """
         if request.retry or request.id in self._retried_ids:
             return self._retry_checkout(request)
+        return self._start_checkout(request)
+
+    def _start_checkout(
+        self, request: CheckoutRequest
+    ) -> CheckoutResult | Awaitable[CheckoutResult]:
+        if request.instead_of:
+            return self._replace_checkout(request, request.instead_of)
         return self._checkout_once(request)
 
     def _checkout_once(
         self,
         request: CheckoutRequest,
         instead_of: str = "",
-        is_proved: bool = False,
         seat_request: SeatRequest | None = None,
         code_filter: CodeFilter | None = None,
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
-        """Handle a request on this server, regardless of its attempts on other servers.
+        """Admit a request on this server, and grant it from memory or pass it to the slow path.
 
-        `instead_of` is the token of a checkout whose seats the request may reuse. If the request
-        has a nonce, a signed license proof is added to the response; pass `is_proved` if the caller
-        adds that proof itself. `seat_request` and `code_filter` are for offline checkouts, which
-        choose how to pay, share no seats, and require more of their license code.
+        `instead_of` is the token of a checkout whose seats the request may reuse. `seat_request`
+        and `code_filter` are for offline checkouts, which choose how to pay, share no seats, and
+        require more of their license code.
         """
-        if request.nonce and not is_proved:
-            return self._proof_issuer.checkout_with_proof(
-                request, self._checkout_once(request, is_proved=True)
-            )
-        if request.instead_of:
-            return self._replace_checkout(request, request.instead_of)
         denial = self._responses.check_can_grant()
         if denial is not None:
             return self._deny(seat_request or request_own_seats(request), denial)
         client = client_fields(request.client)
         grants = self._grants
         id = request.id
+        asked = id or ""
         sent = ""
         if id is None or is_generated_id(id):
             id = self._id_generator.next_id()
@@ -175,36 +175,23 @@ class CheckoutHandler:
                 first = AcquireRequest(
                     alternatives[:1], client, request.wait, options=options, term=term
                 )
-                return self._acquire_single_feature(first, [alternatives])
+                return self._acquire_single_feature(first, asked, [alternatives])
             seat_request = alternatives[0]
         plan = self._admission.admit_body(request, seat_request, client, sent, options)
         is_plain = plan is FAST_PATH_PLAN and seat_request is None and not request.nonce
         if is_plain and (response := self._grant_plain(id, request, client)) is not None:
             return 201, response
         seat_request = seat_request or request_own_seats(request)
-        return self._grant_or_queue(id, seat_request, client, plan, options, term, request.wait)
-
-    def _grant_or_queue(
-        self,
-        id: str,
-        seat_request: SeatRequest,
-        client: ClientIdentity,
-        plan: GrantPlan | Problem,
-        options: AdmissionOptions,
-        checkout_term: CheckoutTerm | None,
-        wait_s: float,
-    ) -> CheckoutResult | Awaitable[CheckoutResult]:
-        """Deny or grant a request that has left the fast path, or pass it to the slow path."""
-        if not isinstance(plan, GrantPlan) and not (wait_s and is_worth_waiting(plan)):
+        if isinstance(plan, GrantPlan):
+            if (
+                acquired := self._grant_at_once(id, seat_request, client, plan, options, term)
+            ) is not None:
+                return 201, self._responder.respond(acquired, asked)
+        elif not (request.wait and is_worth_waiting(plan)):
             return self._deny(seat_request, plan)
-        if (
-            response := self._grant_at_once(id, seat_request, client, plan, options, checkout_term)
-        ) is not None:
-            return 201, response
-        seat_request = msgspec.structs.replace(seat_request, id=id)
-        return self._acquire_single_feature(
-            AcquireRequest([seat_request], client, wait_s, options=options, term=checkout_term)
-        )
+        parts = [msgspec.structs.replace(seat_request, id=id)]
+        slow = AcquireRequest(parts, client, request.wait, options=options, term=term)
+        return self._acquire_single_feature(slow, asked)
 
     def _grant_plain(
         self, id: str, request: CheckoutRequest, client: ClientIdentity
@@ -217,39 +204,34 @@ class CheckoutHandler:
         if granted is None:
             return None
         self._borrower.borrow_if_needed(queue)
-        return self._responses.build_grant(granted, self._replicated.state.ttl_s)
+        ttl_s = self._responses.find_ttl(granted, self._replicated.state.ttl_s)
+        return self._responses.build_grant(granted, ttl_s)
 
     def _grant_at_once(
         self,
         id: str,
         request: SeatRequest,
         client: ClientIdentity,
-        plan: GrantPlan | Problem,
+        plan: GrantPlan,
         options: AdmissionOptions,
         checkout_term: CheckoutTerm | None,
-    ) -> Authorization | None:
-        """Grant a request from memory, or return None if it has to wait or commit."""
-        if not isinstance(plan, GrantPlan):
-            return None
-        is_fast_path = plan is FAST_PATH_PLAN
-        if not (is_fast_path or self._prepare_immediate_grant(id, request, plan, options)):
+    ) -> AcquiredCheckout | None:
+        """Choose a request's code, and grant it from memory unless it has to wait or commit."""
+        if not (
+            plan is FAST_PATH_PLAN or self._prepare_immediate_grant(id, request, plan, options)
+        ):
             return None
         queue = self._grants.queue(request.feature)
-        details = self._admission.build_token_details(request, checkout_term, options)
+        code = self._admission.choose_code(request, options)
+        details = self._admission.build_token_details(request, code, checkout_term, options)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:
             self._claim_cache.end_use(id)
             return None
         self._borrower.borrow_if_needed(queue)
-        if is_fast_path or not (
-            checkout_term or self._seat_modes.find_profile(request.feature).has_modes
-        ):
-            return self._responses.build_grant(granted, self._replicated.state.ttl_s)
-        if options.may_share:
+        if details is not None and details.sharer is not None:
             self._seat_modes.sharing.start_sharing(granted, request.client)
-        return self._acquirer.build_response(
-            AcquiredCheckout(request, granted, GrantKind.TAKE_UNUSED)
-        )
+        return AcquiredCheckout(request, granted, plan.kind, "", code)
 
     async def _retry_checkout(self, request: CheckoutRequest) -> CheckoutResult:
         """Return the checkout that an earlier attempt got on any server, or else grant one."""
@@ -257,7 +239,7 @@ class CheckoutHandler:
             request.id, request.client.id if request.client else ""
         )
         parts = [msgspec.structs.replace(request, id=id)]
-        status, result = await self._retries.run(request, parts, self._checkout_once)
+        status, result = await self._retries.run(request, parts, self._start_checkout)
         return status, result if isinstance(result, Problem) else result[0]
 
     def _build_options(
@@ -341,7 +323,7 @@ class CheckoutHandler:
         """Grant the request and, if that succeeds, check in the checkout identified by `token`."""
         await self._former_holders.fetch_checkout(request, token)
         alone = msgspec.structs.replace(request, instead_of=UNSET)
-        result = self._checkout_once(alone, instead_of=token, is_proved=True)
+        result = self._checkout_once(alone, instead_of=token)
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Authorization) and response.token != token:
             ended = self._checkin(CheckinRequest([token]))
@@ -354,7 +336,7 @@ class CheckoutHandler:
         return status, response
 
     async def _acquire_single_feature(
-        self, acquire_request: AcquireRequest, choices: Choices = ()
+        self, acquire_request: AcquireRequest, asked: str, choices: Choices = ()
     ) -> CheckoutResult:
         """Acquire seats for a single-feature request that could not be granted immediately."""
         if (
@@ -368,17 +350,18 @@ class CheckoutHandler:
                 return self._deny(request, direct)
             if direct is not None:
                 self._borrower.borrow_if_needed(self._grants.queue(request.feature))
-                return 201, self._acquirer.build_response(direct)
-        status, response = await self.acquire(acquire_request, choices)
+                return 201, self._responder.respond(direct, asked)
+        status, response = await self.acquire(acquire_request, asked, choices)
         return status, response if isinstance(response, Problem) else response[0]
 
     async def acquire(
-        self, acquire_request: AcquireRequest, choices: Choices = ()
+        self, acquire_request: AcquireRequest, asked: str, choices: Choices = ()
     ) -> tuple[int, list[Authorization] | Problem]:
         """Grant every feature of the request, and return the HTTP status and result.
 
         The status is 201, or 200 if all features had already been granted. Any other status is a
-        denial. `choices` lists the alternatives for each part, if any part has several.
+        denial. `asked` is the ID that the client sent. `choices` lists the alternatives for each
+        part, if any part has several.
         """
         if choices:
             acquired = await self._alternative_acquirer.acquire(acquire_request, choices)
@@ -392,7 +375,7 @@ class CheckoutHandler:
             return self._deny(acquired.request, problem, acquired.demand_s, holders)
         checkouts = acquired.checkouts
         status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in checkouts) else 201
-        return status, [self._acquirer.build_response(each) for each in checkouts]
+        return status, await self._responder.respond_to_all(checkouts, asked)
 
     async def _add_holders(self, denied: Denied) -> Problem:
         """Extend the denial of a product with who holds the units that it was short of."""

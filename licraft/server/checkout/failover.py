@@ -89,18 +89,15 @@ class FailoverHandler:
         self._forwarder = forwarder
 
     def heartbeat(
-        self, heartbeat: CheckoutHeartbeat, confirm: Mapping[str, int]
+        self, fields: TokenFields, heartbeat: CheckoutHeartbeat, confirm: Mapping[str, int]
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
-        """Handle a heartbeat for a checkout token that is not in this server's ledger.
+        """Handle a heartbeat for a verified token that is not in this server's ledger.
 
         Before this server adopts a checkout from a failed server, the client must confirm that the
         checkout was still valid when the client learned of the failure. `confirm` holds these
         confirmations. It maps each checkout ID to the Raft log index at which the failed server was
         marked down.
         """
-        fields = self._grants.token_issuer.verify(heartbeat.token)
-        if fields is None:
-            return HeartbeatResult("", "lost", code=DenialCode.NOT_AUTHORIZED)
         # The owner comes before a local checkout with the same ID. That may be a duplicate from a
         # repeated request, which must be left to expire.
         owner = self._owning_peer(fields)

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Sequence
-from typing import cast
+from collections.abc import Awaitable
 
+from licraft.core.command_outcomes import DenialCode
 from licraft.core.pool.state import PoolState
 from licraft.errors import InvariantBroken
 from licraft.schema.checkouts import (
@@ -31,8 +31,10 @@ from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.modes.seat_modes import SeatModes
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.consensus.replicated_state import ReplicatedState
+from licraft.server.license.expiry import ExpiryMonitor
 from licraft.server.seats.checkout_ownership import locate_checkout
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.token_fields import TokenFields
 
 log = logging.getLogger(__name__)
@@ -42,6 +44,7 @@ _FORWARD_TIMEOUT_S = 0.3
 
 HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
 CheckinResult = tuple[int, CheckinAnswer | Problem]
+_Waiting = dict[HeartbeatEntry, asyncio.Future[HeartbeatResult]]
 
 
 class HeartbeatCheckinHandler:
@@ -63,7 +66,10 @@ class HeartbeatCheckinHandler:
         seat_modes: SeatModes,
         terminator: CheckoutTerminator,
         excess_terminator: ExcessTerminator,
+        expiry: ExpiryMonitor,
     ) -> None:
+        self._expiry = expiry
+        self._is_grace_ending = False
         self._server = server
         self._quota_claimer = quota_claimer
         self._seat_modes = seat_modes
@@ -81,75 +87,113 @@ class HeartbeatCheckinHandler:
         """This server's copy of the pool's replicated state (read-only)."""
         return self._replicated.state
 
+    def tick(self) -> None:
+        """Note whether heartbeats must check for the end of a license's grace period."""
+        self._is_grace_ending = self._expiry.is_any_grace_ending()
+
     def heartbeat(
         self, request: HeartbeatRequest, is_forwarded: bool = False
     ) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
-        """Renew checkouts. Tokens that are not in this server's ledger go to `FailoverHandler`.
+        """Renew each checkout, limit the renewals, sign them, and respond.
 
         A request with a nonce gets a license proof, unless it `is_forwarded` by a peer that signs.
         """
-        result = self._renew(request)
-        if request.nonce:
-            return self._proof_issuer.heartbeat_with_proof(
-                request, result, is_forwarded=is_forwarded
-            )
-        return result
-
-    def _renew(self, request: HeartbeatRequest) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
         denial = self._responses.check_can_serve()
         if denial is not None:
             return denial.status, denial
         site = self._responses.site
         if site is not None and site.clock.age_s() is None:
             return 503, site.unconfirmed_lease_error()
-        results: list[HeartbeatResult | asyncio.Future[HeartbeatResult]] = []
-        waiting: list[asyncio.Future[HeartbeatResult]] = []
-        grants = self._grants
-        find = grants.ledger.find_by_token
-        renew = grants.renew
-        ttl_s = self._replicated.state.ttl_s
-        timeouts = self._seat_modes.idle_timeouts
-        ended = timeouts.end_idle_checkouts(request) if request.idle or timeouts.reports else {}
+        entries: list[HeartbeatEntry] = []
+        waiting: _Waiting = {}
+        idle = request.idle or ()
+        for index, token in enumerate(request.tokens):
+            entries.append(entry := HeartbeatEntry(token))
+            result = self._renew(entry, idle[index] if index < len(idle) else 0.0, request)
+            if isinstance(result, HeartbeatResult):
+                entry.result = result
+            else:
+                waiting[entry] = asyncio.ensure_future(result)
+        if waiting or (request.nonce and any(e.result.status == "converted" for e in entries)):
+            response = asyncio.ensure_future(
+                self._finish_later(request, entries, waiting, is_forwarded)
+            )
+            # Leave no task waiting if the caller is canceled, even before `_finish_later` starts.
+            response.add_done_callback(lambda _: [each.cancel() for each in waiting.values()])
+            return response
+        self._limit_renewals(entries)
+        return self._respond(request, entries, is_forwarded)
+
+    def _renew(
+        self, entry: HeartbeatEntry, idle_s: float, request: HeartbeatRequest
+    ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
+        """Renew one checkout. If it is not in this server's ledger, `FailoverHandler` finds it."""
+        token = entry.token
         sharing = self._seat_modes.sharing
         rosters = sharing.sharers
-        result: HeartbeatResult | Awaitable[HeartbeatResult]
-        for token in request.tokens:
-            checkout = find(token)
-            if ended and token in ended:
-                results.append(ended[token])
-                continue
-            if rosters and (checkout is None or checkout.id in rosters):
-                checkout = sharing.record_heartbeat(token, checkout)
-            if checkout is None:
-                idle = request.idle or ()
-                idle_s = idle[len(results)] if len(results) < len(idle) else 0.0
-                heartbeat = CheckoutHeartbeat(token, idle_s, request.nonce or "")
-                result = self._failover.heartbeat(heartbeat, request.confirm or {})
-            else:
-                renew(checkout)
-                if not (checkout.id in rosters and sharing.preferred_offers(checkout)):
-                    results.append(HeartbeatResult(checkout.id, "renewed", ttl_s))
-                    continue
-                result = self._failover.merge_duplicate_seat(
-                    checkout, token, request.nonce or None, ttl_s
-                )
-            if not isinstance(result, HeartbeatResult):
-                result = asyncio.ensure_future(result)
-                waiting.append(result)
-            results.append(result)
-        if waiting:
-            response = asyncio.ensure_future(self._gather_heartbeat_results(request, results))
-            # Leave no task waiting if the caller is canceled, even before
-            # `_gather_heartbeat_results` starts.
-            response.add_done_callback(lambda _: [one.cancel() for one in waiting])
-            return response
-        done = cast(list[HeartbeatResult], results)
+        checkout = self._grants.ledger.find_by_token(token)
+        if checkout is None and token not in sharing.rosters.by_token:
+            entry.verified = self._grants.token_issuer.verify(token)
+            if entry.verified is None:
+                return HeartbeatResult("", "lost", code=DenialCode.NOT_AUTHORIZED)
+        if self._is_grace_ending and self._expiry.has_grace_ended(entry.fields):
+            return HeartbeatResult(entry.fields.id, "lost", code=DenialCode.NOT_LICENSED)
+        timeouts = self._seat_modes.idle_timeouts
+        if (idle_s or timeouts.reports) and (ended := timeouts.end_if_idle(entry, idle_s)):
+            return ended
+        if rosters and (checkout is None or checkout.id in rosters):
+            checkout = sharing.record_heartbeat(token, checkout)
+        if checkout is None:
+            heartbeat = CheckoutHeartbeat(token, idle_s, request.nonce or "")
+            return self._failover.heartbeat(entry.fields, heartbeat, request.confirm or {})
+        self._grants.renew(checkout)
+        ttl_s = self._replicated.state.ttl_s
+        if checkout.id in rosters and sharing.preferred_offers(checkout):
+            return self._failover.merge_duplicate_seat(
+                checkout, token, request.nonce or None, ttl_s
+            )
+        return HeartbeatResult(checkout.id, "renewed", ttl_s)
+
+    async def _finish_later(
+        self,
+        request: HeartbeatRequest,
+        entries: list[HeartbeatEntry],
+        waiting: _Waiting,
+        is_forwarded: bool,
+    ) -> HeartbeatsResult:
+        """Wait for other servers and for the claims that proofs need, and then respond."""
+        await asyncio.gather(*waiting.values(), return_exceptions=True)
+        for entry, outcome in waiting.items():
+            entry.result = _read_outcome(entry, outcome)
+        # The lease may have expired during the wait; then no renewal may be acknowledged.
+        denial = self._responses.check_can_serve()
+        if denial is not None:
+            return denial.status, denial
+        self._limit_renewals(entries)
+        if request.nonce:
+            await self._proof_issuer.count_reacquired_seats(entries, request.nonce)
+        return self._respond(request, entries, is_forwarded)
+
+    def _limit_renewals(self, entries: list[HeartbeatEntry]) -> None:
+        """End or shorten renewals, as the policy, a site's lease and an expired license require."""
         if self._terminator.is_needed:
-            self._terminator.end_due_checkouts(request.tokens, done)
-        if site is not None:
-            site.limit_renewals(request.tokens, done)
-            self._excess_terminator.limit_renewals(request.tokens, done)
-        return 200, self._responses.build_heartbeat_response(done, request.servers_version)
+            self._terminator.end_due_checkouts(entries)
+        if self._responses.site is not None:
+            self._responses.site.limit_renewals(entries)
+            self._excess_terminator.limit_renewals(entries)
+        if self._is_grace_ending:
+            self._expiry.warn_of_grace_ends(entries)
+
+    def _respond(
+        self, request: HeartbeatRequest, entries: list[HeartbeatEntry], is_forwarded: bool
+    ) -> HeartbeatsResult:
+        proof = None
+        if request.nonce:
+            proof = self._proof_issuer.sign_renewals(entries, request.nonce, is_forwarded)
+        results = [each.result for each in entries]
+        return 200, self._responses.build_heartbeat_response(
+            results, request.servers_version, proof
+        )
 
     def checkin(self, request: CheckinRequest) -> CheckinResult | Awaitable[CheckinResult]:
         """Check in checkouts, forwarding those that other servers own."""
@@ -204,45 +248,6 @@ class HeartbeatCheckinHandler:
         await self._quota_claimer.wait_for_releases(_FORWARD_TIMEOUT_S)
         return 200, response
 
-    async def _gather_heartbeat_results(
-        self,
-        request: HeartbeatRequest,
-        results: Sequence[HeartbeatResult | asyncio.Future[HeartbeatResult]],
-    ) -> HeartbeatsResult:
-        """Wait concurrently for the outstanding heartbeat results, and build the response."""
-        waiting = [result for result in results if isinstance(result, asyncio.Future)]
-        await asyncio.gather(*waiting, return_exceptions=True)
-        done = [
-            result
-            if isinstance(result, HeartbeatResult)
-            else self._result_or_pending(token, result)
-            for token, result in zip(request.tokens, results, strict=True)
-        ]
-        # The lease may have expired during the wait; then no renewal may be acknowledged.
-        denial = self._responses.check_can_serve()
-        if denial is not None:
-            return denial.status, denial
-        if self._terminator.is_needed:
-            self._terminator.end_due_checkouts(request.tokens, done)
-        if self._responses.site is not None:
-            self._responses.site.limit_renewals(request.tokens, done)
-            self._excess_terminator.limit_renewals(request.tokens, done)
-        return 200, self._responses.build_heartbeat_response(done, request.servers_version)
-
-    def _result_or_pending(
-        self, token: str, waited: asyncio.Future[HeartbeatResult]
-    ) -> HeartbeatResult:
-        """Return a finished future's heartbeat result, or `pending` (retry) if it failed."""
-        error = None if waited.cancelled() else waited.exception()
-        if isinstance(error, InvariantBroken):
-            raise error
-        if error is None and not waited.cancelled():
-            return waited.result()
-        if error is not None:
-            log.error("the heartbeat of a checkout failed", exc_info=error)
-        fields = self._grants.token_issuer.verify(token)
-        return HeartbeatResult(fields.id if fields else "", "pending", retry_after=_RETRY_S)
-
     async def _forward_checkins(
         self, elsewhere: dict[str, TokenFields], released: list[str], unknown: list[str]
     ) -> CheckinResult:
@@ -254,3 +259,15 @@ class HeartbeatCheckinHandler:
         for token, fields in elsewhere.items():
             (released if token in ended else unknown).append(fields.id)
         return 200, CheckinAnswer(released, unknown)
+
+
+def _read_outcome(entry: HeartbeatEntry, done: asyncio.Future[HeartbeatResult]) -> HeartbeatResult:
+    """Return a finished future's heartbeat result, or `pending` (retry) if it failed."""
+    error = None if done.cancelled() else done.exception()
+    if isinstance(error, InvariantBroken):
+        raise error
+    if error is None and not done.cancelled():
+        return done.result()
+    if error is not None:
+        log.error("the heartbeat of a checkout failed", exc_info=error)
+    return HeartbeatResult(entry.fields.id, "pending", retry_after=_RETRY_S)

@@ -18,9 +18,10 @@ retry with a new nonce.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import TypeVar
+
+from msgspec import structs
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting import admission
@@ -35,24 +36,19 @@ from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaClaim
 from licraft.schema.checkouts import (
-    Authorization,
-    CheckoutRequest,
-    CheckoutsAnswer,
-    CheckoutsRequest,
-    HeartbeatAnswer,
-    HeartbeatRequest,
     HeartbeatResult,
 )
 from licraft.schema.license_proofs import (
+    Proof,
     ProvedSeats,
     add_payment,
     parse_vendor_fingerprints,
     proof_version,
 )
-from licraft.schema.problems import Problem
 from licraft.server.checkout.eligibility.named_users import has_proved_place
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.ending.checkin import CheckinProcessor
+from licraft.server.checkout.model.acquire_request import AcquiredCheckout
 from licraft.server.checkout.proof_failures import ProofFailures
 from licraft.server.consensus.proposer import COMMIT_TIMEOUT_S, wait_for_outcome
 from licraft.server.context import ServerContext
@@ -65,6 +61,7 @@ from licraft.server.license.code_selection import (
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import CodeGroup
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.token_fields import TokenFields, client_fields
 from licraft.server.seats.tokens import decode_trusted_token
 
@@ -76,15 +73,16 @@ _UNITS_MIN_VERSION = 5
 """Servers of earlier state versions would drop the units' code from a proof that they relay."""
 _NO_CLAIM = QuotaClaim((), "", 0)
 
-ResponseT = TypeVar("ResponseT", Authorization, CheckoutsAnswer, HeartbeatAnswer)
-_Response = tuple[int, ResponseT | Problem]
-_Result = _Response[ResponseT] | Awaitable[_Response[ResponseT]]
+_Seats = LedgerCheckout | TokenFields
 
 
 class _DeliveredCodes:
-    """The distinct license codes of a heartbeat response."""
+    """What a heartbeat's nonce asks for, and the distinct license codes of its response."""
 
-    def __init__(self) -> None:
+    def __init__(self, nonce: str) -> None:
+        self.nonce = nonce
+        self.vendors = parse_vendor_fingerprints(nonce)
+        self.proof_version = proof_version(nonce)
         self.positions: dict[str, int] = {}
         self.codes: list[LicenseCode] = []
 
@@ -97,11 +95,7 @@ class _DeliveredCodes:
 
 
 class ProofIssuer:
-    """Adds signed license proofs to checkout and heartbeat responses.
-
-    A proof shows the client that its vendor licensed this pool. The client asks for one by sending
-    a nonce.
-    """
+    """Signs the license proofs of checkouts and heartbeats, and commits the claims they need."""
 
     def __init__(
         self,
@@ -140,195 +134,151 @@ class ProofIssuer:
 
     # -- checkouts --------------------------------------------------------------------------
 
-    def checkout_with_proof(
-        self, request: CheckoutRequest, result: _Result[Authorization]
-    ) -> _Result[Authorization]:
-        """Add a signed license proof to the `result` of a single-feature checkout."""
-        if not isinstance(result, tuple):
-            return self.await_checkouts_and_add_proofs(request, result)
-        granted = result[1]
-        if isinstance(granted, Authorization) and (granted.paid or request.alternatives):
-            self._add_proofs_to_checkouts(request, granted)
-        elif isinstance(granted, Authorization):
-            selection = self._code_selector.select_for_request(request)
-            if selection.needs_claim:
-                self._add_proofs_to_checkouts(request, granted)
-            elif selection.provable is not None:
-                # Only new seats are granted without waiting, and they get the best terms.
-                self._add_proof(request, granted, selection.groups[0])
-            else:
-                self.failures.record(request, granted)
-        return result
+    def sign_grant(
+        self, acquired: AcquiredCheckout, asked: str, ttl_s: float
+    ) -> tuple[Proof | None, float]:
+        """Return the proof of a checkout, if it gets one, and the TTL that its codes allow."""
+        checkout, request = acquired.checkout, acquired.request
+        nonce = request.nonce or ""
+        product = checkout.product
+        feature, count = (checkout.feature, checkout.count) if product is None else product[:2]
+        code = acquired.code
+        if code is not None and product is None:
+            group, price = code.proving, None
+        else:
+            group, price, ttl_s = self._look_up_codes(acquired, ttl_s)
+        shown = group if product is None else price
+        if group is None or shown is None:
+            self.failures.record(
+                structs.replace(request.client_request, feature=feature, count=count)
+            )
+            return None, ttl_s
+        if not self._may_prove(acquired, shown.code):
+            return None, ttl_s
+        ttl_s = _limit_ttl(_limit_ttl(ttl_s, group.code.max_ttl), shown.code.max_ttl)
+        seats = ProvedSeats(
+            asked, "granted", checkout.id, feature, count, round(ttl_s * 1000), shown.code_signature
+        )
+        shows_units = product is not None and self._shows_units(nonce)
+        if shows_units:
+            seats = add_payment(seats, group.code_signature, checkout.units)
+        proof = self._proof_signer.sign_proof(nonce, (seats,))
+        proof.code = shown.code.code
+        self._proof_signer.add_renewal(proof, nonce, shown.code)
+        if shows_units:
+            proof.units_code = group.code.code
+            self._proof_signer.add_renewal(proof, nonce, group.code)
+        return proof, ttl_s
 
-    async def await_checkouts_and_add_proofs(
-        self, request: CheckoutRequest | CheckoutsRequest, result: Awaitable[_Response[ResponseT]]
-    ) -> _Response[ResponseT]:
-        """Wait for the response to a checkout request, and add signed license proofs to it."""
-        done = await result
-        await self.add_proofs(request, done[1])
-        return done
+    def _look_up_codes(
+        self, acquired: AcquiredCheckout, ttl_s: float
+    ) -> tuple[CodeGroup | None, LicensedPrice | None, float]:
+        """Return the codes of a product, or of seats that existed before, and their group's TTL."""
+        seats: _Seats = acquired.checkout
+        if acquired.code is not None:
+            terms = acquired.code.terms
+        else:
+            seats = decode_trusted_token(acquired.checkout.token)
+            terms = seats.license_terms
+        code_filter = filter_for_request(acquired.request.client_request)
+        group = self._find_seat_code(seats, terms, code_filter)
+        price = self._find_price(seats, code_filter, may_succeed=False)
+        return group, price, self._limit_ttl_by_group(ttl_s, seats, terms)
 
-    async def add_proofs(
-        self, request: CheckoutRequest | CheckoutsRequest, response: object
-    ) -> None:
-        """Add license proofs to the checkouts in a response, after any commits that they need."""
-        for each in _grants_in_response(response):
-            # A job step's token is issued by the pool, so only a claim can record its proof.
-            if is_step_checkout(each.id):
-                code_filter = filter_for_request(request)
-                seats = each.paid or each
-                code_filter = CodeFilter(vendors=code_filter.vendors) if each.paid else code_filter
-                await self.commit_claim(each.id, seats.feature, seats.count, code_filter)
-        self._add_proofs_to_checkouts(request, response)
+    def _may_prove(self, acquired: AcquiredCheckout, shown: LicenseCode) -> bool:
+        """Return whether the vendor's codes have a place for the user, and the nonce is the first.
 
-    def _add_proofs_to_checkouts(
-        self, request: CheckoutRequest | CheckoutsRequest, response: object
-    ) -> None:
-        """Add a signed license proof to each checkout that the client's vendor has licensed."""
-        code_filter = filter_for_request(request)
-        for each in _grants_in_response(response):
-            fields = decode_trusted_token(each.token)
-            group = self._find_seat_code(each.id, code_filter, fields)
-            if group is None:
-                self.failures.record(request, each)
-            elif fields.product is None:
-                self._add_proof(request, each, group)
-            elif price := self._find_price(each.id, code_filter, fields, may_succeed=False):
-                each.ttl = self._limit_ttl_by_group(each.ttl, fields)
-                self._add_proof(request, each, price, units=group)
-            else:
-                self.failures.record(request, each)
+        With several nonces, several clients could each obtain a proof for the same seat. Checkouts
+        that the license allows clients to share are exempt.
+        """
+        checkout, request = acquired.checkout, acquired.request
+        if shown.named_users or checkout.product is not None:
+            selection = self._code_selector.select(checkout.feature, _filter_for_seats(acquired))
+            user = client_fields(request.client).user
+            if not has_proved_place(self._state, checkout.feature, user, selection, checkout.id):
+                return False
+        nonce = request.nonce or ""
+        known = self._grants.ledger.get(checkout.id)
+        is_first = known is None or self._remember_first_nonce(known, nonce) == nonce
+        return (
+            is_first
+            or not parse_vendor_fingerprints(nonce)
+            or bool(shown.program_options.get(SHARE))
+        )
+
+    async def count_job_step(self, step: AcquiredCheckout) -> None:
+        """Commit the claim that records a step's proof. Its token, issued by the pool, cannot."""
+        checkout = step.checkout
+        await self.commit_claim(
+            checkout.id, checkout.feature, checkout.units, _filter_for_seats(step)
+        )
 
     def _find_seat_code(
-        self, id: str, code_filter: CodeFilter, fields: TokenFields
+        self, seats: _Seats, terms: str, code_filter: CodeFilter
     ) -> CodeGroup | None:
-        """Return the license code that proves a checkout's seats: for a product, its units."""
-        if fields.product is not None:
+        """Return the code that proves seats or units which were granted under `terms`."""
+        if seats.product is not None:
             code_filter = CodeFilter(vendors=code_filter.vendors or ())
-            if not fields.count:
-                return self._find_group_code(fields, code_filter.vendors or ())
-        return self._code_selector.find_proving_group(id, fields.feature, code_filter, fields)
+            if not seats.count:
+                return self._find_group_code(seats, terms, code_filter.vendors or ())
+        return self._code_selector.find_proving_group(seats.id, seats.feature, code_filter, terms)
 
-    def _find_group_code(self, fields: TokenFields, vendors: tuple[str, ...]) -> CodeGroup | None:
+    def _find_group_code(
+        self, seats: _Seats, terms: str, vendors: tuple[str, ...]
+    ) -> CodeGroup | None:
         """Return the units' code for a product that is leveled or free, and so holds no units.
 
         Of a group's codes, that is the first to expire. The group's claims stay under their terms
         when a code expires, so another code takes its place only while all units in use fit.
         """
         state = self._state
-        feature = fields.feature
-        provable = self._proof_signer.provable_seats(feature, vendors)
-        keys = self._group_terms(fields)
+        provable = self._proof_signer.provable_seats(seats.feature, vendors)
+        keys = self._list_group_terms(seats, terms)
         if keys and parse_terms(keys[0]).expires < state.pool_day.isoformat():
-            seats = state.table.features.get(feature)
-            proved = state.quotas.proofs.get(feature, 0)
-            if seats is None or seats.excess_seats or proved > provable.seats:
+            units = state.table.features.get(seats.feature)
+            proved = state.quotas.proofs.get(seats.feature, 0)
+            if units is None or units.excess_seats or proved > provable.seats:
                 return None
         own = next((provable.groups[key] for key in keys if key in provable.groups), None)
         return own or max(provable.groups.values(), key=lambda g: g.terms.expires, default=None)
 
-    def _group_terms(self, fields: TokenFields) -> list[str]:
+    def _list_group_terms(self, seats: _Seats, terms: str) -> list[str]:
         """Return the keys of the terms of a leveled checkout's units, by their last day."""
         quotas = self._state.quotas
-        product = fields.product
-        if product is None or not product.is_leveled:
+        if seats.product is None or not seats.product.is_leveled:
             return []
-        group = quotas.groups.get(product.group)
-        members = group.members if group and quotas.proved_terms.get(fields.feature) else ()
+        group = quotas.groups.get(seats.product.group)
+        members = group.members if group and quotas.proved_terms.get(seats.feature) else ()
         keys = {key for id in members for key, _ in quotas.claims.get(id, _NO_CLAIM).proved_terms}
-        return sorted(keys or [fields.license_terms], key=lambda k: (parse_terms(k).expires, k))
+        return sorted(keys or [terms], key=lambda key: (parse_terms(key).expires, key))
 
-    def _limit_ttl_by_group(self, ttl_s: float, fields: TokenFields) -> float:
+    def _limit_ttl_by_group(self, ttl_s: float, seats: _Seats, terms: str) -> float:
         """Apply the limits of all codes of a leveled checkout's units. A proof shows only one."""
-        for key in self._group_terms(fields):
+        for key in self._list_group_terms(seats, terms):
             ttl_s = _limit_ttl(ttl_s, parse_terms(key).max_ttl)
         return ttl_s
 
     def _find_price(
-        self, id: str, code_filter: CodeFilter, fields: TokenFields, *, may_succeed: bool
+        self, seats: _Seats, code_filter: CodeFilter, *, may_succeed: bool
     ) -> LicensedPrice | None:
         """Return the vendor's price that a checkout has paid, if it is for a product.
 
         With `may_succeed`, a renewal at another price will do, because a holder keeps its price.
         """
-        product = fields.product
         vendors = code_filter.vendors or ()
-        if product is None:
+        if seats.product is None:
             return None
         if may_succeed:
-            return self._pricing.find_successor(fields.feature, product, vendors)
+            return self._pricing.find_successor(seats.feature, seats.product, vendors)
         has_claim = self._state.version >= admission.SINCE
         return self._pricing.find_proving_price(
-            fields.feature,
-            fields.count,
-            product,
+            seats.feature,
+            seats.count,
+            seats.product,
             vendors,
-            is_held=is_step_checkout(id) and not has_claim,
-            id=id if has_claim else "",
+            is_held=is_step_checkout(seats.id) and not has_claim,
+            id=seats.id if has_claim else "",
         )
-
-    def _add_proof(
-        self,
-        request: CheckoutRequest | CheckoutsRequest,
-        granted: Authorization,
-        group: CodeGroup | LicensedPrice,
-        units: CodeGroup | None = None,
-    ) -> None:
-        """Add a license proof to a checkout, unless it already got one for another nonce.
-
-        Otherwise several clients could each obtain a proof for the same seat. Checkouts that the
-        license allows clients to share are exempt.
-        """
-        nonce = request.nonce or ""
-        id = granted.id
-        if (group.code.named_users or granted.paid) and not self._is_named_by_vendor(
-            request, granted
-        ):
-            return
-        known = self._grants.ledger.get(id)
-        if (
-            known is not None
-            and self._remember_first_nonce(known, nonce) != nonce
-            and parse_vendor_fingerprints(nonce)
-            and not group.code.program_options.get(SHARE)
-        ):
-            return
-        if units is not None:
-            granted.ttl = _limit_ttl(granted.ttl, units.code.max_ttl)
-        ttl_s = granted.ttl = _limit_ttl(granted.ttl, group.code.max_ttl)
-        if granted.heartbeat > ttl_s / 3:
-            granted.heartbeat = ttl_s / 3
-        seats = ProvedSeats(
-            request.id or "",
-            "granted",
-            id,
-            granted.feature,
-            granted.count,
-            round(ttl_s * 1000),
-            group.code_signature,
-        )
-        units_code = None
-        if units is not None and granted.paid and self._shows_units(nonce):
-            units_code = units.code.code
-            seats = add_payment(seats, units.code_signature, granted.paid.count)
-        proof = granted.proof = self._proof_signer.sign_proof(nonce, (seats,))
-        proof.code = group.code.code
-        proof.units_code = units_code
-        self._proof_signer.add_renewal(proof, nonce, group.code)
-        if units is not None and units_code:
-            self._proof_signer.add_renewal(proof, nonce, units.code)
-
-    def _is_named_by_vendor(
-        self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization
-    ) -> bool:
-        """Return whether the vendor's own codes have room for the user, if they name users."""
-        feature = (granted.paid or granted).feature
-        user = client_fields(request.client).user
-        code_filter = filter_for_request(request)
-        selection = self._code_selector.select(
-            feature, CodeFilter(vendors=code_filter.vendors) if granted.paid else code_filter
-        )
-        return has_proved_place(self._state, feature, user, selection, granted.id)
 
     def _remember_first_nonce(self, checkout: LedgerCheckout, nonce: str) -> str:
         """Record that a checkout gets a license proof, and return its first proof's nonce."""
@@ -345,192 +295,117 @@ class ProofIssuer:
 
     # -- heartbeats -------------------------------------------------------------------------
 
-    def heartbeat_with_proof(
-        self,
-        request: HeartbeatRequest,
-        result: _Result[HeartbeatAnswer],
-        *,
-        is_forwarded: bool,
-    ) -> _Result[HeartbeatAnswer]:
-        """Add one license proof for all renewals in the `result` of a heartbeat.
-
-        If the heartbeat `is_forwarded`, its checkouts are counted and limited as for a proof, but
-        the signature is left to the server that answers the client.
-        """
-        if not isinstance(result, tuple):
-            return self._claim_quota_and_add_renewal_proof(request, result, is_forwarded)
-        for renewal in _select_reacquired_results(result[1]):
-            if self._find_checkout_missing_quota_claim(request, renewal):
-                waiting = _as_awaitable(result)
-                return self._claim_quota_and_add_renewal_proof(request, waiting, is_forwarded)
-        self._add_proof_to_renewals(request, result[1], is_forwarded)
-        return result
-
-    async def _claim_quota_and_add_renewal_proof(
-        self,
-        request: HeartbeatRequest,
-        result: Awaitable[_Response[HeartbeatAnswer]],
-        is_forwarded: bool,
-    ) -> _Response[HeartbeatAnswer]:
-        """Add a license proof to a heartbeat response, after committing missing quota claims.
-
-        A lost checkout that has just been given new seats may need such a claim before it gets a
-        proof.
-        """
-        status, response = await result
-        for renewal in _select_reacquired_results(response):
-            checkout = self._find_checkout_missing_quota_claim(request, renewal)
-            if checkout is None:
+    async def count_reacquired_seats(self, entries: Iterable[HeartbeatEntry], nonce: str) -> None:
+        """Commit the claims that lost checkouts need for a proof, now that they have new seats."""
+        for entry in entries:
+            result = entry.result
+            checkout = self._find_locally_renewed(result)
+            if checkout is None or not self._misses_claim(result, checkout, nonce):
                 continue
-            code_filter = self._filter_for_holder(checkout, request.nonce or "")
+            code_filter = self._filter_for_holder(entry.read(checkout.token), nonce)
             denial = await self.commit_claim(
                 checkout.id, checkout.feature, checkout.count, code_filter
             )
-            if denial is None:
-                continue
             if denial is DenialCode.NO_SEATS:
-                self._checkin_processor.check_in(checkout, renewal.token or "")
-                renewal.status = "lost"
-                renewal.code = denial
-            else:
-                renewal.status = "pending"
-                renewal.retry_after = _RETRY_S
-            renewal.ttl = renewal.token = renewal.server = None
-        self._add_proof_to_renewals(request, response, is_forwarded)
-        return status, response
+                self._checkin_processor.check_in(checkout, result.token or "")
+                entry.result = HeartbeatResult(result.id, "lost", code=denial)
+            elif denial is not None:
+                entry.result = HeartbeatResult(result.id, "pending", retry_after=_RETRY_S)
 
-    def _find_checkout_missing_quota_claim(
-        self, request: HeartbeatRequest, result: HeartbeatResult
-    ) -> LedgerCheckout | None:
-        """Return a renewed checkout if it needs a quota claim before it gets a license proof."""
-        checkout = self._find_locally_renewed(result)
-        if (
-            checkout is None
-            or not checkout.count
-            or not self._needs_counting(request, checkout.feature)
-        ):
-            return None
-        return None if self._state.quotas.claims.get(result.id, _NO_CLAIM).proved else checkout
+    def _misses_claim(self, result: HeartbeatResult, seats: _Seats, nonce: str) -> bool:
+        """Return whether a heartbeat got new seats that must be counted before their proof."""
+        if result.status != "converted" or not seats.count:
+            return False
+        provable = self._proof_signer.provable_seats(
+            seats.feature, parse_vendor_fingerprints(nonce)
+        )
+        return (
+            provable.needs_counting
+            and not self._state.quotas.claims.get(result.id, _NO_CLAIM).proved
+        )
 
-    def _needs_counting(self, request: HeartbeatRequest, feature: str) -> bool:
-        vendors = parse_vendor_fingerprints(request.nonce or "")
-        return self._proof_signer.provable_seats(feature, vendors).needs_counting
-
-    def _filter_for_holder(self, checkout: LedgerCheckout, nonce: str) -> CodeFilter:
+    def _filter_for_holder(self, fields: TokenFields, nonce: str) -> CodeFilter:
         """Return what a license code must allow so that a running application can move to it."""
-        fields = decode_trusted_token(checkout.token)
-        terms = self._code_selector.terms_of(checkout.id, fields)
+        terms = self._code_selector.terms_of(fields.id, fields.license_terms)
         return CodeFilter(
             fields.needs or None, vendors=parse_vendor_fingerprints(nonce), succeeds=terms
         )
 
-    def _add_proof_to_renewals(
-        self, request: HeartbeatRequest, response: HeartbeatAnswer | Problem, is_forwarded: bool
-    ) -> None:
-        if isinstance(response, Problem):
-            return
-        nonce = request.nonce or ""
-        vendors = parse_vendor_fingerprints(nonce)
-        version = proof_version(nonce)
+    def sign_renewals(
+        self, entries: Iterable[HeartbeatEntry], nonce: str, is_forwarded: bool
+    ) -> Proof | None:
+        """Limit each renewal by its license codes, and return one proof for all of them.
+
+        If the heartbeat `is_forwarded`, the server that answers the client signs it.
+        """
         proved: list[ProvedSeats] = []
-        codes = _DeliveredCodes()
-        for token, row in zip(request.tokens, response.results, strict=True):
-            seats = self._prove_renewal(request, token, row, codes, vendors, version, is_forwarded)
-            if seats is not None:
-                proved.append(seats)
+        codes = _DeliveredCodes(nonce)
+        for entry in entries:
+            if entry.result.ttl is not None and (fields := self._find_holder(entry, nonce)):
+                seats = self._prove_renewal(entry, fields, codes, is_forwarded)
+                if seats is not None:
+                    proved.append(seats)
         # A response that renews nothing, such as the first one of a failover, has nothing to prove.
         # Clients of the earlier formats were promised a signature on every response.
-        if proved or (version < 3 and not is_forwarded):
-            response.proof = self._proof_signer.sign_proof(nonce, proved)
-            response.proof.codes = list(codes.positions) or None
-            for code in codes.codes:
-                self._proof_signer.add_renewal(response.proof, nonce, code)
+        if not proved and (codes.proof_version >= 3 or is_forwarded):
+            return None
+        proof = self._proof_signer.sign_proof(nonce, proved)
+        proof.codes = list(codes.positions) or None
+        for code in codes.codes:
+            self._proof_signer.add_renewal(proof, nonce, code)
+        return proof
+
+    def _find_holder(self, entry: HeartbeatEntry, nonce: str) -> TokenFields | None:
+        """Return the token that describes a renewed checkout, or None if it may get no proof."""
+        result = entry.result
+        if (checkout := self._find_locally_renewed(result)) is not None:
+            self._remember_first_nonce(checkout, nonce)
+            return entry.read(checkout.token)
+        if result.server in (None, self._server):
+            return None
+        fields = entry.read(entry.current_token)
+        return None if self._misses_claim(result, fields, nonce) else fields
 
     def _prove_renewal(
-        self,
-        request: HeartbeatRequest,
-        token: str,
-        result: HeartbeatResult,
-        codes: _DeliveredCodes,
-        vendors: tuple[str, ...],
-        version: int,
-        is_forwarded: bool,
+        self, entry: HeartbeatEntry, fields: TokenFields, codes: _DeliveredCodes, is_forwarded: bool
     ) -> ProvedSeats | None:
         """Limit one renewal's TTL by its license codes, and return its entry in the proof."""
-        nonce = request.nonce or ""
-        if result.ttl is None:
-            return None
-        checkout = self._find_locally_renewed(result)
-        if checkout is None:
-            fields = self._find_provable_remote_checkout(request, token, result)
-        else:
-            fields = decode_trusted_token(checkout.token)
-            self._remember_first_nonce(checkout, nonce)
-        if fields is None:
-            return None
-        code_filter = CodeFilter(fields.needs or None, (), vendors)
+        result, granted = entry.result, fields.license_terms
+        code_filter = CodeFilter(fields.needs or None, (), codes.vendors)
         is_new = result.status == "converted"
-        group = self._find_seat_code(result.id, code_filter, fields)
-        if group is None and checkout is not None:
-            self._propose_claim_if_room(checkout, nonce)
+        group = self._find_seat_code(fields, granted, code_filter)
+        if group is None and (checkout := self._find_locally_renewed(result)) is not None:
+            self._propose_claim_if_room(checkout, fields, codes.nonce)
         terms = (
-            group.terms if group else parse_terms(self._code_selector.terms_of(result.id, fields))
+            group.terms if group else parse_terms(self._code_selector.terms_of(result.id, granted))
         )
-        result.ttl = _limit_ttl(result.ttl, terms.max_ttl)
+        ttl_s = _limit_ttl(result.ttl or 0.0, terms.max_ttl)
         shown: CodeGroup | LicensedPrice | None = group
         if fields.product is not None:
-            price = self._find_price(result.id, code_filter, fields, may_succeed=not is_new)
-            result.ttl = _limit_ttl(result.ttl, price.code.max_ttl if price else None)
-            result.ttl = self._limit_ttl_by_group(result.ttl, fields)
+            price = self._find_price(fields, code_filter, may_succeed=not is_new)
+            ttl_s = _limit_ttl(ttl_s, price.code.max_ttl if price else None)
+            ttl_s = self._limit_ttl_by_group(ttl_s, fields, granted)
             shown = price if group else None
+        result.ttl = ttl_s
         if is_forwarded or (is_new and shown is None and fields.product is not None):
             return None
         signature = ""
-        if shown is not None and version >= 3:
+        if shown is not None and codes.proof_version >= 3:
             result.license_code = codes.add(shown.code)
             signature = shown.code_signature
-        seats = self._describe_renewal(token, result, fields, result.ttl, signature)
-        if fields.product is not None and shown and group and self._shows_units(nonce):
+        asked = entry.fields.id if is_new else result.id
+        seats = ProvedSeats(
+            asked, result.status, result.id, *fields.requested, round(ttl_s * 1000), signature
+        )
+        if fields.product is not None and shown and group and self._shows_units(codes.nonce):
             result.units_license_code = codes.add(group.code)
             seats = add_payment(seats, group.code_signature, 0)
         return seats
-
-    def _describe_renewal(
-        self, token: str, result: HeartbeatResult, fields: TokenFields, ttl_s: float, signature: str
-    ) -> ProvedSeats:
-        """Return what a proof states about one renewed checkout."""
-        before = self._grants.token_issuer.verify(token) if result.status == "converted" else None
-        requested_id = before.id if before is not None else result.id
-        ttl_ms = round(ttl_s * 1000)
-        return ProvedSeats(
-            requested_id, result.status, result.id, *fields.requested, ttl_ms, signature
-        )
 
     def _find_locally_renewed(self, result: HeartbeatResult) -> LedgerCheckout | None:
         """Return the checkout of a heartbeat result, unless it failed or a peer renewed it."""
         is_local = result.ttl is not None and result.server in (None, self._server)
         return self._grants.ledger.get(result.id) if is_local else None
-
-    def _find_provable_remote_checkout(
-        self, request: HeartbeatRequest, token: str, result: HeartbeatResult
-    ) -> TokenFields | None:
-        """Decode the token of a checkout that a peer renewed, for a license proof.
-
-        Return None if the checkout must not be included in the proof.
-        """
-        fields = self._grants.token_issuer.verify(result.token or token)
-        if fields is None or result.server in (None, self._context.name):
-            return None
-        is_new = (
-            result.status == "converted"
-            and fields.count
-            and self._needs_counting(request, fields.feature)
-        )
-        return (
-            None
-            if is_new and not self._state.quotas.claims.get(result.id, _NO_CLAIM).proved
-            else fields
-        )
 
     # -- quota claims for proved seats --------------------------------------------------------
 
@@ -549,19 +424,19 @@ class ProofIssuer:
         self._last_license_state = seen
         for nonce, checkout in self._first_nonces.values():
             if self._grants.ledger.get(checkout.id) is checkout:
-                self._propose_claim_if_room(checkout, nonce)
+                self._propose_claim_if_room(checkout, decode_trusted_token(checkout.token), nonce)
 
-    def _propose_claim_if_room(self, checkout: LedgerCheckout, nonce: str) -> None:
+    def _propose_claim_if_room(
+        self, checkout: LedgerCheckout, fields: TokenFields, nonce: str
+    ) -> None:
         """Count a checkout that already has a license proof under the current license codes.
 
         If they have no room for it, it keeps its seats under the code that it has.
         """
         id = checkout.id
         feature = checkout.feature
-        code_filter = self._filter_for_holder(checkout, nonce)
-        if self._code_selector.find_proving_group(
-            id, feature, code_filter, decode_trusted_token(checkout.token)
-        ):
+        code_filter = self._filter_for_holder(fields, nonce)
+        if self._code_selector.find_proving_group(id, feature, code_filter, fields.license_terms):
             return
         command = self._build_claim(id, feature, checkout.count, code_filter)
         if command is not None and self._has_room(command):
@@ -632,18 +507,7 @@ def _limit_ttl(ttl_s: float, max_ttl_s: int | None) -> float:
     return float(max_ttl_s) if max_ttl_s and max_ttl_s < ttl_s else ttl_s
 
 
-async def _as_awaitable(result: _Response[HeartbeatAnswer]) -> _Response[HeartbeatAnswer]:
-    return result
-
-
-def _select_reacquired_results(response: HeartbeatAnswer | Problem) -> list[HeartbeatResult]:
-    """Return the heartbeat results in which a lost checkout was replaced by new seats."""
-    if isinstance(response, Problem):
-        return []
-    return [result for result in response.results if result.status == "converted"]
-
-
-def _grants_in_response(response: object) -> list[Authorization]:
-    if isinstance(response, Authorization):
-        return [response]
-    return response.authorizations if isinstance(response, CheckoutsAnswer) else []
+def _filter_for_seats(acquired: AcquiredCheckout) -> CodeFilter:
+    """Return what a request needs of its seats' code. A product needs the rest of its price."""
+    wanted = filter_for_request(acquired.request.client_request)
+    return wanted if acquired.checkout.product is None else CodeFilter(vendors=wanted.vendors)

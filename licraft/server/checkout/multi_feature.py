@@ -17,7 +17,6 @@ from licraft.schema.problems import SITE_EXCESS, Problem
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.alternatives import Choices
 from licraft.server.checkout.checkout_handler import CheckoutHandler
-from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.acquire_request import AcquireRequest
 from licraft.server.checkout.model.grant_plan import UNSHARED, AdmissionOptions
 from licraft.server.checkout.model.id_generator import IdGenerator
@@ -39,14 +38,12 @@ class MultiFeatureHandler:
         grants: GrantManager,
         admission: AdmissionController,
         responses: ResponseBuilder,
-        proof_issuer: ProofIssuer,
         retries: RetryResolver,
     ) -> None:
         self._checkouts = checkouts
         self._grants = grants
         self._admission = admission
         self._responses = responses
-        self._proof_issuer = proof_issuer
         self._retries = retries
         self._id_generator = IdGenerator()
 
@@ -60,26 +57,22 @@ class MultiFeatureHandler:
             return self._retry_checkout(request)
         return self._checkout_once(request)
 
-    def _checkout_once(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
-        result = self._checkout_without_proof(request)
-        if request.nonce:
-            return self._proof_issuer.await_checkouts_and_add_proofs(request, result)
-        return result
-
     async def _retry_checkout(self, request: CheckoutsRequest) -> CheckoutsResult:
         """Return the checkouts that an earlier attempt got on any server, or else grant them."""
         parts = self._split_by_feature(request)
         status, result = await self._retries.run(request, parts, self._checkout_once)
         return status, result if isinstance(result, Problem) else CheckoutsAnswer(result)
 
-    def _checkout_without_proof(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
+    def _checkout_once(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
         client = self._id_generator.ensure_client_id(client_fields(request.client))
         parts = self._split_by_feature(request)
         pricing = self._admission.pricing
         has_prices = any(map(pricing.has_alternatives, parts))
         choices = pricing.list_choices(parts) if has_prices else ()
         own = [request_own_seats(part) for part in parts]
-        return self._acquire_all_features(AcquireRequest(own, client, request.wait), choices)
+        return self._acquire_all_features(
+            AcquireRequest(own, client, request.wait), choices, request.id or ""
+        )
 
     async def checkout_for_booking(
         self,
@@ -159,7 +152,7 @@ class MultiFeatureHandler:
         ]
 
     async def _acquire_all_features(
-        self, acquire_request: AcquireRequest, choices: Choices
+        self, acquire_request: AcquireRequest, choices: Choices, asked: str = ""
     ) -> CheckoutsResult:
-        status, response = await self._checkouts.acquire(acquire_request, choices)
+        status, response = await self._checkouts.acquire(acquire_request, asked, choices)
         return status, response if isinstance(response, Problem) else CheckoutsAnswer(response)

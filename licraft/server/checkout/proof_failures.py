@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from licraft.alerts.alerts import make_alert
 from licraft.licensing.codes import vendor_of
-from licraft.schema.checkouts import Authorization, CheckoutRequest, CheckoutsRequest
+from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.pool import Concern
 from licraft.server.checkout.eligibility.pricing import Pricing
@@ -49,17 +49,17 @@ class ProofFailures:
         """The last failure for each feature and set of vendor keys, oldest first."""
         self.has_occurred = False
 
-    def record(self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization) -> None:
+    def record(self, request: CheckoutRequest) -> None:
         """Note that a request with a nonce was granted without a proof."""
         self.has_occurred = True
         needed = CheckoutRequest(
-            granted.feature,
-            granted.count,
+            request.feature,
+            request.count,
             version=request.version,
             options=request.options,
             nonce=request.nonce,
         )
-        key = granted.feature, parse_vendor_fingerprints(request.nonce or "")
+        key = request.feature, parse_vendor_fingerprints(request.nonce or "")
         host = request.client.host[:_MAX_QUOTED_CHARS] if request.client else ""
         self._failures.pop(key, None)
         self._failures[key] = _Failure(needed, host, self._context.now())

@@ -36,8 +36,8 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.direct_claims import DirectClaims
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.grant_responder import GrantResponder
 from licraft.server.checkout.heartbeat import CheckinResult
-from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.model.acquire_request import AcquiredCheckout
 from licraft.server.checkout.model.grant_plan import GrantKind
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -129,7 +129,7 @@ class RetryResolver:
         policy_evaluator: PolicyEvaluator,
         job_steps: JobStepManager,
         acquirer: SeatAcquirer,
-        proof_issuer: ProofIssuer,
+        responder: GrantResponder,
         direct_claims: DirectClaims,
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
         sharing: SharedSeatManager,
@@ -145,7 +145,7 @@ class RetryResolver:
         self._policy_evaluator = policy_evaluator
         self._job_steps = job_steps
         self._acquirer = acquirer
-        self._proof_issuer = proof_issuer
+        self._responder = responder
         self._batcher = RpcBatcher(context, RETRY_RPC)
         context.peers.register(RETRY_RPC, lambda _, retries: self._find_all_locally(retries))
 
@@ -286,13 +286,9 @@ class RetryResolver:
             return {}
         for each in acquired.values():
             self._grants.renew(each.checkout)
-        response = CheckoutsAnswer(list(map(self._acquirer.build_response, acquired.values())))
-        if retry.parts[0].nonce:
-            # Only the granting server knows the first nonce, and refuses a proof for another one.
-            await self._proof_issuer.add_proofs(
-                structs.replace(retry.parts[0], id=retry.id), response
-            )
-        return dict(zip(acquired, response.authorizations, strict=True))
+        # Only the granting server knows the first nonce, and refuses a proof for another one.
+        responses = await self._responder.respond_to_all(list(acquired.values()), retry.id)
+        return dict(zip(acquired, responses, strict=True))
 
     def _find_checkout(
         self, part: CheckoutRequest, client: ClientIdentity

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from msgspec import Struct, UnsetType, structs
 
@@ -87,6 +87,21 @@ def has_options(options: Mapping[str, str], required: tuple[str, ...]) -> bool:
     return not required or {f"{name}={text}" for name, text in options.items()}.issuperset(required)
 
 
+class CodeChoice(NamedTuple):
+    """The license code of a new checkout. Its token records the first three fields."""
+
+    terms: str = ""
+    is_proved: bool = False
+    signer: str = ""
+    """The fingerprint of the key whose codes give the proof, or "" if there may be several."""
+    proving: CodeGroup | None = None
+    """The codes that its license proof shows."""
+
+
+NO_CODE = CodeChoice()
+"""For seats without options or a proof, whose code does not matter."""
+
+
 @dataclass(slots=True)
 class CodeSelection:
     """The groups of license codes that a checkout may use, best first."""
@@ -97,17 +112,19 @@ class CodeSelection:
     demand: TermsDemand | None
     """The terms for a quota claim, or None if there are none or the pool cannot count them yet."""
     needs_claim: bool
-    best_key: str = field(init=False)
-    """The key of the first of `groups`, or "" if there is none."""
     by_key: dict[str, CodeGroup] = field(init=False)
-    signer: str = field(init=False)
-    """The fingerprint of the key whose codes give the proof, or "" if there may be several."""
+    best: CodeChoice = field(init=False)
+    """The first of `groups`, which a checkout gets unless a claim says otherwise."""
 
     def __post_init__(self) -> None:
         """Index the groups, which every checkout and heartbeat with a proof looks up."""
-        self.signer = self.demand.signer if self.demand else ""
         self.by_key = {group.key: group for group in self.groups}
-        self.best_key = next(iter(self.by_key), "")
+        self.best = CodeChoice(
+            next(iter(self.by_key), ""),
+            self.provable is not None,
+            self.demand.signer if self.demand else "",
+            self.groups[0] if self.provable is not None else None,
+        )
 
 
 class CodeSelector:
@@ -256,11 +273,11 @@ class CodeSelector:
 
     # -- existing checkouts -------------------------------------------------------------------
 
-    def terms_of(self, id: str, fields: TokenFields | None = None) -> str:
-        """Return the key of the terms that a checkout has now, or "" if they are unknown."""
+    def terms_of(self, id: str, granted: str = "") -> str:
+        """Return the key of the terms that a checkout has now. Its token names those `granted`."""
         claim = self._replicated.state.quotas.claims.get(id)
         seats = claim and (claim.proved_terms or claim.terms)
-        return seats[0][0] if seats else fields.license_terms if fields else ""
+        return seats[0][0] if seats else granted
 
     def has_licensed_edition(self, id: str, fields: TokenFields) -> bool:
         """Return whether a checkout counts toward the edition that a new sharer would be given."""
@@ -307,7 +324,7 @@ class CodeSelector:
         return claim if choose_terms(free, claim.count, proved=True) else replace(claim, terms=())
 
     def find_proving_group(
-        self, id: str, feature: str, code_filter: CodeFilter, fields: TokenFields | None = None
+        self, id: str, feature: str, code_filter: CodeFilter, granted: str = ""
     ) -> CodeGroup | None:
         """Return the codes under which a checkout can get a license proof now, or None.
 
@@ -320,7 +337,7 @@ class CodeSelector:
         claim = state.quotas.claims.get(id)
         if provable is None:
             return None
-        key = self.terms_of(id, fields)
+        key = self.terms_of(id, granted)
         own = selection.by_key.get(key)
         if claim is not None and is_counted_under(claim, provable, code_filter):
             return own

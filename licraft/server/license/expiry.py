@@ -8,18 +8,14 @@ a client that misses that response keeps using them. A site uses its parent's gr
 
 from __future__ import annotations
 
-import inspect
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime, time, timedelta
 from itertools import groupby
 
-import msgspec
-
 from licraft.alerts.alerts import MAX_LISTED, Value, make_alert, multi_feature_alert_params
-from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.license_replacement import record_past_license
 from licraft.core.counting.price_schedules import (
     find_expiring_prices,
@@ -39,21 +35,17 @@ from licraft.core.licenses.license_expiry import (
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_counts import SEAT, UNIT
 from licraft.core.seats.allocation_table import FeatureSeats
-from licraft.schema.checkouts import HeartbeatAnswer, HeartbeatRequest, HeartbeatResult
 from licraft.schema.pool import Concern
-from licraft.schema.problems import LICENSE_EXPIRY, Problem
+from licraft.schema.problems import LICENSE_EXPIRY
 from licraft.server.context import ServerContext
 from licraft.server.license.end_warnings import WARNING_S, EndWarning
+from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.token_fields import TokenFields
-from licraft.server.seats.tokens import TokenIssuer
 from licraft.util.plurals import format_count
 
 log = logging.getLogger(__name__)
 
 _EXPIRED = -1  # Used instead of a warning's number of days.
-
-HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
-RenewFunction = Callable[[HeartbeatRequest], HeartbeatsResult | Awaitable[HeartbeatsResult]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,56 +211,18 @@ class ExpiryMonitor:
                 end_s = min(end_s, self._grace_end_s(name, ending[name]))
         return end_s
 
-    def reject_expired_in_heartbeat(
-        self, request: HeartbeatRequest, token_issuer: TokenIssuer, renew: RenewFunction
-    ) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
-        """Answer `lost` for the checkouts in a heartbeat whose license has expired.
+    def has_grace_ended(self, fields: TokenFields) -> bool:
+        """Return whether a checkout's license has expired, and its grace period is over."""
+        return self._checkout_end_s(fields) <= self.state.time_s
 
-        This applies once the grace period is over. The other checkouts are passed to `renew`, and
-        get a warning if their grace period is nearly over.
-        """
-        lost: dict[int, HeartbeatResult] = {}
-        ends_s: dict[int, float] = {}
-        now_s = self.state.time_s
-        for index, token in enumerate(request.tokens):
-            if (fields := token_issuer.verify(token)) is None:
-                continue
-            end_s = self._checkout_end_s(fields)
-            if end_s <= now_s:
-                lost[index] = HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
-            elif end_s <= now_s + WARNING_S:
-                ends_s[index] = end_s
-        if not (lost or ends_s):
-            return renew(request)
-        rest = [token for place, token in enumerate(request.tokens) if place not in lost]
-        idle = request.idle
-        if isinstance(idle, list):
-            idle = [idle_s for place, idle_s in enumerate(idle) if place not in lost]
-        response = renew(msgspec.structs.replace(request, tokens=rest, idle=idle))
-        if inspect.isawaitable(response):
-            return self._await_and_complete(response, lost, ends_s)
-        return self._add_warnings(_insert_lost_results(response, lost), ends_s)
-
-    async def _await_and_complete(
-        self,
-        response: Awaitable[HeartbeatsResult],
-        lost: dict[int, HeartbeatResult],
-        ends_s: dict[int, float],
-    ) -> HeartbeatsResult:
-        return self._add_warnings(_insert_lost_results(await response, lost), ends_s)
-
-    def _add_warnings(
-        self, response: HeartbeatsResult, ends_s: dict[int, float]
-    ) -> HeartbeatsResult:
-        """Announce the ends of the renewed checkouts, which are given by their position."""
-        body = response[1]
+    def warn_of_grace_ends(self, entries: Iterable[HeartbeatEntry]) -> None:
+        """Announce the end in each renewal of a checkout whose grace period is nearly over."""
         text = "the license has not been renewed, so this seat ends"
-        if isinstance(body, HeartbeatAnswer):
-            for index, end_s in ends_s.items():
-                if body.results[index].ttl is not None:
-                    warning = EndWarning(LICENSE_EXPIRY, f"{end_s:.0f}", "The license server", text)
-                    warning.add_to(body.results[index], max(0.0, end_s - self.state.time_s))
-        return response
+        for entry in (each for each in entries if each.result.ttl is not None):
+            end_s = self._checkout_end_s(entry.fields)
+            if (left_s := end_s - self.state.time_s) <= WARNING_S:
+                warning = EndWarning(LICENSE_EXPIRY, f"{end_s:.0f}", "The license server", text)
+                warning.add_to(entry.result, max(0.0, left_s))
 
     def _list_upcoming(self) -> list[UpcomingExpiry]:
         """Return the expiries to warn about. A site leaves that to its parent, which can renew."""
@@ -325,19 +279,6 @@ class ExpiryMonitor:
             return "uncounted"
         unit = UNIT if self._products.get(expiry.feature) else SEAT
         return format_count(expiry.seats, unit) if expiry.seats else "price code"
-
-
-def _insert_lost_results(
-    response: HeartbeatsResult, lost: dict[int, HeartbeatResult]
-) -> HeartbeatsResult:
-    """Insert the `lost` results into a heartbeat response, in the request's token order."""
-    status, body = response
-    if isinstance(body, HeartbeatAnswer):
-        results = list(body.results)
-        for index, result in sorted(lost.items()):
-            results.insert(index, result)
-        body = msgspec.structs.replace(body, results=results)
-    return status, body
 
 
 def _end_of_day_s(day: date) -> float:

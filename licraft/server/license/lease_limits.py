@@ -11,7 +11,7 @@ from licraft.core.licenses.licensed_prices import merge_price_codes
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
 from licraft.server.license.terms import DEFAULT_MAX_OFFLINE_S, parse_duration_option
-from licraft.server.seats.tokens import decode_trusted_token
+from licraft.server.seats.token_fields import TokenFields
 
 SHORTEST_VENDOR_LEASE_S = 600
 """The lease of seats whose vendor forbids offline use."""
@@ -45,13 +45,12 @@ class VendorLeaseLimits:
         """Return the limit of a product's price code, in seconds."""
         return inf if product is None else self._by_price.get((product.feature, product.terms), inf)
 
-    def of_checkout(self, state: PoolState, feature: str, token: str) -> float:
+    def of_checkout(self, state: PoolState, fields: TokenFields) -> float:
         """Return the shortest limit among the codes under which a checkout has its seats."""
-        limits = self._by_options.get(feature)
-        seats = state.table.features.get(feature)
+        limits = self._by_options.get(fields.feature)
+        seats = state.table.features.get(fields.feature)
         if limits is None or seats is None:
             return inf
-        fields = decode_trusted_token(token)
         claim = state.quotas.claims.get(fields.id)
         keys = [key for key, _ in claim.terms] if claim else []
         keys = keys or [fields.license_terms or seats.plain_terms]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence, Set
+from collections.abc import Iterable, Set
 from dataclasses import dataclass
 
 from licraft.core.command_outcomes import DenialCode
@@ -12,6 +12,7 @@ from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, LicenseCo
 from licraft.core.licenses.license_terms import terms_of_code
 from licraft.core.prices import Product
 from licraft.core.seats.allocation_table import FeatureSeats
+from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.site_records.site_membership import SiteMembership
 from licraft.core.site_records.sites import EffectiveLimits, resolve_limits
 from licraft.core.site_records.uplink import Uplink
@@ -21,6 +22,7 @@ from licraft.server.context import ServerContext
 from licraft.server.license.end_warnings import WARNING_S, EndWarning
 from licraft.server.license.lease_clock import LeaseClock
 from licraft.server.license.lease_limits import VendorLeaseLimits, longest_lease_s
+from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.memoization import memoize_by
 
@@ -347,26 +349,27 @@ class LeasedSeats:
             return f"; the site {site} is waiting for an answer from its parent pool {parent}"
         return f"; the parent pool {parent} has no more for the site {site}"
 
-    def limit_ttl(self, feature: str, token: str, ttl_s: float) -> float:
+    def limit_ttl(self, checkout: LedgerCheckout, ttl_s: float) -> float:
         """Return the time to live for a checkout that has just been granted."""
-        limit_s = self._vendor_limits().of_checkout(self._context.state, feature, token)
-        left_s = self.seconds_left(feature, limit_s)
+        fields = decode_trusted_token(checkout.token)
+        limit_s = self._vendor_limits().of_checkout(self._context.state, fields)
+        left_s = self.seconds_left(checkout.feature, limit_s)
         return floor_to_ms(min(ttl_s, left_s)) if left_s else _LAPSED_TTL_S
 
-    def limit_renewals(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
-        """Shorten or withdraw the renewals in a heartbeat response, and warn of the lease's end."""
-        state = self._context.state
+    def limit_renewals(self, entries: Iterable[HeartbeatEntry]) -> None:
+        """Shorten or withdraw the renewals in a heartbeat, and warn of the lease's end."""
         limits = self._vendor_limits()
-        for index, result in enumerate(results):
+        for entry in entries:
+            result = entry.result
             if result.ttl is None:
                 continue
-            fields = decode_trusted_token(tokens[index])
-            limit_s = limits.of_checkout(state, fields.feature, result.token or tokens[index])
+            fields = entry.fields
+            limit_s = limits.of_checkout(self._context.state, entry.read(entry.current_token))
             left_s = self._lease_left_s(fields.feature, limit_s)
             if left_s is None:
-                results[index] = HeartbeatResult(fields.id, "pending", retry_after=_RETRY_S)
+                entry.result = HeartbeatResult(fields.id, "pending", retry_after=_RETRY_S)
             elif not left_s:
-                results[index] = HeartbeatResult(
+                entry.result = HeartbeatResult(
                     fields.id, "lost", code=DenialCode.NOT_LICENSED, cause=SITE_LEASE
                 )
             else:

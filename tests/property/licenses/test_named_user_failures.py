@@ -19,7 +19,7 @@ from licraft.core.log.commands import AssignUser, RemoveUser
 from licraft.core.rules import named_users as rules
 from licraft.schema.checkouts import Authorization
 from licraft.schema.problems import Problem
-from licraft.server.checkout.ending.termination import CheckoutTerminator
+from licraft.server.checkout.ending import termination
 from licraft.testing import InProcessPool, run_virtual
 
 PLACES, TTL_S, REASSIGN_S, STEPS = 2, 12.0, 5, 120
@@ -123,7 +123,7 @@ MUTANTS = [
     ),
     Mutant(
         "a removed user's programs go on",
-        {(CheckoutTerminator, "_is_user_removed"): lambda self, feature, token: False},
+        {(termination, "is_removed"): lambda state, feature, user: False},
     ),
     Mutant(
         "seats are granted before the place is committed",

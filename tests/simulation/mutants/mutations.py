@@ -43,7 +43,7 @@ from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.lender import Lender
 from licraft.server.seats.saved_ledger import SavedLedger
-from licraft.server.seats.token_fields import TokenDetails
+from licraft.server.seats.token_fields import TokenDetails, TokenFields
 from licraft.server.seats.tombstones import EndState, Tombstones
 from licraft.server.status_transitions import StatusTransitionHandler
 from licraft.testing.pool import InProcessPool
@@ -156,9 +156,8 @@ _heartbeat = FailoverHandler.heartbeat
 class _Confirmed(Mapping[str, int]):
     """A mapping that confirms every checkout."""
 
-    def __init__(self, failover: FailoverHandler, token: str):
-        fields = failover._grants.token_issuer.verify(token)
-        holder = failover._owning_peer(fields) if fields is not None else None
+    def __init__(self, failover: FailoverHandler, fields: TokenFields):
+        holder = failover._owning_peer(fields)
         self._index = holder.down_index if holder is not None else 0
 
     def __getitem__(self, id: str) -> int:
@@ -172,10 +171,13 @@ class _Confirmed(Mapping[str, int]):
 
 
 def heartbeat_in_one_step(
-    self: FailoverHandler, heartbeat: CheckoutHeartbeat, confirm: Mapping[str, int]
+    self: FailoverHandler,
+    fields: TokenFields,
+    heartbeat: CheckoutHeartbeat,
+    confirm: Mapping[str, int],
 ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
     """A down server's checkouts are adopted without the client's confirmation."""
-    return _heartbeat(self, heartbeat, _Confirmed(self, heartbeat.token))
+    return _heartbeat(self, fields, heartbeat, _Confirmed(self, fields))
 
 
 def apply_changed(change: Callable[[PoolState, Command], Command]) -> Callable[..., AppliedEntry]:
@@ -243,13 +245,15 @@ def restored_and_forgotten(self: CheckoutMover, seen_index: int) -> bool:
 
 
 def renewed_while_it_leaves(
-    self: FailoverHandler, heartbeat: CheckoutHeartbeat, confirm: Mapping[str, int]
+    self: FailoverHandler,
+    fields: TokenFields,
+    heartbeat: CheckoutHeartbeat,
+    confirm: Mapping[str, int],
 ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
     """A server renews a checkout that it is handing over."""
-    fields = self._grants.token_issuer.verify(heartbeat.token)
-    if fields is not None and self._grants.ledger.is_being_handed_over(fields.id):
+    if self._grants.ledger.is_being_handed_over(fields.id):
         return HeartbeatResult(fields.id, "renewed", self._grants.state.ttl_s)
-    return _heartbeat(self, heartbeat, confirm)
+    return _heartbeat(self, fields, heartbeat, confirm)
 
 
 def expire_during_handover(self: GrantManager) -> bool:

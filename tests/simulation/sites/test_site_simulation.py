@@ -50,12 +50,12 @@ def count_from_restart(self, saved):
     return _Origin(saved.age.serial, self._context.now(), is_exact=False)
 
 
-def renew_for_whole_ttl(self, tokens, results):
+def renew_for_whole_ttl(self, entries):
     """Renewals end when the lease has ended, but the last one is not shortened."""
-    ttls = [result.ttl for result in results]
-    _limit_renewals(self, tokens, results)
-    for result, ttl in zip(results, ttls, strict=True):
-        result.ttl = result.ttl and ttl
+    ttls = [entry.result.ttl for entry in entries]
+    _limit_renewals(self, entries)
+    for entry, ttl in zip(entries, ttls, strict=True):
+        entry.result.ttl = entry.result.ttl and ttl
 
 
 def drop_later_codes(update, shared, parent_key, own_key, state_version):

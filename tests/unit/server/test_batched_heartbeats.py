@@ -36,24 +36,34 @@ class Bench:
         answers = SimpleNamespace(
             site=None,
             check_can_serve=lambda: None,
-            build_heartbeat_response=lambda results, version: HeartbeatAnswer(results),
+            build_heartbeat_response=lambda results, version, proof: HeartbeatAnswer(results),
         )
         parts = {
             "replicated": SimpleNamespace(state=SimpleNamespace(ttl_s=60.0)),
             "grants": grants,
             "responses": answers,
             "seat_modes": SimpleNamespace(
-                sharing=SimpleNamespace(sharers={}), idle_timeouts=SimpleNamespace(reports={})
+                sharing=SimpleNamespace(sharers={}, rosters=SimpleNamespace(by_token={})),
+                idle_timeouts=SimpleNamespace(reports={}),
             ),
             "terminator": SimpleNamespace(is_needed=False),
             "failover": SimpleNamespace(heartbeat=self._heartbeat),
         }
         rest = dict.fromkeys(
-            ("server", "checkin_processor", "proof_issuer", "quota_claimer", "excess_terminator")
+            (
+                "server",
+                "checkin_processor",
+                "proof_issuer",
+                "quota_claimer",
+                "excess_terminator",
+                "expiry",
+            )
         )
         self.calls = HeartbeatCheckinHandler(**parts | rest)
 
-    def _heartbeat(self, heartbeat, confirm) -> HeartbeatResult | Awaitable[HeartbeatResult]:
+    def _heartbeat(
+        self, fields, heartbeat, confirm
+    ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         token = heartbeat.token
         fate = self.fates[token]
         return fate if isinstance(fate, HeartbeatResult) else self._noting(token, fate)

@@ -15,12 +15,9 @@ from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
 
-from msgspec import UNSET
-
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
-from licraft.core.seats.pool_held_seats import is_step_checkout
-from licraft.schema.checkouts import Authorization, CheckoutRequest
+from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.events import LINGERING
 from licraft.schema.problems import Problem
 from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
@@ -105,14 +102,14 @@ class SeatAcquirer:
         self._policy_evaluator = policy_evaluator
         self._quota_claimer = quota_claimer
         self._job_steps = job_steps
-        self._undelivered = UndeliveredSteps(grants)
+        self.undelivered = UndeliveredSteps(grants)
         self._seat_modes = seat_modes
         self.remote_seats = remote_seats
         self._release_hooks = ReleaseHooks(
             quota_claimer.unpin_claims,
             seat_modes.offers.stop_expecting_seat,
             remote_seats.leave_shared_seats,
-            self._undelivered.abandon,
+            self.undelivered.abandon,
         )
         self.wait_evaluator = WaitEvaluator(
             context,
@@ -665,7 +662,7 @@ class SeatAcquirer:
         client = attempt.acquire_request.client
         narrowed = self.wait_evaluator.avoid_awaited_codes(attempt.waiter, request, plan)
         if plan.kind is GrantKind.BOOKED:
-            effect = await self._undelivered.commit(
+            effect = await self.undelivered.commit(
                 id, self._job_steps.take_booked_seats(request, client, demand=narrowed)
             )
         elif plan.demand is None or id in attempt.held.claimed_ids:
@@ -733,30 +730,6 @@ class SeatAcquirer:
 
     # -- granting ---------------------------------------------------------------------------
 
-    def build_response(self, acquired: AcquiredCheckout) -> Authorization:
-        """Build the response for a granted request, including its idle timeout and time limit."""
-        state = self._context.state
-        checkout = acquired.checkout
-        request = acquired.request
-        response = self._responses.build_grant(checkout, state.ttl_s)
-        if is_step_checkout(checkout.id):
-            self._undelivered.mark_delivered(checkout.id)
-            if request.version and checkout.product is None:
-                entry = state.find_lending_entry(checkout.id)
-                self._responses.add_booked_version(response, request.version, entry)
-            after_s = self._seat_modes.idle_timeouts.holder_timeout_s(checkout, checkout.token)
-            response.idle_after = UNSET if after_s is None else after_s
-            return response
-        if state.policy.number:
-            after_s = self._seat_modes.idle_timeouts.timeout_s(checkout, request.client)
-            response.idle_after = UNSET if after_s is None else after_s
-            left_s = self._seat_modes.time_limits.seconds_left_at_grant(checkout)
-            if left_s is not None:
-                response.ends_in = round(max(0.0, left_s), 3)
-                response.heartbeat = self._seat_modes.time_limits.heartbeat_interval_s(left_s)
-        response.server = acquired.server or response.server
-        return response
-
     def _grant_all_features(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Grant every feature, unless the state changed after seats were held for the request."""
         if self._policy_evaluator.loading is not None:
@@ -807,31 +780,23 @@ class SeatAcquirer:
         acquire_request = attempt.acquire_request
         checkout = plan.checkout
         kind = plan.kind
-        id = request.id
         if kind is GrantKind.TRY_OFFERS:
             return attempt.held.remote_shared_seats[request.feature]
         if kind is GrantKind.SHARE and checkout is not None:
             join = self.remote_seats.build_join_request(request, acquire_request)
             return AcquiredCheckout(request, self._seat_modes.sharing.join(checkout, join), kind)
-        details = self._admission.build_token_details(
-            request, acquire_request.term, acquire_request.options, id
-        )
-        sharing = self._seat_modes.sharing
-        if checkout is None or plan.takeover.ended:
-            checkout = attempt.grant(request, details, self._context.now())
-        else:
+        if checkout is not None and not plan.takeover.ended:
             self._grants.renew(checkout)
-            return AcquiredCheckout(
-                request,
-                checkout,
-                GrantKind.BOOKED
-                if request.client_request.feature in attempt.held.booked_ids
-                else kind,
-            )
+            is_booked = request.client_request.feature in attempt.held.booked_ids
+            return AcquiredCheckout(request, checkout, GrantKind.BOOKED if is_booked else kind)
+        options = acquire_request.options
+        code = self._admission.choose_code(request, options, request.id)
+        details = self._admission.build_token_details(request, code, acquire_request.term, options)
+        checkout = attempt.grant(request, details, self._context.now())
         if details is not None and details.sharer is not None:
-            sharing.start_sharing(checkout, request.client)
+            self._seat_modes.sharing.start_sharing(checkout, request.client)
         self._borrower.borrow_if_needed(self._grants.queue(request.feature), acquire_request.reason)
-        return AcquiredCheckout(request, checkout, kind)
+        return AcquiredCheckout(request, checkout, kind, code=code)
 
 
 def _superseded(attempt: AcquireAttempt) -> Denied:

@@ -39,9 +39,9 @@ from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.checkout.quotas.shared_claims import NO_EXTENSION
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import (
-    CodeFilter,
+    NO_CODE,
+    CodeChoice,
     CodeRequest,
-    CodeSelection,
     CodeSelector,
     filter_for_request,
 )
@@ -432,38 +432,51 @@ class AdmissionController:
         code_filter = options.code_filter or filter_for_request(request)
         return self._quota_claimer.required_claim(request, code_filter, claim_id)
 
+    def choose_code(
+        self, request: SeatRequest, options: AdmissionOptions, claim_id: str = ""
+    ) -> CodeChoice:
+        """Return the license code of an admitted request, which its token names and a proof shows.
+
+        If several codes would do, the state machine has chosen one for the claim `claim_id`.
+        """
+        selector = self.code_selector
+        if (lost := options.lost) is not None:
+            # The program still runs what it started with, even if its new seats have other terms.
+            terms = lost.license_terms or selector.terms_of(claim_id)
+            return CodeChoice(terms, lost.is_proved, lost.signer)
+        code_filter = options.code_filter
+        wants_proof = request.nonce if code_filter is None else code_filter.vendors is not None
+        # Options that all codes have today may later be those of only some codes.
+        if not (wants_proof or request.feature in self._license_manager.terms.modes):
+            return NO_CODE
+        if code_filter is not None:
+            best = selector.select(request.feature, code_filter).best
+        else:
+            best = selector.select_for_request(
+                request if request.product else request.client_request
+            ).best
+        if not (terms := claim_id and selector.terms_of(claim_id)):
+            return best
+        code_filter = code_filter or filter_for_request(request)
+        proving = selector.find_proving_group(claim_id, request.feature, code_filter)
+        return CodeChoice(terms, best.is_proved, best.signer, proving)
+
     def build_token_details(
         self,
         request: SeatRequest,
+        code: CodeChoice,
         checkout_term: CheckoutTerm | None,
         options: AdmissionOptions,
-        claim_id: str = "",
     ) -> TokenDetails | None:
-        """Return the request's project, display, version, time limit and terms for its token.
+        """Return the request's project, display, version, time limit and code for its token.
 
         Return None if no license or policy rule will need them in the checkout token.
-        `checkout_term` is the time limit inherited from a checkout that this request replaces, and
-        `claim_id` names the request's quota claim, if it has one.
+        `checkout_term` is the time limit inherited from a checkout that this request replaces.
         """
         feature = request.feature
-        code_filter = options.code_filter
         product = request.product
-        wants_proof = (
-            bool(request.nonce) if code_filter is None else code_filter.vendors is not None
-        )
-        key = signer = ""
-        is_proved = False
-        if (lost := options.lost) is not None:
-            # The program still runs what it started with, even if its new seats have other terms.
-            key = lost.license_terms or self.code_selector.terms_of(claim_id)
-            is_proved = lost.is_proved
-            signer = lost.signer
-        elif wants_proof or feature in self._license_manager.terms.modes:
-            # Options that all codes have today may later be those of only some codes.
-            selection = self._select_codes(request, code_filter)
-            key = (claim_id and self.code_selector.terms_of(claim_id)) or selection.best_key
-            is_proved = selection.provable is not None
-            signer = selection.signer
+        lost = options.lost
+        key, is_proved, signer, _ = code
         seats = self._replicated.state.table.features[feature]
         mark = None
         profile = self._seat_modes.find_profile(feature)
@@ -487,13 +500,6 @@ class AdmissionController:
         address = self._policy_evaluator.address_for_token(lost)
         return TokenDetails(
             project, display, needs, checkout_term, key, is_proved, product, mark, address, signer
-        )
-
-    def _select_codes(self, request: SeatRequest, code_filter: CodeFilter | None) -> CodeSelection:
-        if code_filter is not None:
-            return self.code_selector.select(request.feature, code_filter)
-        return self.code_selector.select_for_request(
-            request if request.product else request.client_request
         )
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:

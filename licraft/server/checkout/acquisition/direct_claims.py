@@ -114,10 +114,11 @@ class DirectClaims:
         plan = self._admit(request, client, id)
         if plan is None or plan.kind is not GrantKind.TAKE_UNUSED or plan.groups or plan.new_user:
             return None
-        details = self._admission.build_token_details(request, None, DEFAULT_OPTIONS)
+        code = self._admission.choose_code(request, DEFAULT_OPTIONS, id)
+        details = self._admission.build_token_details(request, code, None, DEFAULT_OPTIONS)
         queue = self._grants.queue(request.feature)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
-        return None if granted is None else AcquiredCheckout(request, granted, plan.kind)
+        return None if granted is None else AcquiredCheckout(request, granted, plan.kind, code=code)
 
 
 def _only_joins_group(demand: QuotaDemand) -> bool:

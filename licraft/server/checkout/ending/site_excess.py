@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from licraft.core.command_outcomes import DenialCode
@@ -23,7 +23,7 @@ from licraft.server.context import ServerContext
 from licraft.server.license.end_warnings import EndWarning
 from licraft.server.license.leased_seats import MIN_TTL_S, LeasedSeats, floor_to_ms
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.tokens import decode_trusted_token
+from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 
 _SETTLE_S = 5.0
 """The time for servers to release unused seats, and for the parent to find the missing ones."""
@@ -126,16 +126,15 @@ class ExcessTerminator:
                 self._grants.revoke(checkout.id)
             excess.deadlines_s[checkout.id] = end_s
 
-    def limit_renewals(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
-        """Shorten or withdraw the renewals of excess seats in a heartbeat response."""
-        if not (overdrawn := self._leased_seats.list_overdrawn()):
-            return
-        for index, result in enumerate(results):
+    def limit_renewals(self, entries: Iterable[HeartbeatEntry]) -> None:
+        """Shorten or withdraw the renewals of excess seats in a heartbeat."""
+        overdrawn = self._leased_seats.list_overdrawn()
+        for entry in entries if overdrawn else ():
             # A peer has already judged a checkout that it has renewed.
+            result = entry.result
             checkout = self._grants.ledger.get(result.id)
             if result.ttl is not None and checkout is not None and checkout.feature in overdrawn:
-                sent_id = decode_trusted_token(tokens[index]).id
-                results[index] = self._limit_renewal(checkout, sent_id, result)
+                entry.result = self._limit_renewal(checkout, entry.fields.id, result)
 
     def _limit_renewal(
         self, checkout: LedgerCheckout, sent_id: str, result: HeartbeatResult

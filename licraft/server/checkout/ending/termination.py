@@ -7,7 +7,7 @@ It is skipped while `CheckoutTerminator.is_needed` is false.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import HeartbeatResult
@@ -20,7 +20,7 @@ from licraft.server.checkout.modes.seat_modes import SeatModes
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.tokens import decode_trusted_token
+from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 
 SELF_RELEASE = "self_release"
 
@@ -68,68 +68,48 @@ class CheckoutTerminator:
         has_removed_users = self._context.state.named_users_due_s > 0
         self.is_needed = self._may_be_released or time_limits.VERB in verbs or has_removed_users
 
-    def end_due_checkouts(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
+    def end_due_checkouts(self, entries: Iterable[HeartbeatEntry]) -> None:
         """End the checkouts in a heartbeat that may not be renewed.
 
         The heartbeat results of the other checkouts get the time left until their limit.
         """
-        find = self._grants.ledger.find_by_token
-        covers = self._seat_modes.time_limits.has_rule_for
-        state = self._context.state
-        for index, token in enumerate(tokens):
-            checkout = find(token)
-            if (
-                checkout is None
-                or self._may_be_released
-                or covers(checkout.feature, checkout.product)
-                or is_removed(state, checkout.feature, checkout.client.user)
-            ):
-                results[index] = self._end_checkout_if_due(token, results[index])
+        for entry in entries:
+            if entry.result.ttl is not None:
+                self._end_if_due(entry)
+            elif entry.result.code == DenialCode.REMOVED:
+                self._add_termination_reason(entry)
 
-    def _end_checkout_if_due(self, sent: str, result: HeartbeatResult) -> HeartbeatResult:
-        if result.ttl is None:
-            return (
-                self._add_termination_reason(sent, result)
-                if result.code == DenialCode.REMOVED
-                else result
-            )
-        token = result.token or sent
+    def _end_if_due(self, entry: HeartbeatEntry) -> None:
+        token = entry.current_token
         checkout = self._seat_modes.sharing.find_checkout(token)
         if checkout is None:
-            return result  # The checkout is shared on another server, which has already checked it.
+            return  # The checkout is shared on another server, which has already checked it.
+        state = self._context.state
+        limits = self._seat_modes.time_limits
         if self._may_be_released and self.releases.is_released(checkout.id, checkout.granted_at_s):
             code = DenialCode.RELEASED
-        elif self._is_user_removed(checkout.feature, token):
+        # Clients that share a checkout each have their own token, and may be different users.
+        elif checkout.feature in state.named_users and is_removed(
+            state, checkout.feature, entry.read(token).client.user
+        ):
             code = DenialCode.REMOVED
-        elif (left := self._seat_modes.time_limits.check_at_heartbeat(checkout, token)) is None:
-            return result
+        elif (left := limits.check_at_heartbeat(checkout, entry)) is None:
+            return
         elif left.seconds > 0:
-            result.ends_in = round(left.seconds, 3)
-            result.ask = left.warning
-            return result
+            entry.result.ends_in = round(left.seconds, 3)
+            entry.result.ask = left.warning
+            return
         else:
             code = DenialCode.TIME_LIMIT
         if self._checkin_processor.revoke(checkout, token):
             self._events.set_end_reason(checkout.id, code)
         # If this heartbeat converted the checkout, the client still knows it by the old id.
-        return HeartbeatResult(decode_trusted_token(sent).id, "lost", code=code)
+        entry.result = HeartbeatResult(entry.fields.id, "lost", code=code)
 
-    def _is_user_removed(self, feature: str, token: str) -> bool:
-        state = self._context.state
-        # Clients that share a checkout each have their own token, and may be different users.
-        return feature in state.named_users and is_removed(
-            state, feature, decode_trusted_token(token).client.user
-        )
-
-    def _add_termination_reason(self, token: str, result: HeartbeatResult) -> HeartbeatResult:
-        """Replace the generic reason `removed` in a heartbeat result with a specific one.
-
-        The checkout either reached its time limit or was released by its user.
-        """
-        fields = self._grants.token_issuer.verify(token)
-        left_s = self._seat_modes.time_limits.seconds_left(fields) if fields is not None else None
-        if result.id in self.releases.pending:
-            result.code = DenialCode.RELEASED
+    def _add_termination_reason(self, entry: HeartbeatEntry) -> None:
+        """Replace the generic reason `removed` with a time limit or the user's own release."""
+        left_s = self._seat_modes.time_limits.seconds_left(entry.fields)
+        if entry.result.id in self.releases.pending:
+            entry.result.code = DenialCode.RELEASED
         elif left_s is not None and left_s <= 0:
-            result.code = DenialCode.TIME_LIMIT
-        return result
+            entry.result.code = DenialCode.TIME_LIMIT

@@ -17,6 +17,7 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.model.grant_plan import DEFAULT_OPTIONS, AdmissionOptions, GrantKind
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.events.stream import FinishedWait
+from licraft.server.license.code_selection import CodeChoice
 from licraft.server.seats.feature_queue import SEARCH_TIMEOUT_S
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import SeatOffer
@@ -74,17 +75,19 @@ class AcquireRequest:
         return self.reason is BorrowReason.FAILOVER
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class AcquiredCheckout:
     """A granted checkout, with the client's own token and the way in which it was granted.
 
-    `server` is set only if the request shares a seat that another server holds.
+    `server` is set only if the request shares a seat that another server holds, and `code` only if
+    its seats are new.
     """
 
     request: SeatRequest
     checkout: LedgerCheckout
     kind: GrantKind
     server: str = ""
+    code: CodeChoice | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.replication.engine import EngineStatus
 from licraft.schema.checkouts import Authorization, FeatureCount, HeartbeatAnswer, HeartbeatResult
+from licraft.schema.license_proofs import Proof
 from licraft.schema.problems import Problem
 from licraft.schema.servers import ServerEntry, ServerList
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
@@ -79,10 +80,12 @@ class ResponseBuilder:
         """The pool's servers, already encoded for a response."""
         return self._servers
 
+    def find_ttl(self, checkout: LedgerCheckout, ttl_s: float) -> float:
+        """Return the time to live of a new grant: the pool's `ttl_s`, or less at a site."""
+        return ttl_s if self.site is None else self.site.limit_ttl(checkout, ttl_s)
+
     def build_grant(self, checkout: LedgerCheckout, ttl_s: float) -> Authorization:
         """Build the response for a granted checkout."""
-        if self.site is not None:
-            ttl_s = self.site.limit_ttl(checkout.feature, checkout.token, ttl_s)
         second = int(checkout.granted_at_s)
         if second != self._granted_at[0]:
             self._granted_at = (second, format_timestamp(checkout.granted_at_s))
@@ -151,11 +154,11 @@ class ResponseBuilder:
         return expiry.seats >= state.table.features[checkout.feature].entitled
 
     def build_heartbeat_response(
-        self, results: list[HeartbeatResult], version: int
+        self, results: list[HeartbeatResult], version: int, proof: Proof | None
     ) -> HeartbeatAnswer:
         """Build a heartbeat response, with the server list if the client's `version` is stale."""
         servers = self._servers if self._version > version else None
-        return HeartbeatAnswer(results, servers, None, self.grace_s)
+        return HeartbeatAnswer(results, servers, proof, self.grace_s)
 
     def check_can_grant(self) -> Problem | None:
         """Return a denial if this server cannot grant seats right now, otherwise None."""

@@ -238,15 +238,15 @@ class SharedSeatManager:
     def join(self, seat: LedgerCheckout, join: JoinRequest) -> StoredCheckout:
         """Add a client to a shared checkout, and return the checkout with that client's token."""
         listed = decode_trusted_token(seat.token)
-        key = self._code_selector.terms_of(seat.id, listed)
+        key = self._code_selector.terms_of(seat.id, listed.license_terms)
         is_proved = listed.is_proved
         signer = listed.signer
         if group := self._code_selector.find_proving_group(
-            seat.id, seat.feature, join.code_filter, listed
+            seat.id, seat.feature, join.code_filter, listed.license_terms
         ):
             key = group.key
             is_proved = True
-            signer = self._code_selector.select(seat.feature, join.code_filter).signer
+            signer = self._code_selector.select(seat.feature, join.code_filter).best.signer
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
         term = join.term
         if term is not None and join.is_term_new:

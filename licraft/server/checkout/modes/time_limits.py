@@ -22,6 +22,7 @@ from licraft.schema.problems import TIME_LIMIT
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.consensus.replicated_state import ReplicatedState
+from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.token_fields import CheckoutTerm, TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import Clock
@@ -131,13 +132,15 @@ class TimeLimitTracker:
         ttl_s = self._replicated.state.ttl_s
         return min(ttl_s / 3, max(time_s / 4, ttl_s / 20))
 
-    def check_at_heartbeat(self, checkout: LedgerCheckout, token: str) -> TimeLeft | None:
+    def check_at_heartbeat(
+        self, checkout: LedgerCheckout, entry: HeartbeatEntry
+    ) -> TimeLeft | None:
         """Return the client's remaining time and any due warning, or None if it has no limit."""
         if not self.has_rule_for(checkout.feature, checkout.product) or is_step_checkout(
             checkout.id
         ):
             return None
-        fields = decode_trusted_token(token)
+        fields = entry.read(entry.current_token)
         now = self._clock.wall()
         since_s = (fields.sharer.since_s if fields.sharer else 0.0) or checkout.granted_at_s
         term = self._current_checkout_term(fields, fields.term.since_s if fields.term else since_s)
