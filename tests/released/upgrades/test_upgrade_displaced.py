@@ -17,6 +17,7 @@ from released.upgrade_fixtures import site as site
 pytestmark = [pytest.mark.gate, pytest.mark.parametrize("python", ["3c3c8051"], indirect=True)]
 
 PRO = {"options": ["edition=pro"], "version": "2"}
+BASIC = {"options": ["edition=basic"]}
 
 
 @pytest.fixture
@@ -55,6 +56,10 @@ def await_new_version(pool):
     wait_for(lambda: state_version(pool) == LATEST_STATE_VERSION, PATIENCE_S, "the new version")
 
 
+def list_editions(pool):
+    return pool.get("alpha", "/v1/features")["features"][0]["by_options"]
+
+
 def assert_denied(pool, **needs):
     response = pool.checkout("alpha", wait=2, **needs)
     assert response.code == "no_seats", response
@@ -75,8 +80,8 @@ def test_three_servers_keep_all_seats_and_then_count_the_combination(three):
     await_new_version(three)
     assert_denied(three, **PRO)
     assert offline in str(three.get("beta", "/v1/offline").body)
-    hold(three, "dee", options=["edition=basic"])
-    assert_denied(three, options=["edition=basic"])
+    hold(three, "dee", **BASIC)
+    assert_denied(three, **BASIC)
     renew_all(three, "alpha", [ann])
     three.checkin("alpha", ann["token"])
     hold(three, "bob", **PRO)
@@ -94,13 +99,16 @@ def test_a_sites_withdrawn_edition_stays_counted_through_both_upgrades(parent, s
     order = (parent, site) if first == "parent" else (site, parent)
     for number, upgraded in enumerate(order, 1):
         install(parent, basic(3), sequence=2 * number, at="alpha")
-        site.checkin("alpha", hold(site, "bob", options=["edition=basic"])["token"])
+        wait_for(lambda: not list_editions(site), PATIENCE_S, "the site has the new license")
+        site.checkin("alpha", hold(site, "bob", **BASIC)["token"])
         upgrade(upgraded, "alpha")
         await_new_version(upgraded)
         install(parent, pro, basic(3), sequence=2 * number + 1, at="alpha")
+        # Until both are upgraded, the site's displaced holder may block a second seat, as in 1.1.
+        count = 1 if number == 1 else 3
         for pool in parent, site:
             assert_denied(pool, **PRO)
-            pool.checkin("alpha", hold(pool, "bob", options=["edition=basic"], count=2)["token"])
+            pool.checkin("alpha", hold(pool, "bob", count=count, **BASIC)["token"])
         renew_all(site, "alpha", [ann])
     site.checkin("alpha", ann["token"])
     hold(parent, "dee", **PRO)
