@@ -79,6 +79,8 @@ _MAX_OVERDRAFT_PATTERNS = 100
 
 Every server matches these patterns against all features when it applies the policy.
 """
+_MAX_SHARED_RESERVATIONS = 10_000
+"""A bound on the features, because a wildcard also matches names that no license has."""
 _MIN_RULES_TO_INDEX = 100
 """The size from which a rule group is indexed by the names of its subjects."""
 _MAX_TRANSITIONS = 1_000
@@ -219,6 +221,8 @@ class Policy:
     """The lowercase name of each LDAP group, with the first line that names it."""
     _indices: dict[tuple[str, ...], RulesByFeature] = field(default_factory=dict)
     _matchers: dict[RuleGroup, _RuleMatcher] = field(default_factory=dict)
+    _reserved: dict[str, tuple[tuple[str, int], ...]] = field(default_factory=dict, init=False)
+    """The latest result of `list_reservations` for each feature that has reservations."""
 
     def rules_for(self, feature: str) -> list[PolicyRule]:
         """Return the rules that apply to a feature, in policy order."""
@@ -455,7 +459,8 @@ class Policy:
         """Return a feature's reservations in order, as (quota counter key, seats) pairs.
 
         This is the format of `QuotaDemand.reserved`. The result is empty if there are no
-        reservations.
+        reservations. Callers share one tuple while it stays the same, because a server keeps it in
+        its cached decision for each client.
         """
         found = [
             (
@@ -466,7 +471,14 @@ class Policy:
             )
             for each in self._list_reserving(feature, sold_products)
         ]
-        return (*found, (unreserved_counter(feature), 0)) if found else ()
+        if not found:
+            return ()
+        reserved = (*found, (unreserved_counter(feature), 0))
+        if self._reserved.get(feature) != reserved:
+            if len(self._reserved) >= _MAX_SHARED_RESERVATIONS:
+                self._reserved.clear()
+            self._reserved[feature] = reserved
+        return self._reserved[feature]
 
     def list_version_reservations(
         self, feature: str, moment: datetime

@@ -214,6 +214,19 @@ def test_limits_and_reservations_that_apply_to_a_checkout():
     assert policy.quota_demand("cam", PolicyClient("ann"), TODAY) is None
 
 
+def test_clients_share_one_copy_of_the_reservations_that_are_current():
+    text = "number: 1\nrules:\n- {reserve: 'cad, sim', for: ann, seats: 2, until: 2026-12-23}\n"
+    policy = read_policy(text)
+    for moment, seats in ((TODAY, 2), (TODAY + timedelta(days=1), 0), (TODAY, 2)):
+        ann, other, bob = (
+            policy.quota_demand(feature, PolicyClient(user), moment).reserved
+            for feature, user in (("cad", "ann"), ("sim", "ann"), ("cad", "bob"))
+        )
+        assert ann == (("cad/line 3", seats), ("cad/rest", 0))
+        assert other == (("sim/line 3", seats), ("sim/rest", 0))
+        assert bob is ann
+
+
 def test_rules_begin_and_end():
     policy = read_policy(
         "number: 1\nrules:\n"
