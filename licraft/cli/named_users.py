@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 from os.path import exists, isfile
+from typing import TYPE_CHECKING
 
 import click
 
@@ -15,6 +18,7 @@ from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import unannounced_option
 from licraft.cli.common.terminal.output import (
     Columns,
+    is_stderr_terminal,
     join_names,
     print_json,
     print_message,
@@ -22,13 +26,23 @@ from licraft.cli.common.terminal.output import (
     sanitize_for_terminal,
     wrap_to_terminal,
 )
-from licraft.core.licenses.named_users import user_key
+from licraft.core.licenses.named_users import NAMED_USERS_SINCE, is_valid_user_key, user_key
+from licraft.errors import ClientError, Denied, TextError
 from licraft.schema.named_users import NamedUserChange, NamedUsersView, NamedUserView
 from licraft.util.file_kinds import FileKind
 from licraft.util.plurals import format_count
 from licraft.util.text_input import decode_legacy_text, decode_text
-from licraft.util.user_lists import MAX_LIST_BYTES, parse_typed_users, parse_user_list, strip_name
+from licraft.util.user_lists import (
+    MAX_LIST_BYTES,
+    parse_typed_users,
+    parse_user_list,
+    parse_user_name,
+    strip_name,
+)
 from licraft.util.value_parsing import format_duration
+
+if TYPE_CHECKING:
+    from licraft.client import AsyncClient, Client
 
 _COLUMNS: Columns[NamedUserView] = {
     "USER": lambda each: each.user,
@@ -40,6 +54,10 @@ _COLUMNS: Columns[NamedUserView] = {
 }
 _PLACES: Columns[NamedUserView] = {"PLACES": lambda each: "; ".join(each.places or ["not chosen"])}
 _LIST_SUFFIXES = (".csv", ".tsv", ".txt", ".lst", ".json", ".xls", ".xlsx", ".ods")
+_LONG_LIST = 100
+"""With more users than this, progress is shown, and `add` overlaps its requests."""
+_MAX_BATCH = 32
+"""The most concurrent requests. The client keeps this many connections open."""
 
 _file_option = click.option(
     "--file",
@@ -128,7 +146,12 @@ def add(
     """
     names = _collect_users(users, files, {})
     with pool_options.create_client() as client:
-        _change_each(pool_options, names, lambda user: client.add_named_user(feature, user))
+        if len(names) > _LONG_LIST:
+            _change_each(pool_options, names, _OverlappingAdder(client, feature))
+        else:
+            _change_each(
+                pool_options, names, _ChangeSender(partial(client.add_named_user, feature))
+            )
 
 
 @named_users.command()
@@ -167,9 +190,8 @@ def remove(
                 [CheckoutFilter(None, None, feature)],
                 select=lambda c: c.feature == feature and user_key(c.client.user) in unique,
             )
-        _change_each(
-            pool_options, [*unique.values()], lambda user: client.remove_named_user(feature, user)
-        )
+        sender = _ChangeSender(partial(client.remove_named_user, feature))
+        _change_each(pool_options, [*unique.values()], sender)
 
 
 def _collect_users(
@@ -208,21 +230,142 @@ def _read_user_file(path: str) -> list[str]:
     return names
 
 
-def _change_each(
-    pool_options: PoolOptions, users: Sequence[str], change: Callable[[str], NamedUserChange]
-) -> None:
-    """Change one user after another. If one fails, the earlier changes are still reported."""
-    done = []
+class _ChangeSender:
+    """Sends the changes for a list of users, one at a time."""
+
+    def __init__(self, change: Callable[[str], NamedUserChange]) -> None:
+        self._change = change
+
+    def choose_batch(self, users: Sequence[str]) -> Sequence[str]:
+        """Return the first of the remaining users, and any others that can be sent with it."""
+        return users[:1]
+
+    def send(self, batch: Sequence[str]) -> Sequence[NamedUserChange | ClientError]:
+        """Return the outcome for each user of a batch, in order."""
+        return [self._change(batch[0])]
+
+
+class _OverlappingAdder(_ChangeSender):
+    """Adds users in batches of concurrent requests, which the pool can commit together.
+
+    A batch has only users whom the pool is expected to accept. Any other user is sent alone, so
+    that the first users get the last places, and nobody is added after a user who is refused.
+
+    The order of the pool's list decides who is suspended, so the requests should arrive in order.
+    They are sent in order from one event loop. Batches grow by one request at a time, so that only
+    the last one has to wait for a new connection.
+    """
+
+    def __init__(self, client: Client, feature: str) -> None:
+        super().__init__(partial(client.add_named_user, feature))
+        self._client = client
+        self._feature = feature
+        self._size = 0
+        self._assigned = self._limit = 0
+        self._statuses: dict[str, str] | None = None
+        """The status of each listed user; None if the list is unknown."""
+
+    def choose_batch(self, users: Sequence[str]) -> Sequence[str]:
+        if self._size == 1 and self._statuses is None:
+            # The list is read after the first change, whose errors are the ones to report.
+            with suppress(ClientError):
+                listed = self._client.named_users(self._feature).users
+                self._statuses = {each.user: each.status for each in listed}
+        if self._statuses is None:
+            self._size += 1
+            return users[:1]
+        new: set[str] = set()
+        batch = []
+        for user in users[: min(self._size + 1, _MAX_BATCH)]:
+            key = _predict_key(user)
+            if key is None or self._statuses.get(key) == "removed":
+                break  # Undoing a removal can redistribute any number of places.
+            if key not in self._statuses:
+                new.add(key)
+                if self._assigned + len(new) > self._limit:
+                    break
+            batch.append(user)
+        self._size = max(self._size, len(batch))
+        return batch or users[:1]
+
+    def send(self, batch: Sequence[str]) -> Sequence[NamedUserChange | ClientError]:
+        outcomes = self._client._run_blocking(partial(self._add_concurrently, batch))
+        statuses = {} if self._statuses is None else self._statuses
+        count = self._assigned
+        for change in (each for each in outcomes if isinstance(each, NamedUserChange)):
+            count += change.user not in statuses
+            statuses[change.user] = change.status
+            self._assigned, self._limit = change.assigned, change.limit
+            if len(batch) > 1:  # A response also counts the later users of the same commit.
+                change.assigned = min(change.assigned, count)
+        return outcomes
+
+    async def _add_concurrently(
+        self, batch: Sequence[str], client: AsyncClient
+    ) -> list[NamedUserChange | ClientError]:
+        from asyncio import gather
+
+        async def add_user(user: str) -> NamedUserChange | ClientError:
+            try:
+                return await client.add_named_user(self._feature, user)
+            except ClientError as error:
+                return error
+
+        return await gather(*map(add_user, batch))
+
+
+def _predict_key(user: str) -> str | None:
+    """Return the name under which every release lists a user, or None if that is uncertain."""
     try:
-        for user in users:
-            done.append(change(user))
+        name = parse_user_name(user)
+    except TextError:
+        return None
+    key = user_key(name)
+    return key if is_valid_user_key(key) and key == user_key(name, NAMED_USERS_SINCE) else None
+
+
+def _change_each(pool_options: PoolOptions, users: Sequence[str], sender: _ChangeSender) -> None:
+    """Change the users in order, until one fails. The changes that were made are still reported."""
+    done: dict[int, NamedUserChange] = {}
+    unconfirmed: set[int] = set()
+    try:
+        while (start := len(done)) < len(users):
+            with _show_progress(start, len(users)):
+                batch = sender.choose_batch(users[start : start + _MAX_BATCH])
+                unconfirmed = set(range(start, start + len(batch)))
+                outcomes = dict(enumerate(sender.send(batch), start))
+            changes = {n: each for n, each in outcomes.items() if isinstance(each, NamedUserChange)}
+            errors = {n: each for n, each in outcomes.items() if isinstance(each, ClientError)}
+            done |= changes
+            unconfirmed = {n for n, error in errors.items() if not isinstance(error, Denied)}
             if not pool_options.as_json:
-                click.echo(wrap_to_terminal(_describe_change(done[-1])))
+                for change in changes.values():
+                    click.echo(wrap_to_terminal(_describe_change(change)))
+            if errors:
+                raise errors[min(errors)]
     finally:
         if pool_options.as_json and done:
-            print_json({"changes": done})
-        if untried := users[len(done) + 1 :]:
-            print_message(f"stopped at {users[len(done)]}, and skipped {join_names(untried)}")
+            print_json({"changes": [*done.values()]})
+        left = [n for n in range(len(users)) if n not in done]
+        if skipped := [users[n] for n in left[1:] if n not in unconfirmed]:
+            print_message(f"stopped at {users[left[0]]}, and skipped {join_names(skipped)}")
+        if unconfirmed.intersection(left[1:]):
+            names = join_names([users[n] for n in left if n in unconfirmed])
+            print_message(f"{names} may have been added: it is safe to repeat the command")
+
+
+@contextmanager
+def _show_progress(done: int, total: int) -> Iterator[None]:
+    """Show the progress through a long list on a terminal, and erase it before other output."""
+    if total <= _LONG_LIST or not is_stderr_terminal():
+        yield
+        return
+    text = f"{done:,} of {total:,} users"
+    click.echo(text, err=True, nl=False)
+    try:
+        yield
+    finally:
+        click.echo(f"\r{' ' * len(text)}\r", err=True, nl=False)
 
 
 def _describe_change(change: NamedUserChange) -> str:
