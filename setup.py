@@ -33,6 +33,8 @@ HOT = """
     licraft/server/checkout/model/acquire_request.py
     licraft/server/checkout/checkout_handler.py
     licraft/server/checkout/heartbeat.py
+    licraft/server/checkout/grant_responder.py
+    licraft/server/checkout/license_proofs.py
     licraft/server/checkout/model/id_generator.py
     licraft/server/checkout/acquisition/acquire.py
     licraft/server/checkout/acquisition/wait_evaluator.py
@@ -41,11 +43,13 @@ HOT = """
     licraft/server/checkout/quotas/claim_cache.py
     licraft/server/events/denials.py
     licraft/server/consensus/server_lease.py
+    licraft/server/license/code_selection.py
     licraft/server/license/expiry.py
     licraft/server/license/manager.py
     licraft/server/seats/borrower.py
     licraft/server/seats/feature_queue.py
     licraft/server/seats/grants.py
+    licraft/server/seats/heartbeat_entries.py
     licraft/server/seats/lender.py
     licraft/server/seats/queue_order.py
     licraft/server/seats/ledger_file.py

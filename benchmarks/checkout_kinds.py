@@ -23,8 +23,8 @@ control of a baseline is a second pool of the same kind.
 licraft's clients do. *Roaming* users reach a random server each time, and *new* users have never
 been seen before.
 
-`--against DIR` compares plain and limited checkouts with those of another build, such as an earlier
-commit's `build/installed`. So does `make bench BENCH_AGAINST=DIR`. Builds differ by a few percent,
+`--against DIR` compares plain, proved and limited checkouts with those of another build, such as an
+old commit's `build/installed`. So does `make bench BENCH_AGAINST=DIR`. Builds differ by a few percent,
 whereas consecutive runs of one build can differ by half. These rows therefore load three pools at
 the same time on the same core: this build, the other build, and its control. Each pool gets about a
 third of the core, so only the ratios are meaningful. It also has a third of the users, so that each
@@ -88,7 +88,7 @@ _COOL_DOWN_S = 4.0
 """Until the servers have returned their cached claims on the limits."""
 _unlimited = partial(Workload, users=_USERS)
 _limited = partial(Workload, LIMITED_FEATURE, _USERS)
-_COMPARED_WITH_OTHER_BUILD = ("plain", "limit-cold", "limit-leader", "limit-new")
+_COMPARED_WITH_OTHER_BUILD = ("plain", "proof", "limit-cold", "limit-leader", "limit-new")
 _WARM_UP_TIMEOUT_S = 120.0
 
 
