@@ -8,7 +8,9 @@ order.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from functools import lru_cache
+from itertools import accumulate
 from string import ascii_lowercase, ascii_uppercase
 
 _PREFIX = re.compile(r"^(?:version|ver|v|release|rel|r)[\s.]*(?=[0-9])")
@@ -107,6 +109,20 @@ def count_too_old_versions(versions: SeatsByVersion, required_version: str) -> i
         ),
         default=0,
     )
+
+
+def sum_newer_seats(versions: SeatsByVersion, needed: Iterable[tuple[str, int]]) -> list[int]:
+    """Return for each position in `versions` how many seats need that version or a later one.
+
+    `needed` pairs a version with seats. One more entry at the end has those that no version serves.
+    """
+    by_version: dict[str, int] = {}
+    for version, count in needed:
+        by_version[version] = by_version.get(version, 0) + count
+    seats = [0] * (len(versions) + 1)
+    for version, count in by_version.items():
+        seats[count_too_old_versions(versions, version)] += count
+    return [*accumulate(reversed(seats))][::-1]
 
 
 def _can_serve_version(licensed: str, required_version: str) -> bool:

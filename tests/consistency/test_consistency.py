@@ -125,7 +125,7 @@ def test_a_late_grant_is_minor_but_a_missing_one_is_not(monkeypatch, delay_s, is
 def test_a_wrong_order_is_minor_unless_it_hides_a_later_excess(monkeypatch, exceeds_later):
     monkeypatch.setattr(QuotaWaiterRegistry, "seats_ahead", lambda *_, **__: 0)
     if exceeds_later:
-        monkeypatch.setattr(QuotaState, "count_newer_version_seats", lambda *_: 0)
+        monkeypatch.setattr(QuotaState, "list_newer_version_seats", lambda *_: [0, 0, 0])
     versions = v.Code("b", "sim", 3, version=1), v.Code("c", "sim", 1, version=2)
     failure = fail(
         3,

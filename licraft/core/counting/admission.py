@@ -12,10 +12,10 @@ compare the same quotas, so they cannot disagree with it.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from enum import IntEnum, auto
+from functools import cache
 from itertools import accumulate
 from typing import NamedTuple
 
@@ -34,7 +34,12 @@ from licraft.core.licenses.license_terms import (
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE, find_newest
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductDemand
-from licraft.core.product_version import SeatsByVersion, count_too_old_versions, find_latest_covered
+from licraft.core.product_version import (
+    SeatsByVersion,
+    count_too_old_versions,
+    find_latest_covered,
+    sum_newer_seats,
+)
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.pool_held_seats import (
     HoldPurpose,
@@ -132,7 +137,10 @@ def iter_quotas(
     if claim.reserved:
         yield _reservation_quota(other_claims, seats.deployed, claim, state.version)
     if claim.version is not None:
-        yield from _iter_version_quotas(other_claims, seats, claim, state.version)
+        position = count_too_old_versions(seats.versions, claim.version)
+        quotas = _list_version_quotas(other_claims, seats.versions, claim, position)
+        yield from quotas
+        yield from _iter_reserved_version_quotas(other_claims, quotas, claim, state.version)
     if claim.proofs is not None:
         proved = other_claims.count_proofs(claim.feature, claim.foreign)
         yield make_quota(QuotaKind.PROOFS, "", claim.proofs, proved, claim.count)
@@ -180,29 +188,45 @@ def _list_unclaimed_terms(
     )
     if (proved is None and not claim.sold) or len(seats.versions) < 2 or state.version < SINCE:
         return free
-    # The seats of a code's version may be reserved, or used by programs that have no terms.
-    unused = None
-    if claim.sold:
-        held = other_claims.terms.get(claim.feature, {})
-        unused = count_free_seats(claim.feature, claim.sold, held, state.editions)
-    else:
-        claim = replace(claim, newer=(), newer_positions=())
+    return _limit_to_version_quotas(state, other_claims, seats.versions, claim, free)
+
+
+def _limit_to_version_quotas(
+    state: PoolState,
+    other_claims: QuotaState,
+    versions: SeatsByVersion,
+    claim: ProposedClaim,
+    free: list[tuple[str, int]],
+) -> list[tuple[str, int]]:
+    """The seats of a code's version may be reserved, or used by programs that have no terms."""
+    quotas = _list_version_quotas(other_claims, versions, claim, len(versions))
+    if not claim.sold and not any(each.limit and each.is_short for each in quotas):
+        return free
+    reservable = _limit_to_free_terms(state, other_claims, versions, claim, quotas)
+
+    @cache
+    def list_limiting(version: str) -> tuple[int, list[Quota]]:
+        """Return the position of a version, and its quotas if one of them is short."""
+        position = count_too_old_versions(versions, version)
+        newer = len(quotas) - position
+        own = reservable[newer:] if claim.sold else []
+        reserved = _iter_reserved_version_quotas(other_claims, own, claim, state.version)
+        if claim.proofs is None:  # Without a proof, the seats do not count at their code's version.
+            limiting = [each for each in reserved if each.limit and each.used]
+        else:
+            limiting = [each for each in (*quotas[newer:], *reserved) if each.limit]
+        return position, limiting if any(each.is_short for each in limiting) else []
+
     found = []
-    taken = Counter[int]()  # By the position of their version.
+    taken = [0] * (len(versions) + 1)  # At each position or a later one.
     for key, usable in free:
         count = usable
-        version = parse_terms(key).version
-        shown = replace(claim, version=version)
-        quotas = _iter_version_quotas(other_claims, seats, shown, state.version, unused)
-        limiting = [each for each in quotas if each.limit]
-        if proved is None:  # Without a proof, the seats do not count at their code's version.
-            limiting = [q for q in limiting if q.kind is QuotaKind.RESERVED_VERSION and q.used]
-        if any(each.is_short for each in limiting):
-            for quota in limiting:
-                oldest = int(quota.key or 0) if state.version >= editions.SINCE else 0
-                room = quota.headroom - sum(n for place, n in taken.items() if place >= oldest)
-                count = max(0, min(count, room))
-            taken[count_too_old_versions(seats.versions, version)] += count
+        position, limiting = list_limiting(parse_terms(key).version)
+        if limiting:
+            is_by_position = state.version >= editions.SINCE
+            rooms = (q.headroom - taken[int(q.key or 0) if is_by_position else 0] for q in limiting)
+            count = max(0, min(count, *rooms))
+            taken[: position + 1] = [seats + count for seats in taken[: position + 1]]
         found.append((key, count))
     return found
 
@@ -366,31 +390,26 @@ def _reservation_quota(
     )
 
 
-def _iter_version_quotas(
-    other_claims: QuotaState,
-    seats: FeatureSeats,
-    claim: ProposedClaim,
-    state_version: int,
-    free_terms: dict[str, int] | None = None,
-) -> Iterator[Quota]:
+def _list_version_quotas(
+    other_claims: QuotaState, versions: SeatsByVersion, claim: ProposedClaim, position: int
+) -> list[Quota]:
     """Programs that need a version or later may hold only the seats for those versions.
 
-    A quota's key is the position of that version among the licensed ones.
+    A quota's key is the position of that version among the licensed ones, from `position` to 1.
     """
-    versions = seats.versions
-    quotas = [
-        make_quota(
-            QuotaKind.VERSION,
-            str(place),
-            sum(count for _, count in versions[place:]),
-            other_claims.count_newer_version_seats(claim.feature, versions, place),
-            claim.count,
-        )
-        for place in range(count_too_old_versions(versions, claim.version or ""), 0, -1)
+    if not position:
+        return []
+    limits = [*accumulate((count for _, count in reversed(versions)), initial=0)][::-1]
+    used = other_claims.list_newer_version_seats(claim.feature, versions)
+    return [
+        make_quota(QuotaKind.VERSION, str(place), limits[place], used[place], claim.count)
+        for place in range(position, 0, -1)
     ]
-    yield from quotas
-    if free_terms:  # A program that needs only an edition can occupy a seat of any version.
-        quotas = [_limit_to_free_terms(each, versions, free_terms) for each in quotas]
+
+
+def _iter_reserved_version_quotas(
+    other_claims: QuotaState, quotas: list[Quota], claim: ProposedClaim, state_version: int
+) -> Iterator[Quota]:
     top = len(quotas)
     positions = claim.newer_positions or (top,) * len(claim.newer)
     for place in sorted({min(each, top) for each in positions}, reverse=True):
@@ -401,13 +420,20 @@ def _iter_version_quotas(
             )
 
 
-def _limit_to_free_terms(quota: Quota, versions: SeatsByVersion, free: dict[str, int]) -> Quota:
-    room = sum(
-        count
-        for key, count in free.items()
-        if count_too_old_versions(versions, parse_terms(key).version) >= int(quota.key)
-    )
-    return quota._replace(headroom=min(quota.headroom, room))
+def _limit_to_free_terms(
+    state: PoolState,
+    other_claims: QuotaState,
+    versions: SeatsByVersion,
+    claim: ProposedClaim,
+    quotas: list[Quota],
+) -> list[Quota]:
+    """A program that needs only an edition can occupy a seat of any version."""
+    if not claim.sold:
+        return quotas
+    held = other_claims.terms.get(claim.feature, {})
+    free = count_free_seats(claim.feature, claim.sold, held, state.editions)
+    rooms = sum_newer_seats(versions, ((parse_terms(key).version, n) for key, n in free.items()))
+    return [each._replace(headroom=min(each.headroom, rooms[int(each.key)])) for each in quotas]
 
 
 def _version_reservation_quota(

@@ -17,15 +17,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from functools import cache, cached_property, lru_cache
+from functools import cached_property, lru_cache
 from itertools import accumulate
 from typing import NamedTuple
 
 from licraft.core.counting.proposed_claim import ProposedClaim
-from licraft.core.licenses.editions import Editions
+from licraft.core.licenses.editions import Editions, EditionsKey
 from licraft.core.licenses.license import UNCOUNTED_SEATS
 from licraft.core.licenses.license_terms import SeatsByTerms, parse_terms
-from licraft.core.licenses.running_terms import ANY_OPTIONS, Holder, RunningTerms
+from licraft.core.licenses.running_terms import ANY_OPTIONS, Holder, RunningTerms, SeatsByHolder
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.product_version import version_coverage_sort_key as reach
 from licraft.core.seats.quota import QuotaClaim, QuotaState
@@ -104,11 +104,16 @@ class CombinationRoom:
         self._on_sale = frozenset[str]().union(*map(editions.of, self._sold.by_options))
         self._added: list[tuple[_Options, int, int]] = []
         self._rooms: dict[tuple[_Options, bool], list[int]] = {}
-        self._find_renewals = cache(self._search_renewals)
+        self._options: dict[str, _Options] = {ANY_OPTIONS: self._on_sale}
+        self._renewals: dict[str, tuple[_Options, list[str]]] = {}
+        self._combinations: dict[tuple[Holder, ...], set[Combinations]] = {}
 
     def count(self, wanted: Holder, own: Iterable[Holder] = ()) -> int:
         """Return how many more seats may be held by `wanted`. See `list_combinations`."""
-        rooms = (min(self.list_rooms(each)) for each in self.list_combinations(wanted, own))
+        key = wanted, *own
+        if key not in self._combinations:
+            self._combinations[key] = self.list_combinations(wanted, key[1:])
+        rooms = map(min, map(self.list_rooms, self._combinations[key]))
         return max(0, min(rooms, default=UNCOUNTED_SEATS))
 
     def list_combinations(self, wanted: Holder, own: Iterable[Holder] = ()) -> set[Combinations]:
@@ -160,9 +165,9 @@ class CombinationRoom:
         return len(missing) + max([newest, *(position for _, position in runs)]) - newest
 
     def _options_of(self, digest: str) -> _Options:
-        if digest == ANY_OPTIONS:
-            return self._on_sale
-        return self._on_sale.intersection(self._editions.of(digest))
+        if digest not in self._options:
+            self._options[digest] = self._on_sale.intersection(self._editions.of(digest))
+        return self._options[digest]
 
     def _list_subsets(self, options: _Options) -> set[_Options]:
         """Return the subsets of `options` that can have the least room, or none if too many.
@@ -226,6 +231,11 @@ class CombinationRoom:
             runs.append((options, self._sold.find_position(terms.version)))
         return runs
 
+    def _find_renewals(self, old: str) -> tuple[_Options, list[str]]:
+        if old not in self._renewals:
+            self._renewals[old] = self._search_renewals(old)
+        return self._renewals[old]
+
     def _search_renewals(self, old: str) -> tuple[_Options, list[str]]:
         """Return the options of a code that is gone which only older codes sell, and its renewals.
 
@@ -281,6 +291,20 @@ def has_room_for_proof(
     return all(room.count((RunningTerms(""), *holder)) >= n for holder, n in old.list_holders())
 
 
+class _Demand(NamedTuple):
+    """All that the rule reads of a `ProposedClaim`."""
+
+    feature: str
+    seats: int
+    version: str | None
+    is_proved: bool
+    signer: str
+    succeeds: str
+    licensed: SeatsByTerms
+    provable: SeatsByTerms
+    foreign: SeatsByTerms
+
+
 def limit_combinations(
     free: list[tuple[str, int]],
     claim: ProposedClaim,
@@ -294,10 +318,33 @@ def limit_combinations(
     """
     if not claim.licensed:
         return free
-    holders = other_claims.holders.get(claim.feature, {})
-    own = dict(old.list_holders() if old else ())
+    demand = _Demand(
+        claim.feature,
+        claim.count,
+        claim.version,
+        claim.proofs is not None,
+        claim.signer,
+        claim.succeeds,
+        claim.licensed,
+        claim.provable,
+        claim.foreign,
+    )
+    holders = tuple(other_claims.holders.get(claim.feature, {}).items())
+    own = old.list_holders() if old else ()
+    return list(_limit_combinations(tuple(free), demand, holders, own, EditionsKey(editions)))
+
+
+@lru_cache(maxsize=16)  # All requests of a burst see the same holders, several times each.
+def _limit_combinations(
+    free: SeatsByTerms,
+    claim: _Demand,
+    other_seats: SeatsByHolder,
+    own_seats: SeatsByHolder,
+    editions_key: EditionsKey,
+) -> list[tuple[str, int]]:
+    holders, own, editions = dict(other_seats), dict(own_seats), editions_key.editions
     rooms = [(CombinationRoom(claim.feature, claim.licensed, holders, editions), own)]
-    if claim.proofs is not None:
+    if claim.is_proved:
         rivals, proved = (select_proved(its, claim.signer, claim.foreign) for its in (holders, own))
         rooms.append((CombinationRoom(claim.feature, claim.provable, rivals, editions), proved))
 
@@ -307,19 +354,19 @@ def limit_combinations(
 
     def find_wanted(key: str) -> Holder:
         terms = parse_terms(key)  # A proof shows the version of its code.
-        version = claim.version if claim.proofs is None else terms.version
+        version = terms.version if claim.is_proved else claim.version
         return RunningTerms(terms.options, version), *earlier
 
+    wanted = {key: find_wanted(key) for key, _ in free}
+
     def count_room(key: str, count: int) -> int:
-        return min(
-            [count, *(room.count(find_wanted(key), has) for room, has in rooms if count > 0)]
-        )
+        return min([count, *(room.count(wanted[key], has) for room, has in rooms if count > 0)])
 
     # Terms share their room. One that suffices by itself goes first, because a proof may need that.
-    whole = next(([each] for each in free if count_room(*each) >= claim.count), [])
+    whole = next(([each] for each in free if count_room(*each) >= claim.seats), [])
     found = {}
     for key, count in dict([*whole, *free]).items():
         found[key] = count_room(key, count)
         for room, _ in rooms if found[key] > 0 else ():
-            room.add(find_wanted(key)[0], found[key])
+            room.add(wanted[key][0], found[key])
     return [(key, found[key]) for key, _ in free]

@@ -100,3 +100,20 @@ class Editions:
     def select(self, references: Iterable[str]) -> Editions:
         """Return a copy with only these references."""
         return Editions({each: self.known[each] for each in references if each in self.known})
+
+
+class EditionsKey:
+    """Lets `Editions` be part of a cache key. They never change, so their identity is enough."""
+
+    __slots__ = ("editions",)
+
+    def __init__(self, editions: Editions) -> None:
+        self.editions = editions
+
+    def __eq__(self, other: object) -> bool:
+        """Return whether both are for the same object."""
+        return isinstance(other, EditionsKey) and other.editions is self.editions
+
+    def __hash__(self) -> int:
+        """Return a hash that does not read all editions."""
+        return len(self.editions.known)

@@ -19,7 +19,15 @@ from dataclasses import dataclass
 
 from licraft.core.codec import encode_command, encode_entry, join_encoded_commands
 from licraft.core.command_outcomes import CommandOutcome
-from licraft.core.log.commands import Command, FormPool, LogEntry, SetPool, unwrap_audited
+from licraft.core.counting.proposed_claim import weigh_claim
+from licraft.core.log.commands import (
+    ClaimQuota,
+    Command,
+    FormPool,
+    LogEntry,
+    SetPool,
+    unwrap_audited,
+)
 from licraft.core.log.events import AppliedEntry
 from licraft.core.pool.state import PoolState
 from licraft.errors import NotExecuted, OutcomeUnknown, Overloaded, ProposalError, TooLarge
@@ -34,6 +42,7 @@ _PAUSE_S = 0.05
 _BATCH_DELAY_S = 0.025
 _COMMIT_TIME_SAMPLES = 5
 _MAX_COMMANDS = 256
+"""How many ordinary commands share an entry. A slow one counts as several (see `weigh_claim`)."""
 _MAX_QUEUE = 10_000
 _MAX_BYTES = MAX_COMMAND_BYTES - 4096
 """The maximum total size of an entry's commands, leaving room for the entry's header."""
@@ -41,10 +50,11 @@ _MAX_BYTES = MAX_COMMAND_BYTES - 4096
 
 @dataclass(frozen=True, slots=True)
 class _PendingCommand:
-    """An encoded Raft command, its format version, and the future for its outcome."""
+    """An encoded Raft command, its format version and weight, and the future for its outcome."""
 
     encoded: bytes
     version: int
+    weight: int
     future: asyncio.Future[CommandOutcome]
 
 
@@ -147,7 +157,8 @@ class Proposer:
             reason = f"{name} is {len(written)} bytes, but a log entry holds at most {_MAX_BYTES}"
             future.set_exception(TooLarge(reason))
             return future
-        queue.append(_PendingCommand(written, version, future))
+        weight = weigh_claim(command) if isinstance(command, ClaimQuota) else 1
+        queue.append(_PendingCommand(written, version, weight, future))
         return future
 
     def try_commit_once(
@@ -234,9 +245,10 @@ class Proposer:
         """Propose the queued commands, unless an entry is in flight or this server is not up."""
         if self._entry or not self._queue or not self._incarnation:
             return
-        size = 0
+        size = weight = 0
         version = self._queue[0].version
-        while self._queue and len(self._entry) < _MAX_COMMANDS:
+        while self._queue and weight < _MAX_COMMANDS:
+            weight += self._queue[0].weight
             size += len(self._queue[0].encoded) + 1
             if self._entry and (size > _MAX_BYTES or self._queue[0].version != version):
                 break

@@ -9,6 +9,7 @@ import pytest
 from licraft.core.apply import apply
 from licraft.core.codec import decode_entry, encode_state
 from licraft.core.command_outcomes import CommandEffect
+from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.log.commands import Borrow, Command, FormPool, LogEntry, Member, ServerUp
 from licraft.core.log.events import AppliedEntry
 from licraft.core.pool.state import PoolState
@@ -229,6 +230,18 @@ async def test_an_entry_has_no_more_bytes_than_the_engine_takes():
     outcomes = [proposer.submit(large(number, 1_500_000)) for number in range(6)]
     await asyncio.gather(*outcomes)
     assert [len(entry.commands) for entry in machine.entries[-4:]] == [1, 2, 2, 1]
+
+
+@pytest.mark.parametrize(
+    ("slow_part", "sizes"),
+    [("provable", [1, 40]), ("licensed", [1, 16, 16, 8]), ("sold", [1, 16, 16, 8])],
+)
+async def test_fewer_claims_share_an_entry_if_they_are_slow_to_apply(slow_part, sizes):
+    machine, _, proposer = await a_proposer()
+    terms = tuple((f"terms {number}", 1, 1) for number in range(64))
+    claim = ProposedClaim("cad", 1, terms=terms, **{slow_part: (("terms 0", 1),)})
+    await asyncio.gather(*(proposer.submit(claim.to_command("alpha")) for _ in range(41)))
+    assert [len(entry.commands) for entry in machine.entries if entry.serial] == sizes
 
 
 async def test_a_command_that_never_fits_is_refused_at_once_and_no_other():

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -103,10 +103,10 @@ class CodeWaiters:
             own.update(dict(self.list_free(request, demand, old_ids)))
             own -= Counter(dict(self.list_free(request, demand)))
         left = dict(remaining)
-        for key in left:
-            for name, room in self._iter_version_rooms(request.feature, rival, key):
+        for keys in _group_by_version(left):
+            for name, room in self._iter_version_rooms(request.feature, rival, keys[0]):
                 if owed := self._quota_waiters.count_owed(name, precedence, room):
-                    left[key] = min(left[key], own[key] + max(0, room - owed))
+                    left |= {key: min(left[key], own[key] + max(0, room - owed)) for key in keys}
         return list(left.items())
 
     def is_stalled(self, request: SeatRequest, demand: QuotaDemand, precedence: Precedence) -> bool:
@@ -137,7 +137,7 @@ class CodeWaiters:
         if terms is None or len({parse_terms(key).options for key, _ in terms.licensed}) > 1:
             return ()
         names: list[str] = []
-        for key in _list_usable_terms(terms, request.count):
+        for key, *_ in _group_by_version(_list_usable_terms(terms, request.count)):
             rooms = self._iter_version_rooms(request.feature, demand, key)
             names += [name for name, room in rooms if room < request.count][:1]
         return tuple(names)
@@ -209,6 +209,13 @@ class CodeWaiters:
             yield version_quota_name(feature, quota.limit), quota.headroom
 
 
+def _group_by_version(keys: Iterable[str]) -> list[list[str]]:
+    groups: dict[str, list[str]] = {}
+    for key in keys:
+        groups.setdefault(parse_terms(key).version, []).append(key)
+    return list(groups.values())
+
+
 def _build_rival_demand(demand: QuotaDemand, precedence: Precedence) -> QuotaDemand:
     """Return how reserved versions apply to earlier requests: only those in a lane own any."""
     keys = demand.keys if precedence.lane else ()
@@ -226,11 +233,15 @@ def _list_usable_terms(terms: TermsDemand, count: int) -> list[str]:
     """Return the eligible terms that could ever supply some of `count` seats."""
     if count <= 1:
         return list(terms.eligible)
-    sold = {key: seats for key, seats in terms.provable or terms.licensed if key in terms.eligible}
+    eligible = set(terms.eligible)
+    sold = {key: seats for key, seats in terms.provable or terms.licensed if key in eligible}
     if not terms.provable:
         return list(sold) if count <= sum(sold.values()) else []
     usable: set[str] = set()
-    for shown in map(parse_terms, sold):
+    for first in sorted(sold, key=lambda key: parse_terms(key).sort_key):
+        if first in usable:  # So are all the terms that include it.
+            continue
+        shown = parse_terms(first)
         combined = [key for key in sold if parse_terms(key).includes(shown)]
         if count <= sum(sold[key] for key in combined):
             usable.update(combined)

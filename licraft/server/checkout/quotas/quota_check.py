@@ -529,7 +529,8 @@ def deny_for_earlier_requests(request: SeatRequest) -> Problem:
 
 
 def _count_eligible_seats(terms: TermsDemand) -> int:
-    return sum(seats for key, seats in terms.provable or terms.licensed if key in terms.eligible)
+    eligible = set(terms.eligible)
+    return sum(seats for key, seats in terms.provable or terms.licensed if key in eligible)
 
 
 def _list_names(
