@@ -43,7 +43,6 @@ HOT = """
     licraft/server/checkout/quotas/claim_cache.py
     licraft/server/events/denials.py
     licraft/server/consensus/server_lease.py
-    licraft/server/license/code_selection.py
     licraft/server/license/expiry.py
     licraft/server/license/manager.py
     licraft/server/seats/borrower.py

@@ -24,12 +24,12 @@ licraft's clients do. *Roaming* users reach a random server each time, and *new*
 been seen before.
 
 `--against DIR` compares plain, proved and limited checkouts with those of another build, such as an
-old commit's `build/installed`. So does `make bench BENCH_AGAINST=DIR`. Builds differ by a few percent,
-whereas consecutive runs of one build can differ by half. These rows therefore load three pools at
-the same time on the same core: this build, the other build, and its control. Each pool gets about a
-third of the core, so only the ratios are meaningful. It also has a third of the users, so that each
-user returns as soon as in the other rows, before the cached claim expires. Runs with a warm-up are
-three times as long. Every round starts new pools.
+old commit's `build/installed`. So does `make bench BENCH_AGAINST=DIR`. Builds differ by a few
+percent, whereas consecutive runs of one build can differ by half. These rows therefore load three
+pools at the same time on the same core: this build, the other build, and its control. Each pool
+gets about a third of the core, so only the ratios are meaningful. It also has a third of the users,
+so that each user returns as soon as in the other rows, before the cached claim expires. Runs with a
+warm-up are three times as long. Every round starts new pools.
 
 `--archive DIR` puts an unpacked archive (`make archive`), with its own Python, in the place of this
 build, and compares only plain checkouts.
