@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from licraft.cli.common.connection.fast_http import send_request
+from licraft.cli.common.connection.fast_http import FastSession
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, display_option, with_pool_options
 from licraft.cli.common.terminal.errors import OK
@@ -47,11 +47,12 @@ def free(
     """
     if display is None and host not in (None, detect_identity()["host"]):
         display = ""  # The local display does not apply to another host.
-    unused = _fetch_free_seat_count(
-        pool_options, feature, detect_identity(user, host, display=display)
-    )
+    with FastSession(pool_options) as session:
+        unused = _fetch_free_seat_count(
+            session, feature, detect_identity(user, host, display=display)
+        )
     if unused is None:
-        with pool_options.create_client() as client:
+        with session.create_client() as client:
             check = client.check(feature, user=user, host=host, display=display)
         if check.reason == "unknown_feature":
             raise UnknownFeature(check.detail, check.reason, check.cause)
@@ -61,7 +62,7 @@ def free(
 
 
 def _fetch_free_seat_count(
-    pool_options: PoolOptions, feature: str, identity: dict[str, Any]
+    session: FastSession, feature: str, identity: dict[str, Any]
 ) -> int | None:
     """Fetch the number of available seats from the first server with the fast HTTP client.
 
@@ -69,9 +70,7 @@ def _fetch_free_seat_count(
     which can try other servers.
     """
     query = urlencode({name: value for name, value in identity.items() if name != "pid"})
-    reply = send_request(
-        pool_options, "GET", f"/v1/features/{quote(feature, safe='')}/check?count=1&{query}"
-    )
+    reply = session.get(f"/v1/features/{quote(feature, safe='')}/check?count=1&{query}")
     facts = reply.json_body if reply else {}
     unused = facts.get("unused")
     return unused if isinstance(unused, int) and facts.get("reason") != "unknown_feature" else None

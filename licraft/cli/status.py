@@ -14,7 +14,7 @@ from licraft.alerts.alerts import alert_type_of, needs_attention
 from licraft.alerts.failover_text import describe_failover
 from licraft.alerts.pool_alerts import collect_health_items, servers_for_display
 from licraft.alerts.verdict import read_verdict, sort_by_severity
-from licraft.cli.common.connection.fast_http import fetch_json
+from licraft.cli.common.connection.fast_http import FastSession, fetch_json
 from licraft.cli.common.connection.waiting_servers import find_waiting_servers
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
@@ -109,11 +109,12 @@ def _explain_changed_address(urls: tuple[str, ...]) -> str:
 
 def print_status(pool_options: PoolOptions) -> None:
     """Fetch and print the pool's current status."""
-    seen, features = _fetch_status(pool_options)
+    with FastSession(pool_options) as session:
+        seen, features = _fetch_status(session)
+        ends = _fetch_sites(session, seen)
+        failover = _fetch_recent_failover(session, seen)
     found = collect_health_items(seen)
-    ends = _fetch_sites(pool_options, seen)
     found += find_waiting_servers(pool_options, seen)
-    failover = _fetch_recent_failover(pool_options, seen)
     if pool_options.as_json:
         alerts = [alert.text for alert in found if not alert_type_of(alert).advice]
         more: dict[str, object] = {"features": features, "trouble": alerts, "concerns": found}
@@ -167,34 +168,38 @@ def _describe_license_updates(updates: VendorUpdates) -> str:
     return f"license updates from {source}: {'; '.join(filter(None, (age, remark)))}"
 
 
-def _fetch_status(pool_options: PoolOptions) -> tuple[PoolView, list[FeatureView]]:
+def _fetch_status(session: FastSession) -> tuple[PoolView, list[FeatureView]]:
     """Fetch the pool's status and features from the first server that responds."""
-    seen = fetch_json(pool_options, "/v1/pool", PoolView)
-    listed = fetch_json(pool_options, "/v1/features", FeatureList) if seen else None
+    seen = fetch_json(session, "/v1/pool", PoolView)
+    listed = fetch_json(session, "/v1/features", FeatureList) if seen else None
     if seen and listed:
         return seen, listed.features
-    with pool_options.create_client() as client:
+    with session.create_client() as client:
         return client.pool(), client.features()
 
 
-def _fetch_recent_failover(pool_options: PoolOptions, pool: PoolView) -> FailoverRecord | None:
+def _fetch_recent_failover(session: FastSession, pool: PoolView) -> FailoverRecord | None:
     """Fetch the latest failover, if it is recent. Servers of earlier releases record none."""
     if len(pool.servers) == 1 and not pool.removed:
         return None
-    listed = fetch_json(pool_options, "/v1/failovers", FailoverList)
+    listed = fetch_json(session, "/v1/failovers", FailoverList)
     records = listed.failovers if listed else []
     if listed is None:
-        with suppress(ClientError), pool_options.create_client() as client:
+        with suppress(ClientError), session.create_client() as client:
             records = client.failovers()
     oldest = format_timestamp(time.time() - _FAILOVER_SHOWN_S)
     return records[0] if records and records[0].failed_at >= oldest else None
 
 
-def _fetch_sites(pool_options: PoolOptions, pool_view: PoolView) -> ParentView | SiteList | None:
+def _fetch_sites(session: FastSession, pool_view: PoolView) -> ParentView | SiteList | None:
     """Fetch a site's connection to its parent, or a parent's sites. Guests may see neither."""
     if not (pool_view.site or pool_view.sites):
         return None
-    with suppress(NotAuthorized), pool_options.create_client() as client:
+    if pool_view.site and (parent := fetch_json(session, "/v1/parent", ParentView)):
+        return parent
+    if not pool_view.site and (sites := fetch_json(session, "/v1/sites", SiteList)):
+        return sites
+    with suppress(NotAuthorized), session.create_client() as client:
         return client.parent() if pool_view.site else client.sites()
     return None
 

@@ -10,15 +10,13 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from functools import partial
 from types import SimpleNamespace
 
 from licraft.cli.common.connection.fast_http import (
     RESPONSE_TIMEOUT_S,
     FastResponse,
-    FastTls,
+    FastSession,
     new_client_identity,
-    send_request,
 )
 from licraft.cli.common.views.held_seat_messages import warn_license_expiry
 from licraft.offline.checkout_records import (
@@ -97,7 +95,7 @@ class ExecSeats:
         self._grace_s = grace_s
         """None to follow the pool's setting."""
         self._record = CheckoutRecord(pool_options.urls)
-        self._send = partial(send_request, pool_options, "POST", tls=FastTls(pool_options))
+        self._session = FastSession(pool_options)
         self._identity = new_client_identity()
         self._id: str | None = None
         self._request: dict[str, Any] = {}
@@ -124,7 +122,7 @@ class ExecSeats:
             request["alternatives"] = self._alternatives
         request |= {**_booking_request_field(), "id": id, "client": self._identity}
         wait_s = min(wait_s, MAX_FAST_WAIT_S)
-        reply = self._send(
+        reply = self._session.post(
             "/v1/authorizations",
             {**request, "wait": wait_s},
             FREE_SEAT_TIMEOUT_S if wait_s else RESPONSE_TIMEOUT_S,
@@ -259,6 +257,7 @@ class ExecSeats:
         if self._client is None:
             from licraft.cli.exec.client_handoff import create_client_with_identity
 
+            self._session.close()
             self._client = create_client_with_identity(
                 self._pool_options, self._identity, unresponsive_url, used_id
             )
@@ -270,7 +269,7 @@ class ExecSeats:
         Return whether that server confirmed the checkin.
         """
         tokens = {"tokens": [granted.fields["token"]]}
-        reply = self._send("/v1/checkins", tokens, CHECKIN_TIMEOUT_S)
+        reply = self._session.post("/v1/checkins", tokens, CHECKIN_TIMEOUT_S, is_idempotent=True)
         return reply is not None and "released" in reply.json_body
 
     def _check_in_unreceived_seats(self) -> None:
@@ -279,7 +278,7 @@ class ExecSeats:
         `licraft.client` does not do that for a request whose ID it was given.
         """
         retry = {**self._request, "retry": True}
-        reply = self._send("/v1/authorizations", retry, CHECKIN_TIMEOUT_S)
+        reply = self._session.post("/v1/authorizations", retry, CHECKIN_TIMEOUT_S)
         if reply is not None and (granted := _parse_fast_checkout(reply, retry)):
             self._try_fast_checkin(granted)
 
@@ -303,6 +302,7 @@ class ExecSeats:
         is_signaled = isinstance(error, SystemExit | KeyboardInterrupt)
         if is_signaled and self._request and not (self._granted or self._seats):
             self._check_in_unreceived_seats()
+        self._session.close()
 
 
 def _booking_request_field() -> dict[str, str]:

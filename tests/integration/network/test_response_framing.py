@@ -71,9 +71,8 @@ def patient(monkeypatch):
 
 
 def first_reply(pool):
-    return fast_http.send_request(
-        PoolOptions(tuple(pool.urls), False, None), "GET", "/a", None, 20.0
-    )
+    with fast_http.FastSession(PoolOptions(tuple(pool.urls), False, None)) as session:
+        return session.get("/a", 20.0)
 
 
 @for_each_template(VALID)

@@ -1,4 +1,4 @@
-"""A minimal, fast-loading HTTP client that sends one request to a pool's first server.
+"""A minimal, fast-loading HTTP client for a pool's first server.
 
 The full client in `licraft.client` fails over between servers and can hold seats for days, but
 importing it takes longer than everything else that a short `licraft exec` does (see
@@ -26,18 +26,25 @@ TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
-    from typing import Any, TypeVar
+    from typing import Any, Self, TypeVar
 
     from licraft.cli.common.connection.connection_settings import PoolOptions
+    from licraft.client import AsyncClient, Client
 
     T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 0.3
 RESPONSE_TIMEOUT_S = 0.7
 """The response timeout. The full client tries another server after about the same time."""
+MAX_IDLE_S = 1.0
+"""A connection that has been idle for longer is not reused, since a NAT may have dropped it."""
+RESEND_AFTER_S = 0.1
+"""How long, beyond a round trip, an idempotent POST waits for a response on a reused connection."""
+_MAX_DOWNLOAD_S = 10.0
 _MAX_BYTES = 16 * 1024 * 1024
 _MAX_HEADER_BYTES = 64 * 1024
 _END_OF_HEADERS = re.compile(rb"\n\r?\n")
+_CONNECTION_CLOSE = re.compile(rb"\nconnection:.*close")
 _SIMPLE_HEADERS = re.compile(rb"http/1\.1 ([2-5]\d\d) .*\ncontent-length: (\d+)\r\n", re.DOTALL)
 
 
@@ -66,15 +73,72 @@ class FastResponse:
         return fields if isinstance(fields, dict) else {}
 
 
-class FastTls:
-    """HTTPS with the CA of a connection file. A later request resumes the TLS session."""
+class FastSession:
+    """The requests of one command to the pool's first server, on one connection if possible.
+
+    A request returns None only if it was certainly not delivered. HTTPS needs the CA of a
+    connection file.
+    """
 
     def __init__(self, pool_options: PoolOptions) -> None:
         self._pool_options = pool_options
-        self.session: ssl.SSLSession | None = None
+        self._tls_session: ssl.SSLSession | None = None
+        self._connection: socket.socket | None = None
+        self._idle_since = 0.0
+        self._round_trip_s = 0.0
+        self._is_unreachable = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connection. A later request opens another."""
+        connection, self._connection = self._connection, None
+        if connection:
+            connection.close()
+
+    def get(self, path: str, timeout_s: float = RESPONSE_TIMEOUT_S) -> FastResponse | None:
+        """Send a GET request. `timeout_s` limits silence, so a large response may take longer."""
+        if self._is_unreachable or not (request := self._encode_request("GET", path, None)):
+            return None
+        total_s = max(timeout_s, _MAX_DOWNLOAD_S)
+        reply = self._send_if_connected(request, timeout_s, total_s)
+        if reply and (reply.status or boottime() - reply.sent_at >= timeout_s):
+            return reply
+        return self._connect_and_send(request, timeout_s, total_s) or reply
+
+    def post(
+        self, path: str, content: object, timeout_s: float, *, is_idempotent: bool = False
+    ) -> FastResponse | None:
+        """Send `content` as JSON.
+
+        Only an idempotent request reuses the connection, because that may have been closed or
+        dropped unnoticed. Without a prompt response, it is repeated on a new connection.
+        """
+        if not (request := self._encode_request("POST", path, content)):
+            return None
+        prompt_s = min(timeout_s, RESEND_AFTER_S + self._round_trip_s)
+        reply = self._send_if_connected(request, prompt_s, timeout_s) if is_idempotent else None
+        if reply and reply.status:
+            return reply
+        return self._connect_and_send(request, timeout_s, timeout_s) or reply
+
+    def create_client(self) -> Client:
+        """Create the full client. It tries the first server last if connecting has timed out."""
+
+        async def record_failure(client: AsyncClient) -> None:
+            client._server_selector.record_failure(self._pool_options.urls[0], client._clock())
+
+        client = self._pool_options.create_client()
+        if self._is_unreachable:
+            client._run_blocking(record_failure)
+        return client
 
     @cached_property
-    def context(self) -> ssl.SSLContext | None:
+    def _tls_context(self) -> ssl.SSLContext | None:
         """None if the full client is needed: for other CAs, or to warn that this one expires."""
         known = self._pool_options.known
         if self._pool_options.ca or not (known and known.connection.ca):
@@ -91,79 +155,100 @@ class FastTls:
             return context if min(ends_s) > time.time() + CA_WARNING_S else None
         return None
 
-    def start(self, connection: socket.socket, host: str) -> socket.socket | None:
-        """Make the handshake. On failure, close the connection and return None."""
-        assert self.context is not None
-        with connection, suppress(OSError, ValueError):
+    def _encode_request(self, method: str, path: str, content: object) -> bytes | None:
+        """Return the bytes of a request, or None if only the full client can send it."""
+        scheme, _, rest = self._pool_options.urls[0].partition("://")
+        if os.environ.get("LICRAFT_PROXY") or self._pool_options.is_token_unverified:
+            return None
+        if scheme != "http" and not self._tls_context:
+            return None
+        netloc, slash, prefix = rest.partition("/")
+        body = b"" if content is None else json.dumps(content).encode()
+        lines = [
+            f"{method} {slash}{prefix}{path} HTTP/1.1",
+            f"host: {netloc}",
+            f"user-agent: licraft-client/{__version__}",
+            "accept: application/json",
+            "accept-encoding: identity",
+            f"content-length: {len(body)}",
+        ]
+        if content is not None:
+            lines.append("content-type: application/json")
+        if token := self._pool_options.token:
+            lines.append(f"authorization: Bearer {token}")
+        if not all(line.isascii() and line.isprintable() for line in lines):
+            return None
+        return "\r\n".join([*lines, "", ""]).encode("ascii") + body
+
+    def _send_if_connected(
+        self, request: bytes, silence_s: float, total_s: float
+    ) -> FastResponse | None:
+        if self._connection and boottime() - self._idle_since <= MAX_IDLE_S:
+            return self._send(self._connection, request, silence_s, total_s)
+        return None
+
+    def _connect_and_send(
+        self, request: bytes, silence_s: float, total_s: float
+    ) -> FastResponse | None:
+        self.close()
+        try:
+            connection = self._connect()
+        except (OSError, ValueError) as error:
+            self.close()
+            self._is_unreachable = isinstance(error, TimeoutError)
+            return None
+        return self._send(connection, request, silence_s, total_s)
+
+    def _connect(self) -> socket.socket:
+        """Connect to the server's first address. Raises OSError or ValueError."""
+        scheme, _, rest = self._pool_options.urls[0].partition("://")
+        netloc = rest.partition("/")[0]
+        host, _, port = netloc.rpartition(":")
+        if not host or not port.isdecimal():
+            host, port = netloc, "80" if scheme == "http" else "443"
+        host = host.strip("[]")
+        family, kind, protocol, _, address = _resolve_first_address(host, port)
+        self._connection = socket.socket(family, kind, protocol)
+        self._connection.settimeout(CONNECT_TIMEOUT_S)
+        began = boottime()
+        self._connection.connect(address)
+        self._round_trip_s = boottime() - began
+        if scheme != "http":
+            assert self._tls_context is not None
             # Otherwise, the request would wait for the acknowledgment of the handshake's end.
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return self.context.wrap_socket(connection, server_hostname=host, session=self.session)
-        return None
+            self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self._connection = self._tls_context.wrap_socket(
+                self._connection, server_hostname=host, session=self._tls_session
+            )
+        return self._connection
 
-
-def send_request(
-    pool_options: PoolOptions,
-    method: str,
-    path: str,
-    content: object = None,
-    timeout_s: float = RESPONSE_TIMEOUT_S,
-    tls: FastTls | None = None,
-) -> FastResponse | None:
-    """Send `content` as JSON to the pool's first server, and return the response.
-
-    Return None only if the request was certainly not delivered. HTTPS needs `tls`.
-    """
-    url = pool_options.urls[0]
-    scheme, _, rest = url.partition("://")
-    if os.environ.get("LICRAFT_PROXY") or pool_options.is_token_unverified:
-        return None
-    if scheme != "http" and not (tls and tls.context):
-        return None
-    netloc, slash, prefix = rest.partition("/")
-    body = b"" if content is None else json.dumps(content).encode()
-    lines = [
-        f"{method} {slash}{prefix}{path} HTTP/1.1",
-        f"host: {netloc}",
-        f"user-agent: licraft-client/{__version__}",
-        "accept: application/json",
-        "accept-encoding: identity",
-        f"content-length: {len(body)}",
-    ]
-    if content is not None:
-        lines.append("content-type: application/json")
-    if pool_options.token:
-        lines.append(f"authorization: Bearer {pool_options.token}")
-    if not all(line.isascii() and line.isprintable() for line in lines):
-        return None
-    host, _, port = netloc.rpartition(":")
-    if not host or not port.isdecimal():
-        host, port = netloc, "80" if scheme == "http" else "443"
-    host = host.strip("[]")
-    connection = _connect(host, port)
-    if connection and tls and scheme != "http":
-        connection = tls.start(connection, host)
-    if connection is None:
-        return None
-    with connection:
-        sent_at = boottime()
+    def _send(
+        self, connection: socket.socket, request: bytes, silence_s: float, total_s: float
+    ) -> FastResponse:
+        """Send a request, and keep the connection only if it is ready for another."""
+        reply = FastResponse(self._pool_options.urls[0], boottime())
+        is_reusable = False
         with suppress(OSError, ValueError):
-            connection.settimeout(timeout_s)
-            connection.sendall("\r\n".join([*lines, "", ""]).encode("ascii") + body)
-            response = FastResponse(url, sent_at, *_read_response(connection, sent_at + timeout_s))
-            if tls:
-                tls.session = getattr(connection, "session", None)
-            return response
-        return FastResponse(url, sent_at)
+            connection.settimeout(silence_s)
+            connection.sendall(request)
+            reply.status, reply.body, is_reusable = _read_response(
+                connection, reply.sent_at + total_s
+            )
+            self._tls_session = getattr(connection, "session", None)
+        self._idle_since = boottime()
+        if not is_reusable:
+            self.close()
+        return reply
 
 
-def fetch_json(pool_options: PoolOptions, path: str, kind: type[T]) -> T | None:
+def fetch_json(session: FastSession, path: str, kind: type[T]) -> T | None:
     """GET `path` from the pool's first server, and decode the body as `kind`.
 
     Return None on any failure.
     """
     import msgspec
 
-    reply = send_request(pool_options, "GET", path)
+    reply = session.get(path)
     with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(reply.body, type=kind) if reply and reply.status == 200 else None
     return None
@@ -174,8 +259,8 @@ def new_client_identity() -> dict[str, Any]:
     return {"id": os.urandom(16).hex(), **detect_identity()}
 
 
-def _connect(host: str, port: str) -> socket.socket | None:
-    """Connect to the first address of a host; return None on failure or timeout."""
+def _resolve_first_address(host: str, port: str) -> Any:
+    """Return the first result of `getaddrinfo`. Raises OSError on failure or timeout."""
     found: list[Any] = []
 
     def look_up() -> None:
@@ -186,20 +271,15 @@ def _connect(host: str, port: str) -> socket.socket | None:
     looking = threading.Thread(target=look_up, daemon=True)
     looking.start()
     looking.join(CONNECT_TIMEOUT_S)
-    for family, kind, protocol, _, address in found:
-        connection = socket.socket(family, kind, protocol)
-        connection.settimeout(CONNECT_TIMEOUT_S)
-        try:
-            connection.connect(address)
-        except OSError:
-            connection.close()
-        else:
-            return connection
-    return None
+    if not found:
+        raise OSError(f"cannot resolve {host}")
+    return found[0]
 
 
-def _read_response(connection: socket.socket, until: float) -> tuple[int, bytes]:
-    """Read a response's status and body; raise OSError or ValueError if that fails.
+def _read_response(connection: socket.socket, until: float) -> tuple[int, bytes, bool]:
+    """Return a response's status and body, and whether the connection can be reused.
+
+    Raises OSError or ValueError.
 
     A response that comes directly from a license server has one `Content-Length` header and is
     parsed here. A proxy may use other framing, such as chunked encoding. Only then is the h11
@@ -221,12 +301,13 @@ def _read_response(connection: socket.socket, until: float) -> tuple[int, bytes]
     fields = bytes(received[:start]).lower()
     plain = _SIMPLE_HEADERS.match(fields)
     if plain is None or fields.count(b"content-length") > 1 or b"transfer-encoding" in fields:
-        return _read_response_with_h11(bytes(received), receive)
+        return *_read_response_with_h11(bytes(received), receive), False
     end = start + int(plain[2])
     while len(received) < end:
         if not receive():
             raise ValueError("the response is incomplete")
-    return int(plain[1]), bytes(received[start:end])
+    is_reusable = len(received) == end and not _CONNECTION_CLOSE.search(fields)
+    return int(plain[1]), bytes(received[start:end]), is_reusable
 
 
 def _read_response_with_h11(received: bytes, receive: Callable[[], bytes]) -> tuple[int, bytes]:

@@ -20,11 +20,11 @@ def test_free_imports_no_interactive_libraries():
 def test_free_requests_the_project_of_the_calling_application(monkeypatch):
     asked = []
 
-    def ask(pool, method, path):
+    def ask(session, path):
         asked.append(path)
         return FastResponse("", 0.0, 200, b'{"unused": 7}')
 
-    monkeypatch.setattr("licraft.cli.free.send_request", ask)
+    monkeypatch.setattr("licraft.cli.free.FastSession.get", ask)
     monkeypatch.setenv("LICRAFT_PROJECT", "apollo 11")
     done = CliRunner().invoke(cli, ["free", "cad", "--server", "http://alpha.invalid"])
     assert (done.exit_code, done.output) == (0, "7\n")
@@ -35,10 +35,8 @@ def test_a_scheduler_asks_for_the_user_of_a_job(monkeypatch):
     """Others may have none of the seats that are reserved for its user."""
     asked = []
     monkeypatch.setattr(
-        "licraft.cli.free.send_request",
-        lambda pool, method, path: (
-            asked.append(path) or FastResponse("", 0.0, 200, b'{"unused": 20}')
-        ),
+        "licraft.cli.free.FastSession.get",
+        lambda session, path: asked.append(path) or FastResponse("", 0.0, 200, b'{"unused": 20}'),
     )
     words = ["free", "cad", "--user", "ann", "--host", "node7", "--server", "http://alpha.invalid"]
     assert CliRunner().invoke(cli, words).output == "20\n"
