@@ -11,6 +11,7 @@ from numbers import Real
 from typing import Optional
 
 from licraft.errors import InvalidRequest
+from licraft.util.outgoing_tls import StandardContext
 
 CallSite = tuple[str, int]
 """A file name and line number in the application."""
@@ -31,7 +32,8 @@ def validate_client_arguments(arguments: Mapping[str, object]) -> None:
         endless = value is None and name == "connect_timeout_s"
         if not endless and not (isinstance(value, Real) and float(value) >= 0):
             raise _invalid_argument_error(arguments, name, "seconds")
-    if not isinstance(arguments["verify"], (str, os.PathLike, ssl.SSLContext, type(None))):
+    contexts = ssl.SSLContext, StandardContext
+    if not isinstance(arguments["verify"], (str, os.PathLike, *contexts, type(None))):
         raise _invalid_argument_error(
             arguments, "verify", "a file of certificate authorities or an ssl.SSLContext"
         )

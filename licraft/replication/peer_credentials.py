@@ -20,7 +20,7 @@ from licraft.system.certificates import (
     parse_certificate_chain,
     read_pem,
 )
-from licraft.util.outgoing_tls import create_outgoing_context
+from licraft.util.outgoing_tls import create_outgoing_context, create_private_context
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ class PeerCredentials:
     def create_ssl_context(self, *, accepts: bool = False) -> ssl.SSLContext:
         """Return a mutual TLS 1.3 context that trusts the CAs. May raise SettingsError."""
         if accepts:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context = create_private_context(ssl.PROTOCOL_TLS_SERVER)
             context.verify_mode = ssl.CERT_REQUIRED
             # A pool can trust one issuing CA of a company instead of everything below its root.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from licraft.errors import SettingsError
 from licraft.system.certificate_names import is_from_pool_ca
 from licraft.system.certificates import load_trusted_cas, parse_certificate_chain
-from licraft.util.outgoing_tls import create_outgoing_context
+from licraft.util.outgoing_tls import create_outgoing_context, list_ca_certs
 
 _MAX_CHAIN_LENGTH = 8
 
@@ -57,7 +57,7 @@ def _read_trusted_cas(name: x509.Name) -> Iterator[x509.Certificate]:
     if path := os.environ.get("LICRAFT_CA"):
         with suppress(SettingsError):
             load_trusted_cas(context, "api.tls", Path(path))
-    for der in context.get_ca_certs(binary_form=True):
+    for der in list_ca_certs(context):
         # Trust stores have old certificates that `cryptography` warns about when it parses them.
         if name.public_bytes() in der:
             yield from parse_certificate_chain(ssl.DER_cert_to_PEM_cert(der))

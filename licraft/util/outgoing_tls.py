@@ -2,6 +2,9 @@
 
 `ssl.create_default_context` verifies differently on each Python: from 3.13, it rejects many company
 CAs, and before that, it does not accept an issuing CA without its root.
+
+The packages `truststore` and `pip-system-certs` replace `ssl.SSLContext` with a class that always
+trusts the system's CAs, and cannot list them. It is used only where the system's CAs are wanted.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import ssl
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 _PARTIAL_CHAIN = 0x80000
 """`ssl.VERIFY_X509_PARTIAL_CHAIN`, which has no name in Python 3.9."""
@@ -24,13 +28,39 @@ _SYSTEM_CA_FILES = (
 )
 _SYSTEM_CA_DIRECTORY = "/etc/ssl/certs"
 
+if TYPE_CHECKING:
+    StandardContext = ssl.SSLContext
+else:
+    # The standard library's class, even if another package has replaced it with a subclass.
+    StandardContext = next(
+        (base for base in ssl.SSLContext.__mro__ if base.__module__ == "ssl"), ssl.SSLContext
+    )
+
+
+class _UnpatchedContext(StandardContext):
+    """A standard context that works while `ssl.SSLContext` is replaced.
+
+    The standard setters look up that name and then recurse forever, so this class bypasses them.
+    """
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if setting := getattr(StandardContext.__base__, name, None):
+            setting.__set__(self, value)
+        else:
+            super().__setattr__(name, value)
+
+
+def create_private_context(protocol: ssl._SSLMethod) -> ssl.SSLContext:
+    """Return a context that trusts only the CAs that are loaded into it."""
+    return (StandardContext if ssl.SSLContext is StandardContext else _UnpatchedContext)(protocol)
+
 
 def create_outgoing_context(ca_pem: str | None = None, *, system_cas: bool) -> ssl.SSLContext:
     """Return a context that verifies servers against the CAs in `ca_pem`, the system's, or both.
 
     A trusted CA need not be a root. Raises ValueError or SSLError if `ca_pem` has no certificate.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = (ssl.SSLContext if system_cas else create_private_context)(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
     context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | _PARTIAL_CHAIN
     if system_cas:
@@ -42,9 +72,32 @@ def create_outgoing_context(ca_pem: str | None = None, *, system_cas: bool) -> s
 
         # Windows collects intermediate CAs without trusting them, but a context trusts all that it
         # loads. They are needed for servers that send only their own certificate.
-        roots = context.get_ca_certs(binary_form=True)
-        _load_each(context, select_verified(_read_windows_store("CA"), roots))
+        _load_each(context, select_verified(_read_windows_store("CA"), list_ca_certs(context)))
     return context
+
+
+def list_ca_certs(context: ssl.SSLContext) -> list[bytes]:
+    """Return a context's CA certificates in DER format, or none if it cannot list them."""
+    return _get_ca_certs(context, binary_form=True)
+
+
+def list_ca_expiries_s(context: ssl.SSLContext, subject: object = None) -> list[int]:
+    """Return when a context's CAs expire, or nothing if it cannot list them.
+
+    `subject` selects the CAs with that name.
+    """
+    return [
+        ssl.cert_time_to_seconds(ca["notAfter"])
+        for ca in _get_ca_certs(context, binary_form=False)
+        if subject in (None, ca["subject"])
+    ]
+
+
+def _get_ca_certs(context: ssl.SSLContext, binary_form: bool) -> list[Any]:
+    try:
+        return context.get_ca_certs(binary_form=binary_form)
+    except Exception:  # noqa: BLE001  # The class may be any package's.
+        return []
 
 
 def is_system_ca_file(path: str) -> bool:

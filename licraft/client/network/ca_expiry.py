@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from licraft.client.callbacks import DispatchingLogger
 from licraft.util.conventions import CA_WARNING_S
+from licraft.util.outgoing_tls import list_ca_expiries_s
 
 LOGGER = "licraft.client.ca"
 _INTERVAL_S = 86_400
@@ -39,13 +40,13 @@ class CaExpiryMonitor:
         if now_s < self._due_s:
             return
         self._due_s = now_s + _INTERVAL_S
-        trusted = get_context().get_ca_certs()
-        relevant = [ca for ca in trusted if ca["subject"] == issuer]
+        context = get_context()
+        relevant = list_ca_expiries_s(context, issuer)
         # The issuer is an intermediate CA, so any trusted CA may be its root.
         if not relevant and self._file:
-            relevant = trusted
+            relevant = list_ca_expiries_s(context)
         # A renewed CA keeps its name, and one valid copy is enough.
-        ends_s = max((ssl.cert_time_to_seconds(str(ca["notAfter"])) for ca in relevant), default=0)
+        ends_s = max(relevant, default=0)
         if now_s < ends_s <= now_s + CA_WARNING_S:
             _log.warning(
                 "the certificate authority in %s expires on %s, and no license server can be"

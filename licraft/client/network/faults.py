@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from licraft.client.network.connection import BrokenConnectionError
 from licraft.offline.connection_file import GET_NEW_COPY
+from licraft.util.outgoing_tls import list_ca_expiries_s
 
 # X509_verify_cert_error_string(3)
 _NOT_YET_VALID = 9
@@ -71,8 +72,7 @@ def _describe_expired_certificate(trusted: ssl.SSLContext | None, name: str, adv
 
     OpenSSL reports both cases with the same error code.
     """
-    authorities = trusted.get_ca_certs() if trusted is not None else []
-    ends_s = [ssl.cert_time_to_seconds(str(authority["notAfter"])) for authority in authorities]
+    ends_s = list_ca_expiries_s(trusted) if trusted is not None else []
     past_s = [end_s for end_s in ends_s if end_s <= time.time()]
     if not past_s:
         return "the server's certificate has expired: renew it on the server"

@@ -42,7 +42,7 @@ from licraft.client.network.token_fingerprint import format_fingerprint, is_toke
 from licraft.errors import InvalidRequest, TextError
 from licraft.offline.connection_file import LoadedConnection
 from licraft.system.dns import DnsCache
-from licraft.util.outgoing_tls import create_outgoing_context
+from licraft.util.outgoing_tls import StandardContext, create_outgoing_context
 
 KEEPALIVE_CONNECTIONS = 32
 KEEPALIVE_S = 90.0
@@ -466,7 +466,7 @@ def tls_context(verify: Verify) -> ssl.SSLContext:
 
     Raises InvalidRequest if the CA file is unusable.
     """
-    if isinstance(verify, ssl.SSLContext):
+    if isinstance(verify, (ssl.SSLContext, StandardContext)):
         return verify
     if verify is None:
         return create_outgoing_context(system_cas=True)

@@ -145,13 +145,11 @@ class FastSession:
             return None
         import ssl
 
-        from licraft.util.outgoing_tls import create_outgoing_context
+        from licraft.util.outgoing_tls import create_outgoing_context, list_ca_expiries_s
 
         with suppress(ValueError, TypeError, ssl.SSLError):
             context = create_outgoing_context(known.connection.ca, system_cas=False)
-            ends_s = (
-                ssl.cert_time_to_seconds(str(ca["notAfter"])) for ca in context.get_ca_certs()
-            )
+            ends_s = list_ca_expiries_s(context)
             return context if min(ends_s) > time.time() + CA_WARNING_S else None
         return None
 
