@@ -40,14 +40,18 @@ class GrantResponder:
         if request.nonce:
             proof, ttl_s = self._proof_issuer.sign_grant(acquired, asked, ttl_s)
         response = self._responses.build_grant(checkout, ttl_s)
-        response.proof = proof
+        if proof is not None:
+            response.proof = proof
         response.server = acquired.server or response.server
         is_step = is_step_checkout(checkout.id)
         if is_step and request.version and checkout.product is None:
             entry = state.find_lending_entry(checkout.id)
             self._responses.add_booked_version(response, request.version, entry)
         modes = self._seat_modes
-        if state.policy.number and modes.find_profile(checkout.feature).has_modes:
+        # A feature's profile leaves out the rules of products that are no longer licensed.
+        if state.policy.number and (
+            checkout.product or modes.find_profile(checkout.feature).has_modes
+        ):
             if (after_s := modes.idle_timeouts.timeout_s(checkout, request.client)) is not None:
                 response.idle_after = after_s
             left_s = None if is_step else modes.time_limits.seconds_left_at_grant(checkout)

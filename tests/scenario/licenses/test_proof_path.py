@@ -2,12 +2,14 @@
 
 from collections import Counter
 
+import msgspec
 import pytest
 from support.virtual.sites import Company
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo, HeartbeatRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.server.seats import tokens
+from licraft.testing import InProcessPool, PriceCode
 from licraft.vendor import make_code, read_code, write_license_file
 
 POLICY = """number: 1
@@ -60,3 +62,17 @@ async def test_all_steps_of_a_heartbeat_share_one_decoded_token(decoded):
         _, response = server.heartbeat(HeartbeatRequest(held, idle=[9.0, 9.0], nonce=nonce))
         assert all(each.ends_in and each.license_code == 0 for each in response.results)
         assert list(decoded.values()) == [1, 1]
+
+
+async def test_a_retry_has_no_proof_field_and_keeps_the_limits_of_a_withdrawn_product():
+    async with InProcessPool(1) as pool:
+        await pool.install({"units": 20}, prices=[PriceCode("cad", "units", 2)])
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(POLICY))
+        await pool.advance(2)
+        request = CheckoutRequest("cad", id="one", wait=5, client=ClientInfo("ann", "ann"))
+        await pool.checkout("alpha", request)
+        await pool.install({"units": 20})
+        await pool.advance(2)
+        _, seat = await pool.checkout("alpha", msgspec.structs.replace(request, retry=True))
+        body = msgspec.to_builtins(seat)
+        assert {"idle_after", "ends_in", "proof"} & body.keys() == {"idle_after", "ends_in"}

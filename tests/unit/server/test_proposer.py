@@ -233,14 +233,19 @@ async def test_an_entry_has_no_more_bytes_than_the_engine_takes():
 
 
 @pytest.mark.parametrize(
-    ("slow_part", "sizes"),
-    [("provable", [1, 40]), ("licensed", [1, 16, 16, 8]), ("sold", [1, 16, 16, 8])],
+    ("slow_part", "codes", "sizes"),
+    [
+        ("provable", 64, [1, 99]),
+        ("licensed", 20, [1, 99]),
+        ("licensed", 64, [1, *[18] * 5, 9]),
+        ("sold", 64, [1, *[18] * 5, 9]),
+    ],
 )
-async def test_fewer_claims_share_an_entry_if_they_are_slow_to_apply(slow_part, sizes):
+async def test_fewer_claims_share_an_entry_if_they_are_slow_to_apply(slow_part, codes, sizes):
     machine, _, proposer = await a_proposer()
-    terms = tuple((f"terms {number}", 1, 1) for number in range(64))
+    terms = tuple((f"terms {number}", 1, 1) for number in range(codes))
     claim = ProposedClaim("cad", 1, terms=terms, **{slow_part: (("terms 0", 1),)})
-    await asyncio.gather(*(proposer.submit(claim.to_command("alpha")) for _ in range(41)))
+    await asyncio.gather(*(proposer.submit(claim.to_command("alpha")) for _ in range(100)))
     assert [len(entry.commands) for entry in machine.entries if entry.serial] == sizes
 
 
