@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from difflib import get_close_matches
 from importlib.util import find_spec
 from itertools import takewhile
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -26,6 +26,9 @@ from licraft.cli.common.terminal.messages import tolerate_unencodable_output
 from licraft.cli.legacy_names import OLD_COMMANDS, OLD_GROUPS, translate_legacy_names
 from licraft.cli.platforms import explain_unavailable
 from licraft.util.portable.shells import expand_file_arguments, use_utf8_for_redirected_output
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 HELP_SECTIONS = {
     "Get started": {
@@ -154,6 +157,14 @@ class LazyCommandGroup(click.Group):
 
             enable_name_completion(command)
         return command
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Complete a command's name or a global option, without importing any command."""
+        from click.shell_completion import CompletionItem
+
+        names = [name for name in COMMANDS if name.startswith(incomplete)]
+        options = click.Command.shell_complete(self, ctx, incomplete)
+        return [*(CompletionItem(name, help=COMMANDS[name]) for name in names), *options]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the global options.

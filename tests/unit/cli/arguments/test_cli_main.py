@@ -56,6 +56,35 @@ def test_help_loads_no_command():
     }
 
 
+def test_completing_a_command_s_name_loads_no_command(monkeypatch):
+    words = {"_LICRAFT_COMPLETE": "bash_complete", "COMP_WORDS": "licraft ", "COMP_CWORD": "1"}
+    text = (
+        "import atexit, sys\nfrom licraft.__main__ import main\n"
+        "atexit.register(lambda: print(*sys.modules, file=sys.stderr))\nmain()"
+    )
+    for name, value in words.items():
+        monkeypatch.setenv(name, value)
+    done = subprocess.run([sys.executable, "-c", text], check=True, capture_output=True, text=True)
+    assert done.stdout.split() == [f"plain,{name}" for name in COMMANDS]
+    commands = {f"licraft.cli.{name.replace('-', '_')}" for name in COMMANDS}
+    assert not set(done.stderr.split()) & {*commands, "msgspec"}
+
+
+@pytest.mark.parametrize(
+    ("shell", "word", "offered"),
+    [
+        ("bash", "che", "plain,check\nplain,checkout\n"),  # But not the legacy `checkin`.
+        ("bash", "--v", "plain,--version\n"),
+        ("zsh", "sta", f"plain\nstatus\n{COMMANDS['status']}\n"),
+        ("fish", "sta", f"plain,status\t{COMMANDS['status']}\n"),
+    ],
+)
+def test_commands_are_completed_with_their_summaries(shell, word, offered):
+    words = {"COMP_WORDS": f"licraft {word}", "COMP_CWORD": word if shell == "fish" else "1"}
+    words["_LICRAFT_COMPLETE"] = f"{shell}_complete"
+    assert CliRunner().invoke(cli, env=words, prog_name="licraft").output == offered
+
+
 @pytest.mark.gate
 def test_exec_loads_no_server():
     loaded = modules_after("exec", "cad", "--server", "http://127.0.0.1:1", "--", "true")
