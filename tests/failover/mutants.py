@@ -2,7 +2,8 @@
 
 from support.runner.mutants import Mutant
 
-from licraft.client.checkouts.checkout import CheckoutRequester, _PendingCheckout
+from licraft.client.checkouts.checkout import CheckoutRequester
+from licraft.client.checkouts.checkout_state import PendingCheckout
 from licraft.client.checkouts.heartbeats import HeartbeatSender
 from licraft.client.checkouts.server_watch import ServerWatch
 from licraft.client.network.hedging import HedgedSender
@@ -23,7 +24,7 @@ async def never_ask_the_pool(self, request):
 
 
 def use_a_new_id(self, url):
-    self.successor_of = None
+    self._successor_of = None
     self.mark_maybe_executed(url)
 
 
@@ -68,7 +69,7 @@ NO_WATCH = remove_fix(
     "A: a waiter asks the pool", "waiter", {(ServerWatch, "wait_for_failure"): never_ask_the_pool}
 )
 NEW_ID = remove_fix(
-    "B: a retry has the same ID", "waiter", {(_PendingCheckout, "hand_over"): use_a_new_id}
+    "B: a retry has the same ID", "waiter", {(PendingCheckout, "hand_over"): use_a_new_id}
 )
 ONE_CONNECTION = remove_fix(
     "C: a failed connection is repeated",

@@ -31,6 +31,8 @@ repeated a few times after the other URLs have been tried, and a silent one is h
 
 Sites. After a denial that refers to the parent pool (see `parent_pool`), the rounds skip the site.
 If the parent is unavailable and the site may still get seats, the request waits there.
+
+This module has the tasks that send. The state and the decisions are in `checkout_state`.
 """
 
 from __future__ import annotations
@@ -38,16 +40,13 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Coroutine, Iterator
-from copy import copy
-from itertools import chain
+from itertools import chain, starmap
 from typing import Any
-from uuid import uuid4
 
 import msgspec
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from licraft.client.checkouts.alternatives import FeatureRotation
 from licraft.client.checkouts.checkout_hedging import WATCH_S as WATCH_S
 from licraft.client.checkouts.checkout_hedging import HedgedCheckout
 from licraft.client.checkouts.checkout_requests import TEMPORARY_DENIALS as TEMPORARY_DENIALS
@@ -56,22 +55,24 @@ from licraft.client.checkouts.checkout_requests import (
 )
 from licraft.client.checkouts.checkout_requests import Wish as Wish
 from licraft.client.checkouts.checkout_requests import (
-    acceptable_seat_counts,
-    extract_checkouts,
-    is_valid_grant,
-    rejects_field,
-    required_terms,
-    response_type_for,
-)
-from licraft.client.checkouts.checkout_requests import (
     build_multi_feature_request as build_multi_feature_request,
 )
 from licraft.client.checkouts.checkout_requests import (
     build_single_feature_request as build_single_feature_request,
 )
 from licraft.client.checkouts.checkout_requests import (
+    extract_checkouts,
+    is_valid_grant,
+    required_terms,
+    response_type_for,
+)
+from licraft.client.checkouts.checkout_requests import (
     requested_seat_counts as requested_seat_counts,
 )
+from licraft.client.checkouts.checkout_state import QUEUED_S as QUEUED_S
+from licraft.client.checkouts.checkout_state import TELL_WAITED_S as TELL_WAITED_S
+from licraft.client.checkouts.checkout_state import PendingCheckout, build_checkout_error
+from licraft.client.checkouts.checkout_state import is_unknown_field_error as is_unknown_field_error
 from licraft.client.checkouts.grant_renewal import GrantRenewer
 from licraft.client.checkouts.held_seats import CheckoutManager
 from licraft.client.checkouts.orphaned_grants import MAX_ORPHAN_RETRY_S as MAX_ORPHAN_RETRY_S
@@ -80,19 +81,16 @@ from licraft.client.checkouts.orphaned_grants import OrphanedGrants
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.checkouts.server_watch import (
     OUTAGE_PERIOD_S,
-    PERIOD_S,
     ServerWatch,
-    find_period_s,
     is_server_hung,
 )
 from licraft.client.clock import Clock
 from licraft.client.network.answers import (
     RetryableFailure,
-    build_unavailable_error,
     extract_server_list,
 )
 from licraft.client.network.hedging import HANG_S, HedgedSender
-from licraft.client.network.servers import MAX_REPEATS, MAX_SERVERS, SUSPECT_S, ServerSelector
+from licraft.client.network.servers import MAX_SERVERS, SUSPECT_S, ServerSelector
 from licraft.client.network.transport import (
     NoResponse,
     ReceivedResponse,
@@ -104,185 +102,39 @@ from licraft.client.tasks import end, wait_for_any_task
 from licraft.errors import (
     Denied,
     LicraftError,
-    NoSeatsAvailable,
-    NotAuthorized,
     NotLicensed,
-    NotProved,
     PoolUnavailable,
 )
 from licraft.schema.checkouts import (
     Authorization,
     CheckoutRequest,
 )
-from licraft.schema.fields import SLICE_S
 from licraft.schema.problems import PREFER_REFERRAL
 
 FIRST_PAUSE_S = 0.5
 MAX_PAUSE_S = 3.5
-QUEUED_S = 2.0
-"""A request that fails after this long was probably in the queue, and must return there at once."""
 _MAX_REMEMBERED_IDS = 1000
-_UNSUPPORTED_CODE = "not_found"
-_FINAL_CODES = (NOT_PROVED, _UNSUPPORTED_CODE, "not_authorized")
-_NEWER_FIELDS = ("waited", "booking", "instead_of", "project", "display")
-"""Request fields that the oldest servers reject."""
-TELL_WAITED_S = 1.0
-"""Omit `waited` from a request that has waited less than this, because older servers reject it."""
 
 
-class _PendingCheckout(Struct):
-    """The state of one checkout while the client requests it from the pool's servers.
+class _CheckoutRun(Struct):
+    """The tasks of one checkout: one for each attempt that has not been collected yet."""
 
-    * `tasks`: the running tasks, one for each server that was sent the request.
-    * `unconfirmed_servers`: the servers that may have granted seats that the application never
-      received, in request order.
-    * `hung_servers`: the servers that appear to be hung. Their requests are still open.
-    * `queued_at`: the servers that have responded, and whose task is still running.
-    * `renewing_at`: the servers whose late grant is being renewed. They are not asked again
-      meanwhile, because they would return the same seats, which a failed renewal checks in.
-    * `tried`: the servers that were already tried in the current pass through the server list.
-    * `successor_of`: the request whose ID and nonce the next server gets. None means new ones.
-    * `maybe_executed`: the IDs with which further requests are marked as a `retry`.
-    * `repeats`: how often the request was repeated at each possible load balancer.
-    * `to_repeat`: the possible load balancers to try again after the other servers.
-    """
-
-    request: Wish
-    began_s: float
-    read_timeout_s: float
-    verifier: LicenseProofVerifier | None = None
-    sent_requests: dict[str, Wish] = {}
+    pending: PendingCheckout
+    unreached: list[LicraftError] | None  # see `CheckoutRequester.check_out_all`
     tasks: list[asyncio.Task[list[HeldCheckout] | None]] = []
-    unconfirmed_servers: dict[str, None] = {}
-    hung_servers: set[str] = set()
-    queued_at: set[str] = set()
-    renewing_at: set[str] = set()
-    tried: set[str] = set()
-    refusals: dict[str, RetryableFailure] = {}
-    older_servers: set[str] = set()  # servers that reject `_NEWER_FIELDS`
-    rotations: dict[str, FeatureRotation] = {}  # for the servers that reject `alternatives`
-    successor_of: Wish | None = None
-    maybe_executed: set[str | None] = set()
-    watch_period_s: float = PERIOD_S
-    lost_servers: int = 0
-    repeats: dict[str, int] = {}
-    to_repeat: list[str] = []
-    kept_id: str | None = None  # the ID of the request whose seats the application received
-    referral: Denied | None = None  # the site's denial, while the request is for the parent
-    was_referred: bool = False
-    asked_for_referral: bool = False
-    unreached: list[LicraftError] | None = None  # see `CheckoutRequester.check_out_all`
-
-    def may_wait_at_site(self) -> bool:
-        """Return whether the site that referred the request could grant it after a wait."""
-        denial = self.referral
-        is_temporary = isinstance(denial, NoSeatsAvailable) or bool(denial and denial.opens)
-        return is_temporary and self.remaining_wait_s() > 0
+    lost_servers: int = 0  # how often the watch has left a failed server
 
     def raise_if_unreached(self) -> None:
         """End the checkout if another pool may serve it, and this one has granted nothing."""
-        if self.unreached is None or self.tasks or self.unconfirmed_servers or self.was_referred:
+        pending = self.pending
+        if self.unreached is None or self.tasks:
             return
-        error = _build_checkout_error(list(self.refusals.values()), None)
+        if pending.list_unconfirmed() or pending.referral.was_received:
+            return
+        error = build_checkout_error(pending.list_failures(), None)
         if isinstance(error, PoolUnavailable):
             self.unreached.append(error)
         raise error
-
-    def remaining_wait_s(self) -> float:
-        """Return how many more seconds the application is willing to wait for seats."""
-        return max(0.0, self.began_s + self.request.wait - asyncio.get_running_loop().time())
-
-    def next_slice_s(self) -> float:
-        """Return how many seconds the next request should wait in the server's queue.
-
-        A long wait for seats is split into slices, with one request each, because proxies close
-        idle connections.
-        """
-        return min(self.remaining_wait_s(), SLICE_S)
-
-    def is_patient(self) -> bool:
-        """Return whether the request stays with a silent server until the pool marks it as down.
-
-        After an outage, thousands of former holders and waiters arrive at once. If they took the
-        busy servers for hung, each would join all queues, and might be granted several seats.
-        """
-        has_waited = self.request.wait - self.remaining_wait_s() >= QUEUED_S
-        is_former_holder = isinstance(self.request, CheckoutRequest) and self.request.instead_of
-        return self.remaining_wait_s() > WATCH_S and (has_waited or bool(is_former_holder))
-
-    def is_overdue(self) -> bool:
-        """Return whether the application has waited too long for a request to be repeated."""
-        waited_s = asyncio.get_running_loop().time() - self.began_s
-        return waited_s >= self.request.wait + self.read_timeout_s
-
-    def reported_wait_s(self, url: str) -> float | UnsetType:
-        """Return how long this checkout has waited, to send to the server at `url`.
-
-        The server uses these seconds to preserve the request's queue position. Return UNSET, which
-        omits the `waited` field, if the wait was short or that server is too old to accept the
-        field.
-        """
-        waited_s = round(asyncio.get_running_loop().time() - self.began_s, 3)
-        return UNSET if waited_s < TELL_WAITED_S or url in self.older_servers else waited_s
-
-    def request_for_server(self, url: str) -> Wish:
-        """Return the checkout request to send to the server at `url`."""
-        request = self.sent_requests[url]
-        if url in self.rotations:
-            request = replace(request, feature=self.rotations[url].feature, alternatives=UNSET)
-        return _strip_newer_fields(request) if url in self.older_servers else request
-
-    def begin_attempt(self, url: str) -> None:
-        """Choose the request for `url`. A server that may have one gets that again."""
-        if url in self.unconfirmed_servers or url in self.queued_at:
-            return
-        if self.successor_of is None:
-            self.assign_id(url, self.request.id or str(uuid4()))
-        else:
-            self.sent_requests[url] = copy(self.successor_of)
-
-    def assign_id(self, url: str, id: str) -> None:
-        """Set the ID, and a nonce to go with it, for further requests."""
-        # The nonce of an application's ID is kept, because a server signs only the first one.
-        nonce = self.verifier.make_nonce(self.request.id or "") if self.verifier else None
-        self.successor_of = replace(self.request, id=id, nonce=nonce)
-        self.sent_requests[url] = copy(self.successor_of)
-
-    def may_be_executed(self, url: str) -> bool:
-        """Return whether any server may have executed the request that `url` gets."""
-        return self.sent_requests[url].id in self.maybe_executed
-
-    def mark_maybe_executed(self, url: str) -> None:
-        """Record that the request to `url` may have been executed."""
-        self.maybe_executed.add(self.sent_requests[url].id)
-
-    def separate(self, url: str) -> None:
-        """Give `url` an ID of its own, so that another server's grant can be checked in."""
-        is_known_there = url in self.unconfirmed_servers or url in self.queued_at
-        if self.request.id is None and self.unconfirmed_servers and not is_known_there:
-            self.assign_id(url, str(uuid4()))
-
-    def hand_over(self, url: str) -> None:
-        """Let the next server continue the request to `url`, whose outcome is unknown."""
-        sent = self.sent_requests[url]
-        self.successor_of = replace(self.request, id=sent.id, nonce=sent.nonce)
-        self.mark_maybe_executed(url)
-
-    def skip_feature(self, url: str, denial: NotLicensed) -> None:
-        """Try the next alternative, after `url` granted seats without the required options.
-
-        Raise `denial` if there is no alternative.
-        """
-        if url not in self.rotations:
-            raise denial
-        self.rotations[url].advance(denial, self.remaining_wait_s())
-        # The old ID is in use until the checkin of those seats arrives.
-        self.assign_id(url, str(uuid4()))
-
-    def record_failure(self, refusal: RetryableFailure) -> None:
-        """Record why a server most recently failed to handle this checkout request."""
-        self.refusals.pop(refusal.url, None)
-        self.refusals[refusal.url] = refusal
 
 
 class _CheckoutAttempt(Struct):
@@ -292,12 +144,17 @@ class _CheckoutAttempt(Struct):
     failed or appears to be hung, which allows the next attempt to start.
     """
 
-    pending: _PendingCheckout
+    run: _CheckoutRun
     walk: Iterator[str]
     given_up: asyncio.Future[None]
     slice_end_s: float = 0.0
     url: str = ""  # set once a server has responded
     hedged: HedgedCheckout | None = None
+
+    @property
+    def pending(self) -> PendingCheckout:
+        """The state of the checkout."""
+        return self.run.pending
 
     def allow_next_attempt(self) -> None:
         """Signal that the checkout request may now be sent to the next server."""
@@ -307,18 +164,6 @@ class _CheckoutAttempt(Struct):
     def set_wait_slice(self, started_s: float, slice_s: float) -> None:
         """Record for how long the latest request was to wait in the server's queue."""
         self.slice_end_s = started_s + 0.9 * slice_s
-
-    def should_keep_waiting(self) -> bool:
-        """Return whether to resend a checkout request that a server has just denied.
-
-        Each request waits in the server's queue for a limited time. If that time ran out and the
-        application is willing to wait longer, the request is resent. A denial that arrives before
-        the time runs out is final.
-        """
-        return (
-            self.pending.remaining_wait_s() > 0
-            and asyncio.get_running_loop().time() >= self.slice_end_s
-        )
 
 
 class CheckoutRequester:
@@ -383,118 +228,112 @@ class CheckoutRequester:
         A caller with other pools to try passes the list `unreached`. If all servers fail and none
         can have granted seats, the error is then added to it and raised without waiting.
         """
-        now = asyncio.get_running_loop().time()
-        pending = _PendingCheckout(request, now, self._read_timeout_s, self._verifier)
-        pending.unreached = unreached
+        now = asyncio.get_running_loop().time
+        pending = PendingCheckout(request, now, self._read_timeout_s, self._verifier)
+        run = _CheckoutRun(pending, unreached)
         if request.id is not None:
             if request.id in self._used_ids:
-                pending.maybe_executed.add(request.id)
+                pending.mark_id_reused()
             earlier = self._used_ids.get(request.id)
             if earlier and not earlier[0].current_validity().has_ended:
-                pending.referral = earlier[1]  # The site would not recognize the repetition.
+                pending.referral.denial = earlier[1]  # The site would not recognize the repetition.
             self.remember_id(request.id)
-        checkouts: list[HeldCheckout] | None = None
+        kept_id = None
         try:
-            checkouts = await self._try_servers_until_granted(pending)
-            pending.unconfirmed_servers.pop(checkouts[0].url, None)
-            pending.kept_id = pending.request_for_server(checkouts[0].url).id
+            checkouts = await self._try_servers_until_granted(run)
+            server = pending.server(checkouts[0].url)
+            server.may_hold_seats = False
+            kept_id = server.build_request().id
             is_from_site = checkouts[0].url in self._server_selector.site_urls
-            if pending.referral and not is_from_site and request.id in self._used_ids:
-                self._used_ids[request.id] = checkouts[0], pending.referral
+            if pending.referral.denial and not is_from_site and request.id in self._used_ids:
+                self._used_ids[request.id] = checkouts[0], pending.referral.denial
             return checkouts
         finally:
             # After a failure, keep the grants if the application supplied an `id`: it may retry.
-            disowned = checkouts is not None or request.id is None
-            for task in pending.tasks:
+            disowned = kept_id is not None or request.id is None
+            for task in run.tasks:
                 task.cancel()
-            if pending.tasks or (pending.unconfirmed_servers and disowned):
+            if run.tasks or (disowned and pending.list_unconfirmed()):
                 self._checkout_manager.run_in_background(
-                    self._clean_up_attempts(pending, disowned=disowned)
+                    self._clean_up_attempts(run, kept_id, disowned=disowned)
                 )
 
-    async def _try_servers_until_granted(self, pending: _PendingCheckout) -> list[HeldCheckout]:
+    async def _try_servers_until_granted(self, run: _CheckoutRun) -> list[HeldCheckout]:
         """Try the servers in turn until one grants the seats. Raise an error if none does."""
         loop = asyncio.get_running_loop()
+        pending = run.pending
         servers = 2 * MAX_SERVERS
         pause_s = FIRST_PAUSE_S
         while self.already_sent_to:
-            attempt = _CheckoutAttempt(
-                pending, iter([self.already_sent_to[-1]]), loop.create_future()
-            )
-            attempt.allow_next_attempt()
-            pending.hung_servers.add(self.already_sent_to.pop())
-            pending.tasks.append(loop.create_task(self._try_next_server(attempt)))
+            url = self.already_sent_to.pop()
+            pending.server(url).mark_silent()
+            self._start_attempt(run, iter([url])).allow_next_attempt()
         while True:
-            if holds := await self._run_round(pending, servers):
+            if holds := await self._run_round(run, servers):
                 return holds
-            pending.raise_if_unreached()
-            said = self._list_failures(pending)
-            returns_to_site = pending.was_referred and pending.may_wait_at_site()
-            after_s = min((r.retry_after_s for r in said if r.retry_after_s), default=0.0)
+            run.raise_if_unreached()
+            failures = pending.list_failures(self._server_selector.site_urls)
+            returns_to_site = pending.may_return_to_site()
+            after_s = min((r.retry_after_s for r in failures if r.retry_after_s), default=0.0)
             delay_s = max(pause_s, min(after_s, MAX_PAUSE_S)) * random.uniform(0.75, 1.25)
-            final = bool(said or pending.referral) and all(r.code in _FINAL_CODES for r in said)
+            is_worth_retrying = returns_to_site or not pending.is_hopeless(failures)
             pause = None
-            if (returns_to_site or not final) and delay_s <= pending.remaining_wait_s():
+            if is_worth_retrying and delay_s <= pending.remaining_wait_s():
                 pause = loop.create_future()
                 loop.call_later(delay_s, pause.set_result, None)
-            referral = pending.referral
-            if holds := await self._wait_for_grant(pending, pause):
+            referral = pending.referral.denial
+            if holds := await self._wait_for_grant(run, pause):
                 return holds
-            if pending.referral and not referral:  # A slow site has only now referred it.
+            if pending.referral.denial and not referral:  # A slow site has only now referred it.
                 continue
             if pause is None:
-                pending.raise_if_unreached()
-                raise _build_checkout_error(self._list_failures(pending), pending.referral)
+                run.raise_if_unreached()
+                failures = pending.list_failures(self._server_selector.site_urls)
+                raise build_checkout_error(failures, pending.referral.denial)
             if returns_to_site:
-                pending.referral = None
-            elif said and servers > 1:
+                pending.referral.denial = None
+            elif failures and servers > 1:
                 pending.watch_period_s = OUTAGE_PERIOD_S
             servers = 1
             pause_s = min(pause_s * 1.5, MAX_PAUSE_S)
 
-    async def _run_round(
-        self, pending: _PendingCheckout, servers: int
-    ) -> list[HeldCheckout] | None:
+    async def _run_round(self, run: _CheckoutRun, servers: int) -> list[HeldCheckout] | None:
         """Try up to this many `servers`, or all of the parent's after a referral."""
+        pending = run.pending
         # A server that failed stays last for the whole wait, so that every server gets tried.
         suspect_s = SUSPECT_S + pending.request.wait
-        pending.tried.clear()
-        lost_before = pending.lost_servers  # A server that the watch has left needs no backoff.
+        pending.begin_round()
+        lost_before = run.lost_servers  # A server that the watch has left needs no backoff.
         for count in range(2 * MAX_SERVERS):
-            if count >= servers + pending.lost_servers - lost_before and not pending.referral:
+            if count >= servers + run.lost_servers - lost_before and not pending.referral.denial:
                 break
-            but = pending.tried | pending.hung_servers | pending.renewing_at
-            if pending.referral:
+            but = pending.list_skipped()
+            if pending.referral.denial:
                 but |= self._server_selector.site_urls
             walk = self._server_selector.iter_servers(self._clock, suspect_s=suspect_s, exclude=but)
             if (url := next(walk, None)) is None:
                 break
-            if holds := await self._start_attempt(pending, chain([url], walk)):
+            attempt = self._start_attempt(run, chain([url], walk))
+            if holds := await self._wait_for_grant(run, attempt.given_up):
                 return holds
         while pending.to_repeat:
             url = pending.to_repeat.pop(0)
             if self._server_selector.is_direct(url):  # A server list has arrived meanwhile.
                 continue
-            if holds := await self._start_attempt(pending, iter([url])):
+            attempt = self._start_attempt(run, iter([url]))
+            if holds := await self._wait_for_grant(run, attempt.given_up):
                 return holds
         return None
 
-    def _list_failures(self, pending: _PendingCheckout) -> list[RetryableFailure]:
-        """Return why servers have failed. After a referral, only the parent's servers matter."""
-        skipped = self._server_selector.site_urls if pending.referral else ()
-        return [each for each in pending.refusals.values() if each.url not in skipped]
-
-    async def _start_attempt(
-        self, pending: _PendingCheckout, urls: Iterator[str]
-    ) -> list[HeldCheckout] | None:
-        """Try the first reachable of `urls`, and wait until it fails or any server grants seats."""
+    def _start_attempt(self, run: _CheckoutRun, urls: Iterator[str]) -> _CheckoutAttempt:
+        """Start a task that tries the first reachable of `urls`."""
         loop = asyncio.get_running_loop()
-        attempt = _CheckoutAttempt(pending, urls, loop.create_future())
-        pending.tasks.append(loop.create_task(self._try_next_server(attempt)))
-        return await self._wait_for_grant(pending, attempt.given_up)
+        attempt = _CheckoutAttempt(run, urls, loop.create_future())
+        run.tasks.append(loop.create_task(self._try_next_server(attempt)))
+        return attempt
 
     async def _wait_for_grant(
-        self, pending: _PendingCheckout, until: asyncio.Future[None] | None
+        self, run: _CheckoutRun, until: asyncio.Future[None] | None
     ) -> list[HeldCheckout] | None:
         """Wait until one of the servers that were sent the checkout request grants the seats.
 
@@ -505,12 +344,12 @@ class CheckoutRequester:
         denial is raised. One of them may have just granted the last seat to this same checkout.
         """
         denial: LicraftError | None = None
-        while pending.tasks or until:
-            news: list[asyncio.Future[Any]] = [*pending.tasks, *([until] if until else [])]
+        while run.tasks or until:
+            news: list[asyncio.Future[Any]] = [*run.tasks, *([until] if until else [])]
             if not await wait_for_any_task(news, self._read_timeout_s if denial else None):
                 break
-            for task in [task for task in pending.tasks if task.done()]:
-                pending.tasks.remove(task)
+            for task in [task for task in run.tasks if task.done()]:
+                run.tasks.remove(task)
                 try:
                     if holds := task.result():
                         return holds
@@ -530,129 +369,54 @@ class CheckoutRequester:
         resent to the same server for as long as the application wants to wait for seats.
         """
         pending = attempt.pending
+        selector = self._server_selector
         try:
             while (outcome := await self._send_to_reachable_server(attempt)) is not None:
                 url = outcome.url
-                pending.tried.add(url)
-                pending.queued_at.add(url)
+                server = pending.server(url)
                 attempt.walk, attempt.url = iter([url]), url
+                server.record_outcome()
                 granted = self._sender.process_response(outcome, response_type_for(pending.request))
-                pending.unconfirmed_servers[url] = None
                 if isinstance(granted, RetryableFailure):
-                    pending.record_failure(granted)
-                    if not granted.was_not_executed:
-                        pending.hand_over(url)
-                    elif self._server_selector.is_direct(url) or not pending.may_be_executed(url):
-                        pending.unconfirmed_servers.pop(url, None)
+                    pending.record_failed_request(granted, is_direct=selector.is_direct(url))
                     if self._should_repeat_now(attempt, granted, outcome.sent_at):
                         continue
                     return None
                 if not isinstance(granted, LicraftError):
                     try:
-                        holds = await self._accept_grant(
+                        return await self._accept_grant(
                             pending, url, extract_checkouts(granted), outcome.sent_at
                         )
                     except NotLicensed as denial:
                         pending.skip_feature(url, denial)
                         continue
-                    if holds is None:
-                        pending.unconfirmed_servers.pop(url, None)
-                    return holds
-                pending.unconfirmed_servers.pop(url, None)
+                server.may_hold_seats = False
                 if isinstance(granted, Denied) and granted.use_parent:
-                    self._server_selector.update_server_list(extract_server_list(outcome), url)
-                    self._server_selector.mark_site(url)
-                if not self._should_retry_after_denial(attempt, url, granted):
+                    selector.update_server_list(extract_server_list(outcome), url)
+                    selector.mark_site(url)
+                if not pending.should_retry_after_denial(
+                    url,
+                    granted,
+                    is_slice_over=asyncio.get_running_loop().time() >= attempt.slice_end_s,
+                    is_balanced=selector.is_indirect(url),
+                    may_list_parent=selector.may_list_parent,
+                ):
                     return None
             return None
         finally:
-            pending.queued_at.discard(attempt.url)
+            if attempt.url:
+                pending.server(attempt.url).end_attempt()
             attempt.allow_next_attempt()
 
     def _should_repeat_now(
         self, attempt: _CheckoutAttempt, failure: RetryableFailure, sent_at: float
     ) -> bool:
-        """Return whether to repeat a failed request at once at a possible load balancer.
-
-        If other servers should be tried first, schedule the repetition for later instead.
-        """
-        pending = attempt.pending
-        url = failure.url
-        # Two TLS handshakes with a hung server can use up the time.
-        is_owed = not failure.may_have_arrived and pending.repeats.get(url, 0) < 2
-        is_late = pending.is_overdue() and not is_owed
-        if not failure.is_repeatable or self._server_selector.is_direct(url) or is_late:
-            return False
-        was_queued = pending.remaining_wait_s() > 0 and self._clock() - sent_at >= QUEUED_S
-        pending.repeats[url] = 1 if was_queued else pending.repeats.get(url, 0) + 1
-        if pending.repeats[url] > MAX_REPEATS:
-            return False
-        if was_queued or attempt.given_up.done():
-            return True
-        pending.to_repeat.append(url)
-        return False
-
-    def _should_retry_after_denial(
-        self, attempt: _CheckoutAttempt, url: str, denial: LicraftError
-    ) -> bool:
-        """Return whether to retry on the same server after a denial. Raise the denial if it is
-        final.
-        """
-        pending = attempt.pending
-        if is_unknown_field_error(denial) and url not in pending.older_servers:
-            pending.older_servers.add(url)
-            return True
-        if rejects_field(denial, "options") and pending.sent_requests[url].options:
-            # `_accept_grant` checks the granted options.
-            pending.sent_requests[url].options = UNSET
-            return True
-        request = pending.request_for_server(url)
-        names_others = isinstance(request, CheckoutRequest) and request.alternatives
-        if names_others and rejects_field(denial, "alternatives"):
-            pending.rotations[url] = FeatureRotation(list(acceptable_seat_counts(request)))
-            return True
-        if isinstance(denial, Denied):
-            if denial.code == "not_found":
-                pending.record_failure(_describe_missing_endpoint(url, pending.request))
-                return False
-            if isinstance(pending.request, CheckoutRequest):
-                denial.feature = pending.request.feature
-                denial.count = pending.request.count
-        if (should_retry := self._follow_referral(pending, url, denial)) is not None:
-            return should_retry
-        if url in pending.rotations:
-            pending.rotations[url].advance(denial, pending.remaining_wait_s())
-            return True
-        if isinstance(denial, TEMPORARY_DENIALS) and attempt.should_keep_waiting():
-            pending.repeats.pop(url, None)
-            pending.watch_period_s = find_period_s(denial.waiting or 0)
-            if self._server_selector.is_indirect(url):  # The next slice may reach a newer server.
-                pending.older_servers.discard(url)
-            return True
-        raise denial
-
-    def _follow_referral(
-        self, pending: _PendingCheckout, url: str, denial: LicraftError
-    ) -> bool | None:
-        """Return whether to retry at `url` (True) or move on (False) because of a site's referral.
-
-        Return None if the denial is to be handled like any other.
-        """
-        if pending.referral and isinstance(denial, NotAuthorized):
-            pending.record_failure(RetryableFailure(url, str(denial), denial.code))
-            return False
-        if not isinstance(denial, Denied):
-            return None
-        if not denial.use_parent:
-            denial.use_parent = pending.referral is not None
-            return None
-        skipped_queue = pending.asked_for_referral and not pending.was_referred
-        pending.was_referred = True
-        if self._server_selector.may_list_parent:
-            pending.referral = denial
-            return False
-        pending.referral = None  # All configured servers have turned out to be the site's.
-        return skipped_queue or None
+        return attempt.pending.should_repeat_now(
+            failure,
+            self._clock() - sent_at,
+            is_direct=self._server_selector.is_direct(failure.url),
+            has_moved_on=attempt.given_up.done(),
+        )
 
     async def _send_to_reachable_server(
         self, attempt: _CheckoutAttempt
@@ -668,7 +432,7 @@ class CheckoutRequester:
             for refusal in reached.passed_over:
                 attempt.pending.record_failure(refusal)
                 if refusal.url not in reached.slower:
-                    attempt.pending.tried.add(refusal.url)
+                    attempt.pending.server(refusal.url).is_tried = True
                     if self._server_selector.failover_order(self._clock()) == (refusal.url,):
                         # A TCP load balancer passes on the refusal or silence of a dead server.
                         failure = replace(refusal, is_repeatable=True, may_have_arrived=False)
@@ -682,11 +446,11 @@ class CheckoutRequester:
             return replace(again, sent_at=outcome.sent_at)
         except BaseException:
             if gate.owner is not None:
-                attempt.pending.unconfirmed_servers[gate.owner] = None
+                attempt.pending.server(gate.owner).may_hold_seats = True
             raise
 
     async def _accept_grant(
-        self, pending: _PendingCheckout, url: str, granted: list[Authorization], sent_at: float
+        self, pending: PendingCheckout, url: str, granted: list[Authorization], sent_at: float
     ) -> list[HeldCheckout] | None:
         """Validate the seats that a server granted; return them, or None if they are invalid.
 
@@ -696,7 +460,8 @@ class CheckoutRequester:
         A seat's time to live (TTL) starts when the request is sent, so a long wait uses up much of
         the TTL. After such a wait, the seats are renewed before they are returned.
         """
-        request = pending.request_for_server(url)
+        server = pending.server(url)
+        request = server.build_request()
         verifier = self._verifier
         required = required_terms(pending.request)
         if verifier:
@@ -724,17 +489,17 @@ class CheckoutRequester:
             denial.count = each.count
             denial.server = url
             self._checkout_manager.check_in_in_background([each.token for each in granted], url)
-            pending.unconfirmed_servers.pop(url, None)
+            server.may_hold_seats = False
             raise
         current = granted
         if self._clock() - sent_at > min(each.heartbeat for each in granted):
             # The TTL is measured from when the request was sent, and waiting has used up much of
             # it. Renew the checkouts before returning them to the application.
-            pending.renewing_at.add(url)
+            server.begin_renewal()
             try:
                 renewal = await self._grant_renewer.renew(url, granted, sent_at)
             finally:
-                pending.renewing_at.discard(url)
+                server.end_renewal()
             current = renewal.checkouts
             if renewal.sent_at is None:
                 detail = "granted seats after a wait and did not confirm them"
@@ -748,13 +513,11 @@ class CheckoutRequester:
         return holds
 
     def _reject_grant(
-        self, pending: _PendingCheckout, granted: list[Authorization], failure: RetryableFailure
+        self, pending: PendingCheckout, granted: list[Authorization], failure: RetryableFailure
     ) -> None:
         """Check in seats that the application cannot use, and record why."""
         self._checkout_manager.check_in_in_background([each.token for each in granted], failure.url)
-        # With the old ID, a retry could get the same seats again before that checkin arrives.
-        pending.assign_id(failure.url, str(uuid4()))
-        pending.record_failure(failure)
+        pending.reject_grant(failure)
 
     async def _send_and_watch_for_hang(
         self, url: str, attempt: _CheckoutAttempt, gate: SingleServerLatch
@@ -775,21 +538,19 @@ class CheckoutRequester:
             stays = (is_balanced and wait_s) or pending.is_patient()
             if has_others and not attempt.given_up.done() and not stays:
                 await wait_for_any_task([gate.entered, asking], None)
-                patience_s = HANG_S * 2 ** len(pending.hung_servers)
+                patience_s = HANG_S * 2 ** pending.count_silent()
                 if gate.owner == url and await is_server_hung(
                     self._transport, url, asking, patience_s, patience_s
                 ):
                     self._handle_silent_server(url, attempt)
             if wait_s and await self._is_server_lost(url, attempt, asking):
-                pending.lost_servers += 1
+                attempt.run.lost_servers += 1
                 detail = "stopped responding while the request was waiting"
                 return NoResponse(url, 0.0, detail, may_have_arrived=True)
             return await asking
         finally:
-            if url in pending.hung_servers:
-                pending.hung_servers.remove(url)
-                if not asking.done():
-                    self._server_selector.record_failure(url, self._clock())
+            if pending.server(url).end_silence(was_active=bool(attempt.url)) and not asking.done():
+                self._server_selector.record_failure(url, self._clock())
             await end([asking])
 
     async def _is_server_lost(
@@ -807,9 +568,7 @@ class CheckoutRequester:
     def _handle_silent_server(self, url: str, attempt: _CheckoutAttempt) -> None:
         """Let the checkout try the next server while its request to `url` stays open."""
         self._server_selector.record_failure(url, self._clock())
-        attempt.pending.hung_servers.add(url)
-        attempt.pending.successor_of = None
-        attempt.pending.mark_maybe_executed(url)
+        attempt.pending.leave_open(url)
         attempt.allow_next_attempt()
 
     async def _send_one_slice(
@@ -817,23 +576,24 @@ class CheckoutRequester:
     ) -> ReceivedResponse | NoResponse:
         """Send a request that waits in the queue for at most one slice, and return its outcome."""
         pending = attempt.pending
+        server = pending.server(url)
 
         def post(
             wait_s: float, is_retry: bool
         ) -> Coroutine[Any, Any, ReceivedResponse | NoResponse]:
             waited = pending.reported_wait_s(url)
             retry = is_retry or UNSET
-            sent_request = replace(pending.request_for_server(url), waited=waited, retry=retry)
-            if url in pending.rotations:
-                wait_s = min(wait_s, pending.rotations[url].wait_s)
+            sent_request = replace(server.build_request(), waited=waited, retry=retry)
+            if server.rotation:
+                wait_s = min(wait_s, server.rotation.wait_s)
             prefer = ""
             if (
                 wait_s
-                and not pending.was_referred
+                and not pending.referral.was_received
                 and self._server_selector.may_list_other_pool(url)
             ):
                 prefer = PREFER_REFERRAL
-                pending.asked_for_referral = True
+                pending.referral.was_requested = True
             return self._post_checkout_request(url, sent_request, wait_s, gate, prefer)
 
         attempt.hedged = None
@@ -869,7 +629,9 @@ class CheckoutRequester:
             prefer=prefer,
         )
 
-    async def _clean_up_attempts(self, pending: _PendingCheckout, *, disowned: bool) -> None:
+    async def _clean_up_attempts(
+        self, run: _CheckoutRun, kept_id: str | None, *, disowned: bool
+    ) -> None:
         """Wait until all requests that were sent for one checkout have ended.
 
         A server may have granted seats that the application never received. If `disowned` is true,
@@ -878,69 +640,12 @@ class CheckoutRequester:
         A duplicate with the ID of the application's checkout is left to expire. Its checkin would
         mark that ID as ended, and the application would lose its seats in the next failover.
         """
-        await asyncio.gather(*pending.tasks, return_exceptions=True)
+        await asyncio.gather(*run.tasks, return_exceptions=True)
         if disowned:
             parts = self._transport, self._server_selector, self._checkout_manager
             orphans = OrphanedGrants(*parts, self._post_checkout_request, self._read_timeout_s)
-            await asyncio.gather(
-                *(
-                    orphans.check_in(url, pending.request_for_server(url))
-                    for url in pending.unconfirmed_servers
-                    if pending.request_for_server(url).id != pending.kept_id
-                )
-            )
-
-
-def is_unknown_field_error(error: LicraftError) -> bool:
-    """Return whether `error` means that an older server rejected a newer request field.
-
-    `_NEWER_FIELDS` lists these fields.
-    """
-    return any(rejects_field(error, name) for name in _NEWER_FIELDS)
-
-
-def _strip_newer_fields(request: Wish) -> Wish:
-    """Return a copy of the request without the fields that older servers reject."""
-    client = request.client and replace(request.client, project=UNSET, display=UNSET)
-    if isinstance(request, CheckoutRequest):
-        request = replace(request, instead_of=UNSET)
-    return replace(request, booking=UNSET, client=client)
-
-
-def _describe_missing_endpoint(url: str, request: Wish) -> RetryableFailure:
-    """Describe why a server has no endpoint (`not_found`) for a checkout request.
-
-    If the request was for several features, the server runs an older release. If it was for one
-    feature, which every release supports, the server is not a license server.
-    """
-    if isinstance(request, CheckoutRequest):
-        return RetryableFailure(url, "is not a license server: it has no checkout endpoint")
-    return RetryableFailure(
-        url, "runs an older release, which checks out one feature at a time", _UNSUPPORTED_CODE
-    )
-
-
-def _build_checkout_error(
-    refusals: list[RetryableFailure], referral: Denied | None
-) -> LicraftError:
-    """Build the error to raise when no server granted a checkout.
-
-    If any server failed to prove that the vendor licensed its pool, that failure is the one
-    reported.
-    """
-    unproved = [f"{r.url} {r.detail}" for r in refusals if r.code == NOT_PROVED]
-    if unproved:
-        return NotProved(f"no server proved that it is licensed: {'; '.join(unproved)}", NOT_PROVED)
-    if referral:
-        denial = copy(referral)
-        if failures := "; ".join(f"{each.url}: {each.detail}" for each in refusals):
-            denial.args = (f"{referral}; the parent pool is unavailable ({failures})",)
-        return denial
-    if refusals and all(refusal.code == _UNSUPPORTED_CODE for refusal in refusals):
-        return Denied(
-            f"{refusals[0].url} {refusals[0].detail}: check them out one by one", _UNSUPPORTED_CODE
-        )
-    return build_unavailable_error(refusals)
+            abandoned = run.pending.list_orphans(kept_id)
+            await asyncio.gather(*starmap(orphans.check_in, abandoned.items()))
 
 
 # Names that earlier releases exported.

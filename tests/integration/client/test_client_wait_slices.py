@@ -10,7 +10,7 @@ from integration.helpers.client_responses import GRANT
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 
 from licraft.client import Client, ClientError
-from licraft.client.checkouts import checkout
+from licraft.client.checkouts import checkout_state
 
 SLICE_S = 0.2
 
@@ -18,7 +18,7 @@ SLICE_S = 0.2
 @pytest.fixture(autouse=True)
 def slices(monkeypatch):
     """Use short slices."""
-    monkeypatch.setattr(checkout, "SLICE_S", SLICE_S)
+    monkeypatch.setattr(checkout_state, "SLICE_S", SLICE_S)
 
 
 def denied(code, after_s):

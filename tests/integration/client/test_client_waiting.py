@@ -14,9 +14,9 @@ from licraft.client import (
     InvalidRequest,
     NoSeatsAvailable,
     PoolUnavailable,
-    checkout,
     place,
 )
+from licraft.client.checkouts import checkout_state
 
 SLICE_S = 0.2
 
@@ -24,8 +24,8 @@ SLICE_S = 0.2
 @pytest.fixture(name="slices", autouse=True)
 def slices_fixture(monkeypatch):
     """Split waits into short slices, and report the elapsed wait with each slice."""
-    monkeypatch.setattr(checkout, "SLICE_S", SLICE_S)
-    monkeypatch.setattr(checkout, "TELL_WAITED_S", SLICE_S / 2)
+    monkeypatch.setattr(checkout_state, "SLICE_S", SLICE_S)
+    monkeypatch.setattr(checkout_state, "TELL_WAITED_S", SLICE_S / 2)
 
 
 def deny_after_each_slice(pool: FakePool):

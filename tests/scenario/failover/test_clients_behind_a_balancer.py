@@ -231,7 +231,7 @@ async def test_request_is_denied_when_its_wait_is_over():
 @pytest.mark.parametrize("fault", ["none", "hung", "draining", "crashed"])
 async def test_seats_granted_after_a_long_wait_are_renewed_through_any_server(fault, monkeypatch):
     # In a long queue, a request can wait for more than a heartbeat interval without a retry.
-    monkeypatch.setattr("licraft.client.checkouts.checkout.find_period_s", lambda _: 20.0)
+    monkeypatch.setattr("licraft.client.checkouts.checkout_state.find_period_s", lambda _: 20.0)
     async with balanced_pool(1) as front, front.client() as holder, front.client() as client:
         pool = front.pool
         front.route = ["beta"] * 99

@@ -1,0 +1,502 @@
+"""The state of one checkout while the client requests it, and the decisions that follow from it.
+
+Nothing here sends, sleeps or starts a task. `checkout` does that, and reports each outcome to a
+`PendingCheckout`, which has one `ServerProgress` for each URL. The idea of one record for each
+peer, with a named state, is from `tracker/progress.go` in etcd's Raft library.
+
+    state      event                  next state
+    IDLE       record_outcome         ACTIVE
+    IDLE       mark_silent            SILENT
+    ACTIVE     mark_silent            SILENT
+    SILENT     end_silence            ACTIVE if the attempt has had an outcome before, else IDLE
+    ACTIVE     begin_renewal          RENEWING
+    RENEWING   end_renewal            ACTIVE
+    ACTIVE     end_attempt            IDLE
+
+Two attempts can overlap at one URL. An event that is not listed for a state leaves it unchanged,
+except that `begin_renewal` always applies.
+
+Invariants:
+
+1. A server that is SILENT or RENEWING gets no further attempt from a round.
+2. A server that is not IDLE, or that `may_hold_seats`, keeps the ID of its request. Only the
+   checkin of its seats (`replace_id`) changes that. Otherwise, its seats could not be found again.
+3. `may_hold_seats` is set by every outcome that leaves a grant possible. It is cleared only when
+   the seats are accounted for: they were denied, checked in, or given to the application.
+4. A request whose ID may have been executed anywhere is sent as a `retry`.
+5. The ID of the application's checkout is never checked in by the cleanup. The pool would record
+   that the ID has ended, and the application would lose its seats in the next failover.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from copy import copy
+from enum import Enum, auto
+from uuid import uuid4
+
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
+
+from licraft.client.checkouts.alternatives import FeatureRotation
+from licraft.client.checkouts.checkout_hedging import WATCH_S
+from licraft.client.checkouts.checkout_requests import (
+    TEMPORARY_DENIALS,
+    Wish,
+    acceptable_seat_counts,
+    rejects_field,
+)
+from licraft.client.checkouts.server_watch import PERIOD_S, find_period_s
+from licraft.client.network.answers import RetryableFailure, build_unavailable_error
+from licraft.client.network.servers import MAX_REPEATS
+from licraft.client.proofs.proof import NOT_PROVED, LicenseProofVerifier
+from licraft.errors import (
+    Denied,
+    LicraftError,
+    NoSeatsAvailable,
+    NotAuthorized,
+    NotLicensed,
+    NotProved,
+)
+from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.fields import SLICE_S
+
+QUEUED_S = 2.0
+"""A request that fails after this long was probably in the queue, and must return there at once."""
+TELL_WAITED_S = 1.0
+"""Omit `waited` from a request that has waited less than this, because older servers reject it."""
+_UNSUPPORTED_CODE = "not_found"
+_FINAL_CODES = (NOT_PROVED, _UNSUPPORTED_CODE, "not_authorized")
+_NEWER_FIELDS = ("waited", "booking", "instead_of", "project", "display")
+"""Request fields that the oldest servers reject."""
+
+
+class ServerPhase(Enum):
+    """What a checkout is doing at one server."""
+
+    IDLE = auto()
+    """No attempt is running, or its first request has had no outcome yet."""
+    ACTIVE = auto()
+    """An attempt has had an outcome and continues, usually in the server's queue."""
+    SILENT = auto()
+    """The server appears to be hung. Its request stays open while others are tried."""
+    RENEWING = auto()
+    """A late grant is being renewed. Another request would return the same seats, which a failed
+    renewal checks in.
+    """
+
+
+class ServerProgress(Struct):
+    """What one checkout knows about the server, or load balancer, at one URL."""
+
+    phase: ServerPhase = ServerPhase.IDLE
+    request: Wish | None = None
+    """The request for this server, with its ID and nonce. None until the first attempt."""
+    may_hold_seats: bool = False
+    """Whether it may have granted seats that the application has not received."""
+    is_tried: bool = False
+    """Whether the current round has tried it."""
+    repeats: int = 0
+    """How often a failed request was repeated, in case this is a load balancer."""
+    is_older: bool = False
+    """Whether it rejects `_NEWER_FIELDS`."""
+    rotation: FeatureRotation | None = None
+    """The feature to request next, if it rejects `alternatives`."""
+
+    @property
+    def is_bound(self) -> bool:
+        """Whether the server may know its request, which must therefore keep its ID."""
+        is_open = self.phase is not ServerPhase.IDLE and self.request is not None
+        return self.may_hold_seats or is_open
+
+    @property
+    def is_skipped(self) -> bool:
+        """Whether the current round must not start an attempt here."""
+        return self.is_tried or self.phase in (ServerPhase.SILENT, ServerPhase.RENEWING)
+
+    def build_request(self) -> Wish:
+        """Return the request without the fields that this server has rejected."""
+        request = self.request
+        assert request is not None
+        if self.rotation:
+            request = replace(request, feature=self.rotation.feature, alternatives=UNSET)
+        return _strip_newer_fields(request) if self.is_older else request
+
+    def record_outcome(self) -> None:
+        """Note that a request has ended. It counts as granted until its outcome says otherwise."""
+        self.is_tried = self.may_hold_seats = True
+        if self.phase is ServerPhase.IDLE:
+            self.phase = ServerPhase.ACTIVE
+
+    def mark_silent(self) -> None:
+        """Note that the open request gets no response."""
+        if self.phase is not ServerPhase.RENEWING:
+            self.phase = ServerPhase.SILENT
+
+    def end_silence(self, *, was_active: bool) -> bool:
+        """Note that the open request is over. Return whether the server was silent."""
+        if self.phase is not ServerPhase.SILENT:
+            return False
+        self.phase = ServerPhase.ACTIVE if was_active else ServerPhase.IDLE
+        return True
+
+    def begin_renewal(self) -> None:
+        """Note that a grant is being renewed before the application gets it."""
+        self.phase = ServerPhase.RENEWING
+
+    def end_renewal(self) -> None:
+        """Note that the renewal is over, whatever its result."""
+        if self.phase is ServerPhase.RENEWING:
+            self.phase = ServerPhase.ACTIVE
+
+    def end_attempt(self) -> None:
+        """Note that an attempt that has had an outcome sends nothing more."""
+        if self.phase is ServerPhase.ACTIVE:
+            self.phase = ServerPhase.IDLE
+
+
+class Referral(Struct):
+    """What a checkout knows about a site's referral to its parent pool."""
+
+    denial: Denied | None = None
+    """The site's denial, while the request is for the parent."""
+    was_requested: bool = False
+    was_received: bool = False
+
+
+class PendingCheckout:
+    """One checkout that no server has granted yet. `now` is the event loop's clock."""
+
+    def __init__(
+        self,
+        request: Wish,
+        now: Callable[[], float],
+        read_timeout_s: float,
+        verifier: LicenseProofVerifier | None = None,
+    ) -> None:
+        self.request = request
+        self.referral = Referral()
+        self.watch_period_s = PERIOD_S
+        self.to_repeat: list[str] = []
+        """The possible load balancers to try again after the other servers."""
+        self._now = now
+        self._began_s = now()
+        self._read_timeout_s = read_timeout_s
+        self._verifier = verifier
+        self._servers: dict[str, ServerProgress] = {}
+        self._failures: dict[str, RetryableFailure] = {}  # for the error message, the latest last
+        self._successor_of: Wish | None = None  # whose ID and nonce the next server gets
+        self._retried_ids: set[str | None] = set()
+
+    # -- servers ------------------------------------------------------------------------------
+
+    def server(self, url: str) -> ServerProgress:
+        """Return the record of the server at `url`."""
+        if url not in self._servers:
+            self._servers[url] = ServerProgress()
+        return self._servers[url]
+
+    def begin_round(self) -> None:
+        """Let each server be tried once more."""
+        for server in self._servers.values():
+            server.is_tried = False
+
+    def list_skipped(self) -> set[str]:
+        """Return the URLs at which the current round starts no attempt."""
+        return {url for url, server in self._servers.items() if server.is_skipped}
+
+    def count_silent(self) -> int:
+        """Return how many servers appear to be hung."""
+        return sum(server.phase is ServerPhase.SILENT for server in self._servers.values())
+
+    def list_unconfirmed(self) -> dict[str, Wish]:
+        """Return the requests that may have been granted unnoticed, by URL."""
+        servers = self._servers.items()
+        return {url: server.build_request() for url, server in servers if server.may_hold_seats}
+
+    def list_orphans(self, kept_id: str | None) -> dict[str, Wish]:
+        """Return those of `list_unconfirmed` whose seats may be checked in (invariant 5)."""
+        return {url: each for url, each in self.list_unconfirmed().items() if each.id != kept_id}
+
+    # -- time ---------------------------------------------------------------------------------
+
+    def remaining_wait_s(self) -> float:
+        """Return how many more seconds the application is willing to wait for seats."""
+        return max(0.0, self._began_s + self.request.wait - self._now())
+
+    def next_slice_s(self) -> float:
+        """Return how many seconds the next request should wait in the server's queue.
+
+        A long wait for seats is split into slices, with one request each, because proxies close
+        idle connections.
+        """
+        return min(self.remaining_wait_s(), SLICE_S)
+
+    def is_patient(self) -> bool:
+        """Return whether the request stays with a silent server until the pool marks it as down.
+
+        After an outage, thousands of former holders and waiters arrive at once. If they took the
+        busy servers for hung, each would join all queues, and might be granted several seats.
+        """
+        has_waited = self.request.wait - self.remaining_wait_s() >= QUEUED_S
+        is_former_holder = isinstance(self.request, CheckoutRequest) and self.request.instead_of
+        return self.remaining_wait_s() > WATCH_S and (has_waited or bool(is_former_holder))
+
+    def is_overdue(self) -> bool:
+        """Return whether the application has waited too long for a request to be repeated."""
+        return self._now() - self._began_s >= self.request.wait + self._read_timeout_s
+
+    def reported_wait_s(self, url: str) -> float | UnsetType:
+        """Return the `waited` field for `url`, which preserves the request's queue position."""
+        waited_s = round(self._now() - self._began_s, 3)
+        return UNSET if waited_s < TELL_WAITED_S or self.server(url).is_older else waited_s
+
+    # -- request IDs --------------------------------------------------------------------------
+
+    def begin_attempt(self, url: str) -> None:
+        """Choose the request for `url`. A server that may have one gets that again."""
+        server = self.server(url)
+        if server.is_bound:
+            return
+        if self._successor_of is None:
+            self._assign_id(url, self.request.id or str(uuid4()))
+        else:
+            server.request = copy(self._successor_of)
+
+    def replace_id(self, url: str) -> None:
+        """Give further requests a new ID, because the seats that `url` granted are checked in.
+
+        With the old ID, a retry could get the same seats again before that checkin arrives.
+        """
+        self._assign_id(url, str(uuid4()))
+
+    def _assign_id(self, url: str, id: str) -> None:
+        # The nonce of an application's ID is kept, because a server signs only the first one.
+        nonce = self._verifier.make_nonce(self.request.id or "") if self._verifier else None
+        self._successor_of = replace(self.request, id=id, nonce=nonce)
+        self.server(url).request = copy(self._successor_of)
+
+    def mark_id_reused(self) -> None:
+        """Record that an earlier checkout may have been executed with the application's ID."""
+        self._retried_ids.add(self.request.id)
+
+    def may_be_executed(self, url: str) -> bool:
+        """Return whether any server may have executed the request that `url` gets."""
+        return self.server(url).build_request().id in self._retried_ids
+
+    def mark_maybe_executed(self, url: str) -> None:
+        """Record that the request to `url` may have been executed."""
+        self._retried_ids.add(self.server(url).build_request().id)
+
+    def separate(self, url: str) -> None:
+        """Give `url` an ID of its own, so that another server's grant can be checked in."""
+        if self.request.id is None and self.list_unconfirmed() and not self.server(url).is_bound:
+            self._assign_id(url, str(uuid4()))
+
+    def hand_over(self, url: str) -> None:
+        """Let the next server continue the request to `url`, whose outcome is unknown."""
+        sent = self.server(url).build_request()
+        self._successor_of = replace(self.request, id=sent.id, nonce=sent.nonce)
+        self.mark_maybe_executed(url)
+
+    def leave_open(self, url: str) -> None:
+        """Note that `url` is silent. It may still grant, so the next server gets a new request."""
+        self.server(url).mark_silent()
+        self._successor_of = None
+        self.mark_maybe_executed(url)
+
+    # -- failures -----------------------------------------------------------------------------
+
+    def record_failure(self, failure: RetryableFailure) -> None:
+        """Record why a server most recently failed to handle this checkout request."""
+        self._failures.pop(failure.url, None)
+        self._failures[failure.url] = failure
+
+    def record_failed_request(self, failure: RetryableFailure, *, is_direct: bool) -> None:
+        """Record the failure of a request that was sent, and whether it may have left seats."""
+        self.record_failure(failure)
+        if not failure.was_not_executed:
+            self.hand_over(failure.url)
+        elif is_direct or not self.may_be_executed(failure.url):
+            # Behind a load balancer, the refusal says nothing about the other servers.
+            self.server(failure.url).may_hold_seats = False
+
+    def reject_grant(self, failure: RetryableFailure) -> None:
+        """Record that a server granted unusable seats, which are being checked in."""
+        self.server(failure.url).may_hold_seats = False
+        self.replace_id(failure.url)
+        self.record_failure(failure)
+
+    def should_repeat_now(
+        self, failure: RetryableFailure, open_s: float, *, is_direct: bool, has_moved_on: bool
+    ) -> bool:
+        """Return whether to repeat at once a request that failed after `open_s`.
+
+        Only a possible load balancer gets it again. Unless the round `has_moved_on` already, the
+        repetition may be scheduled in `to_repeat` instead, so that other servers come first.
+        """
+        server = self.server(failure.url)
+        # Two TLS handshakes with a hung server can use up the time.
+        is_owed = not failure.may_have_arrived and server.repeats < 2
+        if not failure.is_repeatable or is_direct or (self.is_overdue() and not is_owed):
+            return False
+        was_queued = self.remaining_wait_s() > 0 and open_s >= QUEUED_S
+        server.repeats = 1 if was_queued else server.repeats + 1
+        if server.repeats > MAX_REPEATS:
+            return False
+        if was_queued or has_moved_on:
+            return True
+        self.to_repeat.append(failure.url)
+        return False
+
+    def list_failures(self, site_urls: Collection[str] = ()) -> list[RetryableFailure]:
+        """Return why servers have failed. After a referral, only the parent's servers matter."""
+        skipped = site_urls if self.referral.denial else ()
+        return [each for each in self._failures.values() if each.url not in skipped]
+
+    def is_hopeless(self, failures: list[RetryableFailure]) -> bool:
+        """Return whether another round would only bring the same `failures`."""
+        is_known = bool(failures or self.referral.denial)
+        return is_known and all(each.code in _FINAL_CODES for each in failures)
+
+    # -- denials ------------------------------------------------------------------------------
+
+    def should_retry_after_denial(
+        self,
+        url: str,
+        denial: LicraftError,
+        *,
+        is_slice_over: bool,
+        is_balanced: bool,
+        may_list_parent: bool,
+    ) -> bool:
+        """Return whether to retry at `url` (True) or move on (False). Raise a final denial.
+
+        `is_slice_over` says that the request has waited in the queue for as long as it asked to.
+        """
+        server = self.server(url)
+        if self._drop_rejected_field(server, denial):
+            return True
+        if isinstance(denial, Denied):
+            if denial.code == _UNSUPPORTED_CODE:
+                self.record_failure(_describe_missing_endpoint(url, self.request))
+                return False
+            if isinstance(self.request, CheckoutRequest):
+                denial.feature = self.request.feature
+                denial.count = self.request.count
+        if (should_retry := self._follow_referral(url, denial, may_list_parent)) is not None:
+            return should_retry
+        if server.rotation:
+            server.rotation.advance(denial, self.remaining_wait_s())
+            return True
+        if isinstance(denial, TEMPORARY_DENIALS) and is_slice_over and self.remaining_wait_s() > 0:
+            server.repeats = 0
+            self.watch_period_s = find_period_s(denial.waiting or 0)
+            if is_balanced:  # The next slice may reach a newer server.
+                server.is_older = False
+            return True
+        raise denial
+
+    def _drop_rejected_field(self, server: ServerProgress, denial: LicraftError) -> bool:
+        """Return whether an older server has rejected a field, which it will not get again."""
+        request = server.build_request()
+        if is_unknown_field_error(denial) and not server.is_older:
+            server.is_older = True
+        elif rejects_field(denial, "options") and server.request and server.request.options:
+            server.request.options = UNSET  # The options of the grant are still checked.
+        elif (
+            isinstance(request, CheckoutRequest)
+            and request.alternatives
+            and rejects_field(denial, "alternatives")
+        ):
+            server.rotation = FeatureRotation(list(acceptable_seat_counts(request)))
+        else:
+            return False
+        return True
+
+    def _follow_referral(
+        self, url: str, denial: LicraftError, may_list_parent: bool
+    ) -> bool | None:
+        """Return whether to retry at `url` (True) or move on (False) because of a site's referral.
+
+        Return None if the denial is to be handled like any other.
+        """
+        referral = self.referral
+        if referral.denial and isinstance(denial, NotAuthorized):
+            self.record_failure(RetryableFailure(url, str(denial), denial.code))
+            return False
+        if not isinstance(denial, Denied):
+            return None
+        if not denial.use_parent:
+            denial.use_parent = referral.denial is not None
+            return None
+        skipped_queue = referral.was_requested and not referral.was_received
+        referral.was_received = True
+        if may_list_parent:
+            referral.denial = denial
+            return False
+        referral.denial = None  # All configured servers have turned out to be the site's.
+        return skipped_queue or None
+
+    def may_return_to_site(self) -> bool:
+        """Return whether the site that referred the request could grant it after a wait."""
+        denial = self.referral.denial
+        is_temporary = isinstance(denial, NoSeatsAvailable) or bool(denial and denial.opens)
+        return self.referral.was_received and is_temporary and self.remaining_wait_s() > 0
+
+    def skip_feature(self, url: str, denial: NotLicensed) -> None:
+        """Try the next alternative, after `url` granted seats without the required options.
+
+        Raise `denial` if there is no alternative.
+        """
+        if (rotation := self.server(url).rotation) is None:
+            raise denial
+        rotation.advance(denial, self.remaining_wait_s())
+        self.replace_id(url)
+
+
+def is_unknown_field_error(error: LicraftError) -> bool:
+    """Return whether `error` means that an older server rejected one of `_NEWER_FIELDS`."""
+    return any(rejects_field(error, name) for name in _NEWER_FIELDS)
+
+
+def _strip_newer_fields(request: Wish) -> Wish:
+    """Return a copy of the request without the fields that older servers reject."""
+    client = request.client and replace(request.client, project=UNSET, display=UNSET)
+    if isinstance(request, CheckoutRequest):
+        request = replace(request, instead_of=UNSET)
+    return replace(request, booking=UNSET, client=client)
+
+
+def _describe_missing_endpoint(url: str, request: Wish) -> RetryableFailure:
+    """Describe why a server has no endpoint (`not_found`) for a checkout request.
+
+    If the request was for several features, the server runs an older release. If it was for one
+    feature, which every release supports, the server is not a license server.
+    """
+    if isinstance(request, CheckoutRequest):
+        return RetryableFailure(url, "is not a license server: it has no checkout endpoint")
+    return RetryableFailure(
+        url, "runs an older release, which checks out one feature at a time", _UNSUPPORTED_CODE
+    )
+
+
+def build_checkout_error(refusals: list[RetryableFailure], referral: Denied | None) -> LicraftError:
+    """Build the error to raise when no server granted a checkout.
+
+    If any server failed to prove that the vendor licensed its pool, that failure is the one
+    reported.
+    """
+    unproved = [f"{r.url} {r.detail}" for r in refusals if r.code == NOT_PROVED]
+    if unproved:
+        return NotProved(f"no server proved that it is licensed: {'; '.join(unproved)}", NOT_PROVED)
+    if referral:
+        denial = copy(referral)
+        if failures := "; ".join(f"{each.url}: {each.detail}" for each in refusals):
+            denial.args = (f"{referral}; the parent pool is unavailable ({failures})",)
+        return denial
+    if refusals and all(refusal.code == _UNSUPPORTED_CODE for refusal in refusals):
+        return Denied(
+            f"{refusals[0].url} {refusals[0].detail}: check them out one by one", _UNSUPPORTED_CODE
+        )
+    return build_unavailable_error(refusals)
