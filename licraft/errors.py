@@ -124,7 +124,8 @@ class ClientError(LicraftError):
 
     The message is one line for people, and may be reworded between releases. Use `code` instead,
     which is stable. ClientError itself has the code `closed` after the client was closed,
-    `own_thread` for a call from a finalizer, and `other_loop` for a call from a second event loop.
+    `own_thread` for a call from a finalizer, `other_loop` for a call from a second event loop, and
+    `no_thread` if Python refuses to start the client's threads.
     """
 
     server: str | None = None

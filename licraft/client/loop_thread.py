@@ -124,16 +124,18 @@ class LoopThread:
         self._error: Exception | None = None
         begun = threading.Lock()
         begun.acquire()
-        self._thread = threading.Thread(
-            target=self._thread_main, args=(call, begun), name="licraft-client", daemon=True
-        )
         try:
+            self._thread = threading.Thread(
+                target=self._thread_main, args=(call, begun), name="licraft-client", daemon=True
+            )
             self._thread.start()
             begun.acquire()
             if self._error is not None:
                 raise self._error
-        except BaseException:
+        except BaseException as error:
             self.request_stop()
+            if type(error) is RuntimeError:
+                raise _build_no_thread_error(error) from error
             raise
 
     def run_and_wait(self, work: Work[T], undo: Undo[T] = None) -> T:
@@ -298,6 +300,17 @@ class LoopThread:
         self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]
     ) -> None:
         self.dispatcher.dispatch(loop.default_exception_handler, context)
+
+
+def _build_no_thread_error(error: RuntimeError) -> ClientError:
+    """Explain why Python refused to start a thread, and what to do."""
+    if "shutdown" in str(error):
+        advice = "call client.start() before the main thread exits"
+    elif "interpreter" in str(error):
+        advice = "use the main interpreter"
+    else:
+        advice = "raise the process's limits on threads and memory"
+    return ClientError(f"the client cannot start its threads ({error}): {advice}", "no_thread")
 
 
 running_threads: dict[int, LoopThread] = {}

@@ -6,7 +6,10 @@ Their timeouts allow for an application that briefly blocks the event loop.
 from __future__ import annotations
 
 import asyncio
+import queue
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from contextvars import copy_context
+from functools import partial
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -32,12 +35,18 @@ async def wait_for_any_task(tasks: Sequence[asyncio.Future[Any]], wait_s: float 
     return bool(done)
 
 
-async def run_in_thread(function: Callable[[], T]) -> T:
-    """Like `asyncio.to_thread`, but run `function` here if the interpreter is already exiting."""
+async def run_in_thread(function: Callable[..., T], *args: object) -> T:
+    """Like `asyncio.to_thread`, but run `function` here if no thread is available.
+
+    Python shuts executors down when the main thread exits, even if other threads keep working.
+    """
+    call = partial(copy_context().run, function, *args)
+    if queue.SimpleQueue.__module__.startswith("gevent"):
+        return call()  # An executor's threads are greenlets too, or else hang on gevent's queue.
     try:
-        result = asyncio.get_running_loop().run_in_executor(None, function)
+        result = asyncio.get_running_loop().run_in_executor(None, call)
     except RuntimeError:
-        return function()
+        return call()
     return await result
 
 

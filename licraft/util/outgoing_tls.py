@@ -95,7 +95,7 @@ def list_ca_expiries_s(context: ssl.SSLContext, subject: object = None) -> list[
 
 def _get_ca_certs(context: ssl.SSLContext, binary_form: bool) -> list[Any]:
     try:
-        return context.get_ca_certs(binary_form=binary_form)
+        return list(context.get_ca_certs(binary_form=binary_form))
     except Exception:  # noqa: BLE001  # The class may be any package's.
         return []
 

@@ -42,6 +42,19 @@ QApplication.exec = look
 """
 """Looks at the window, and has its seat taken away."""
 
+SLOW_TK = """
+import time, tkinter
+
+def start_late(window, mainloop=tkinter.Tk.mainloop):
+    waiting.result()
+    time.sleep(2)  # Tk refuses another thread's call after waiting 1 s for the main loop.
+    waiting.add_done_callback(lambda _: window.quit())
+    mainloop(window)
+    print(label["text"])
+
+tkinter.Tk.mainloop = start_late
+"""
+
 
 WORKER = """
 from celery.contrib.testing.worker import start_worker
@@ -99,6 +112,14 @@ def test_a_window_shows_that_its_seat_comes_and_goes(monkeypatch: pytest.MonkeyP
     program = [sys.executable, "-c", USER + PROGRAMS["window.py"]]
     done = subprocess.run(program, capture_output=True, text=True, timeout=60)
     assert (done.stdout, done.stderr) == ("waiting for a seat, begin, save now\n", "")
+    assert in_use() == 0
+
+
+@pytest.mark.soak
+def test_a_tk_window_learns_of_a_seat_that_arrived_before_its_main_loop() -> None:
+    program = ["xvfb-run", "-a", sys.executable, "-c", SLOW_TK + PROGRAMS["tk_window.py"]]
+    done = subprocess.run(program, capture_output=True, text=True, timeout=60)
+    assert (done.stdout, done.stderr) == ("begin\n", "")
     assert in_use() == 0
 
 

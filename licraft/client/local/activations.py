@@ -216,7 +216,7 @@ class ActivationManager:
         With several keys, only the first failure delays a checkout. Return the same as `ask`.
         """
         by_feature: dict[str, list[SeatFileStatus]] = {}
-        for seat in await asyncio.to_thread(self.find, features):
+        for seat in await run_in_thread(self.find, features):
             if seat.ours and seat.saved:
                 by_feature.setdefault(seat.saved.ticket.feature, []).append(seat)
         return await self.ask(

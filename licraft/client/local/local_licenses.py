@@ -6,7 +6,6 @@ client with a vendor key imports it.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import math
 import os
@@ -31,6 +30,7 @@ from licraft.client.local.local_codes import TRIAL, LicenseSearch, LocalGrant, t
 from licraft.client.local.local_errors import LicenseProblem, add_local_problems, build_not_licensed
 from licraft.client.proofs.license_terms import RequiredTerms
 from licraft.client.proofs.proof import LicenseProofVerifier
+from licraft.client.tasks import run_in_thread
 from licraft.errors import ClientError, PoolUnavailable
 from licraft.offline import trial_clock
 from licraft.offline.license_files import LicenseSource, list_sources
@@ -85,7 +85,7 @@ class LocalLicenseManager:
         """
         sources = list_sources(self._license)
         may_have_bought = sources and (self._has_pool or has_offline_seats())
-        if may_have_bought and await asyncio.to_thread(self._needs_trial, sources, request):
+        if may_have_bought and await run_in_thread(self._needs_trial, sources, request):
             before = CAN_USE_TRIAL.set(True)
             try:
                 return await self._check_out(replace(request, wait=0.0), fall_back, sources, False)
@@ -111,7 +111,7 @@ class LocalLicenseManager:
         counts = acceptable_seat_counts(request)
         now = self._clock()
         if sources:
-            search, grants = await asyncio.to_thread(self._search, sources, request, trials)
+            search, grants = await run_in_thread(self._search, sources, request, trials)
         checkouts: list[HeldCheckout] = []
         if len(grants) < len(requested_seat_counts(request)):
             rest = {name: count for name, count in counts.items() if name not in grants}
@@ -189,7 +189,7 @@ class LocalLicenseManager:
             if (license_in_use := self._in_use.get(checkout.token)) is None:
                 continue
             renewal.due_at = now + REFRESH_S
-            if await asyncio.to_thread(self._refresh, license_in_use, checkout.count, now):
+            if await run_in_thread(self._refresh, license_in_use, checkout.count, now):
                 _show_terms(checkout, license_in_use.grant)
             left_s = max(0.0, license_in_use.ends_at - now)
             checkout.heartbeat_ratio = 0.0

@@ -161,9 +161,7 @@ class OfflineSeatManager:
         """
         here = await self.list_seats(wanted_seats)
         now = self._clock()
-        found, reason = await asyncio.to_thread(
-            self._lock_matching_seats, here, wanted_seats, required
-        )
+        found, reason = await run_in_thread(self._lock_matching_seats, here, wanted_seats, required)
         used = {use.saved.ticket.feature for use, _ in found}
         self.activations.start_refresh(
             seat for seat in here if seat.saved and seat.saved.ticket.feature in used
@@ -177,7 +175,7 @@ class OfflineSeatManager:
         at most `VERIFY_TIMEOUT_S`, because its seats may have been returned since. `features`
         restricts that verification to the given features.
         """
-        here = await asyncio.to_thread(self.files.all)
+        here = await run_in_thread(self.files.all)
         old = [
             seat.saved
             for seat in here
@@ -208,7 +206,7 @@ class OfflineSeatManager:
         except LicraftError as error:
             if is_checkout_ended(error):
                 return SeatFileStatus(saved_seat.ticket.id, saved_seat, GIVEN_BACK, ours=False)
-        return await asyncio.to_thread(self.files.look, saved_seat.ticket.id)
+        return await run_in_thread(self.files.look, saved_seat.ticket.id)
 
     def _lock_matching_seats(
         self,

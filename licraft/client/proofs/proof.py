@@ -375,9 +375,8 @@ def _load_vendor_keys(vendor_key: str | Path) -> Iterator[tuple[str, Ed25519Publ
         from cryptography.exceptions import UnsupportedAlgorithm
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
         from cryptography.hazmat.primitives.serialization import load_pem_public_key
-    except ImportError:
-        text = "vendor_key: needs cryptography: pip install 'licraft-client[proof]'"
-        raise InvalidRequest(text, "invalid_request") from None
+    except Exception as error:  # A native library can fail to load with any error.
+        raise InvalidRequest(_describe_import_error(error), "invalid_request") from error
 
     from licraft.util.text_input import extract_pem, read_pem
 
@@ -399,6 +398,17 @@ def _load_vendor_keys(vendor_key: str | Path) -> Iterator[tuple[str, Ed25519Publ
             fault = f"{named}: not a vendor's public key (vendor.pub)"
             raise InvalidRequest(fault, "invalid_request")
         yield hashlib.sha256(key.public_bytes_raw()).hexdigest()[:16], key
+
+
+def _describe_import_error(error: Exception) -> str:
+    """Say why `cryptography` cannot be imported, and what to do."""
+    if isinstance(error, ModuleNotFoundError) and error.name == "cryptography":
+        return "vendor_key: needs cryptography: pip install 'licraft-client[proof]'"
+    reason = " ".join(str(error).split())
+    advice = "reinstall it with pip install --force-reinstall cryptography"
+    if "interpreter" in reason:
+        advice = "use only the main interpreter (for mod_wsgi, WSGIApplicationGroup %{GLOBAL})"
+    return f"vendor_key: cannot load cryptography ({reason}): {advice}"
 
 
 def _verify_proof_signature(
