@@ -1497,6 +1497,13 @@ static void free_pool_connection(struct pool_connection *connection) {
     memset(connection, 0, sizeof *connection);
 }
 
+/* A locked file with the tokens of seats. See checkout_records.c. */
+struct record {
+    char *path; /* NULL if there is no file */
+    intptr_t file;
+    size_t size;
+};
+
 /* The servers that share an access token: those of the settings, or of one connection file. Neither
    that token nor a seat's token is ever sent to the servers of another route. */
 struct route {
@@ -1507,9 +1514,7 @@ struct route {
     double reload_at;     /* the earliest time to look for new addresses in the connection file */
     double skip_until;    /* until then, a request that can use a trial does not ask this pool */
     double slowest_s;                    /* duration of the slowest recent heartbeat */
-    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
-    intptr_t record_file;
-    size_t record_size;
+    struct record record;
     double ca_check_due_s;    /* on the wall clock */
     licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
     int ca_warning_pending;   /* the application has not yet fetched the event */
@@ -1538,11 +1543,21 @@ struct pool_choice {
 struct cleanup {
     struct cleanup *next;
     struct server *server;
-    /* NULL for a checkin. Otherwise, the path of a checkout whose response was lost: repeat it, and
-       check in any seats that it granted. */
+    /* NULL for a checkin, and CHECKIN_PATH for a request to end duplicates. Otherwise, the path of
+       a checkout whose response was lost: repeat it, and check in any seats that it granted. */
     const char *again;
     double due_at, until, timeout_s;
     char *body;
+};
+
+/* A recorded seat whose checkin no server has confirmed. See checkout_records.c. */
+struct returned_seat {
+    struct returned_seat *next;
+    struct route *route;
+    char *entry; /* its JSON object in a record */
+    char *path;  /* its unlocked record; NULL while it is still in the route's record */
+    double expires_at, exchange_s;
+    char token[TOKEN_SIZE];
 };
 
 /* LAPSED means that the seat expired and is being reacquired. A seat never returns to HELD. */
@@ -1582,6 +1597,7 @@ struct seat {
     double last_s;     /* how long before a seat without a server ends to warn the application */
     intptr_t *locks;   /* `count` lock files that keep other processes from using an offline seat */
     int is_recorded;   /* its token is in the client's checkout record */
+    int has_time_limit;
     int license_days;
     char last_day[16]; /* `expires` as applications see it, which includes installed renewals */
     char *options;     /* JSON, or NULL */
@@ -1675,6 +1691,7 @@ struct client {
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
+    struct returned_seat *returned;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */
@@ -5884,78 +5901,162 @@ static const char *read_boot_id(char *into) {
     return into;
 }
 
-/* Return whether a record was written on this machine since its last boot. */
-static int is_from_this_boot(const char *record) {
+/* Return whether a record was written on this machine, and no clone can still use its seats. */
+static int is_from_here(const char *record) {
     char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE], recorded[BOOT_ID_SIZE];
     double shift_s = json_number(json_member(record, "booted"), 0) - (wall_s() - uptime_s());
-    return json_string(json_member(record, "machine"), recorded, sizeof recorded) &&
-           !strcmp(recorded, read_installation_id(machine)) &&
-           json_string(json_member(record, "boot"), recorded, sizeof recorded) &&
-           !strcmp(recorded, read_boot_id(boot)) &&
-           (*boot || max_of(shift_s, -shift_s) < SAME_BOOT_S);
+    if (!json_string(json_member(record, "machine"), recorded, sizeof recorded) ||
+        strcmp(recorded, read_installation_id(machine)))
+        return 0;
+    return json_member(record, "exchange_until") ||
+           (json_string(json_member(record, "boot"), recorded, sizeof recorded) &&
+            !strcmp(recorded, read_boot_id(boot)) &&
+            (*boot || max_of(shift_s, -shift_s) < SAME_BOOT_S));
 }
 
-static int create_record(struct route *route) {
+static int may_exchange(const char *record) {
+    const char *until = json_member(record, "exchange_until");
+    return !until || wall_s() < json_number(until, 0);
+}
+
+static int create_record(struct record *record) {
     unsigned char bytes[16];
     char name[NONCE_SIZE + 5], path[PATH_SIZE];
     if (!random_bytes(bytes, sizeof bytes)) return 0;
     to_hex(bytes, sizeof bytes, name);
     if (!format_record_path(strcat(name, ".json"), path)) return 0;
-    int locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
+    int locked = lock_file(path, MUST_BE_WRITABLE, &record->file);
     if (locked < 0) {
         make_parent_directories(path);
-        locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
+        locked = lock_file(path, MUST_BE_WRITABLE, &record->file);
     }
-    route->record_size = 0;
-    if (locked > 0 && (route->record_path = copy_string(path))) return 1;
+    record->size = 0;
+    if (locked > 0 && (record->path = copy_string(path))) return 1;
     remove_file(path);
-    if (locked > 0) unlock_file(route->record_file);
+    if (locked > 0) unlock_file(record->file);
     return 0;
 }
 
-static void remove_record(struct route *route) {
-    if (!route->record_path) return;
-    remove_file(route->record_path);
-    unlock_file(route->record_file);
-    free(route->record_path);
-    route->record_path = NULL;
+static void remove_record(struct record *record) {
+    if (!record->path) return;
+    remove_file(record->path);
+    unlock_file(record->file);
+    free(record->path);
+    record->path = NULL;
+}
+
+/* Complete `text`, which ends in a member, and write it. Removes the file if that fails. */
+static void write_record(struct record *record, const struct route *route, struct text *text) {
+    char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE];
+    int servers = 0;
+    if (!record->path && !create_record(record)) return;
+    add_json(text, ",'machine':?,'boot':?,'booted':%,'servers':[", read_installation_id(machine),
+             read_boot_id(boot), wall_s() - uptime_s());
+    for (struct server *server = route->servers; server; server = server->next)
+        if (server->given) add_json(text, servers++ ? ",?" : "?", server->url);
+    add(text, "]}");
+    /* With padding, one write replaces the content, so a crash cannot leave half of it. */
+    while (!text->failed && text->size < record->size) add(text, " ");
+    record->size = text->size;
+    if (text->failed || !write_locked_file(record->file, text->data, text->size))
+        remove_record(record);
 }
 
 static int needs_record(const struct seat *seat) {
-    return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S && !seat->client->closing;
+    return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S;
+}
+
+static void add_record_entry(struct text *text, const struct seat *seat) {
+    add_json(text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature, (double)seat->count,
+             seat->home->url, seat->token);
 }
 
 static void save_route_record(struct client *client, struct route *route) {
     struct text text = {0};
-    char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE];
-    int seats = 0, servers = 0;
+    int seats = 0;
+    for (struct returned_seat *seat = client->returned; seat; seat = seat->next) {
+        if (seat->route != route || seat->path) continue;
+        add_json(&text, seats++ ? "," : "{'seats':[");
+        add(&text, seat->entry);
+    }
     for (struct seat *seat = client->seats; seat; seat = seat->next) {
         if (seat->home->route != route) continue;
         seat->is_recorded = seats < MAX_RECORDED && needs_record(seat);
         if (!seat->is_recorded) continue;
         add_json(&text, seats++ ? "," : "{'seats':[");
-        add_json(&text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature,
-                 (double)seat->count, seat->home->url, seat->token);
+        add_record_entry(&text, seat);
     }
-    if (seats && (route->record_path || create_record(route))) {
-        add_json(&text, "],'machine':?,'boot':?,'booted':%,'servers':[",
-                 read_installation_id(machine), read_boot_id(boot), wall_s() - uptime_s());
-        for (struct server *server = route->servers; server; server = server->next)
-            if (server->given) add_json(&text, servers++ ? ",?" : "?", server->url);
-        add(&text, "]}");
-        /* With padding, one write replaces the content, so a crash cannot leave half of it. */
-        while (!text.failed && text.size < route->record_size) add(&text, " ");
-        route->record_size = text.size;
-        if (text.failed || !write_locked_file(route->record_file, text.data, text.size)) seats = 0;
-    }
-    if (!seats) remove_record(route);
+    if (seats) add(&text, "]"), write_record(&route->record, route, &text);
+    else remove_record(&route->record);
     free(text.data);
 }
 
-/* Make the records list the client's current seats. The caller holds the lock. */
+/* Make the records list the client's current seats. The caller holds the lock, here and below. */
 static void save_record(struct client *client) {
     for (struct route *route = client->routes; route; route = route->next)
         save_route_record(client, route);
+}
+
+/* Keep a seat on record until `finish_checkin`. Returns 0 if out of memory. */
+static int keep_returned_seat(const struct seat *seat) {
+    struct text entry = {0};
+    add_record_entry(&entry, seat);
+    struct returned_seat *returned = entry.data ? calloc(1, sizeof *returned) : NULL;
+    if (!returned) return free(entry.data), 0;
+    returned->route = seat->home->route, returned->entry = entry.data;
+    returned->expires_at = clock_s() + seat->ttl;
+    /* An exchange would pass a time limit on, even if the checkin has arrived. */
+    returned->exchange_s = seat->has_time_limit ? 0 : seat->ttl;
+    strcpy(returned->token, seat->token);
+    returned->next = seat->client->returned, seat->client->returned = returned;
+    return 1;
+}
+
+static int is_in_checkin(const struct returned_seat *seat, const struct route *route,
+                         const char *body) {
+    return seat->route == route && (!body || strstr(body, seat->token));
+}
+
+/* Write an unlocked record of a checkin's seats that have none yet. One of them keeps the path, so
+   that a successful retry removes the file. */
+static void leave_returned_seats(struct client *client, struct route *route, const char *body) {
+    struct returned_seat *first = NULL;
+    struct record record = {0};
+    struct text text = {0};
+    double exchange_s = MAX_TTL_S;
+    for (struct returned_seat *seat = client->returned; seat; seat = seat->next) {
+        if (seat->path || !is_in_checkin(seat, route, body)) continue;
+        add_json(&text, first ? "," : "{'seats':[");
+        add(&text, seat->entry);
+        exchange_s = min_of(exchange_s, seat->exchange_s);
+        if (!first) first = seat;
+    }
+    if (!first) return;
+    add_json(&text, "],'exchange_until':%", exchange_s > 0 ? wall_s() + exchange_s : 0.0);
+    write_record(&record, route, &text);
+    if ((first->path = record.path)) unlock_file(record.file);
+    free(text.data);
+}
+
+/* Take the seats of a checkin out of the route's record, and leave them to recovery unless it is
+   confirmed. `body` is that of the request, or NULL for all seats of a closing client. */
+static void finish_checkin(struct client *client, struct route *route, const char *body,
+                           int is_confirmed) {
+    int is_outdated = !body;
+    if (!is_confirmed) leave_returned_seats(client, route, body);
+    for (struct returned_seat **at = &client->returned, *seat; (seat = *at);) {
+        int is_sent = is_in_checkin(seat, route, body);
+        is_outdated |= is_sent;
+        if (is_sent && is_confirmed && seat->path) remove_file(seat->path);
+        int awaits_retry = seat->path && body && clock_s() < seat->expires_at;
+        if (is_sent ? awaits_retry && !is_confirmed : awaits_retry || !seat->path) {
+            at = &seat->next;
+            continue;
+        }
+        *at = seat->next;
+        free(seat->entry), free(seat->path), free(seat);
+    }
+    if (is_outdated) save_route_record(client, route);
 }
 
 
@@ -6090,8 +6191,9 @@ static void drop_seat(struct seat *seat) {
     while (*own != seat) own = &(*own)->sibling;
     if (*at) *at = seat->next;
     *own = seat->sibling;
+    int stays_recorded = seat->is_recorded && seat->state == HELD && keep_returned_seat(seat);
     seat->claim = NULL, seat->state = RETURNED;
-    if (seat->is_recorded) save_record(seat->client);
+    if (seat->is_recorded && !stays_recorded) save_record(seat->client);
     free_if_unused(seat);
 }
 
@@ -6592,9 +6694,12 @@ static int collect_due_seats(struct client *client, struct seat **batch) {
 
 /* ---- Checkins and other background cleanup ---- */
 
-/* Check in seats at their home server, or at another server if it does not respond. */
-static int check_in(struct session *session, struct server *home, const char *body,
-                    double timeout_s) {
+#define CHECKIN_PATH "/v1/checkins"
+
+/* Send a checkin to the seats' home server, or to another server if it does not respond. A seat
+   that is reported as unknown is not confirmed: the checkin may not have reached its server. */
+static int send_checkin(struct session *session, struct server *home, const char *body,
+                        double timeout_s, int *is_confirmed) {
     struct server_walk walk = {
         .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
     struct server *server = next_server(session, &walk);
@@ -6602,11 +6707,12 @@ static int check_in(struct session *session, struct server *home, const char *bo
     int may_repeat = !may_be_balancer(home);
     while (server && !is_canceled(session)) {
         struct response response;
-        call_server(session, server, "/v1/checkins", body, timeout_s, -1, &response);
+        call_server(session, server, CHECKIN_PATH, body, timeout_s, -1, &response);
         enum outcome outcome =
             classify_response(session->client, server, &response, "released", &why);
         const char *unknown = json_first(json_member(response.body, "unknown"));
         if (server != home && json_equals(unknown, "")) outcome = TRY_NEXT; /* a different pool */
+        *is_confirmed = outcome == DONE && !unknown;
         free(response.text);
         if (outcome != TRY_NEXT) return outcome == DONE ? LICRAFT_OK : why.code;
         plan_repeat(&walk, server, &response);
@@ -6616,6 +6722,17 @@ static int check_in(struct session *session, struct server *home, const char *bo
         if (!server && may_repeat) server = home, may_repeat = 0;
     }
     return LICRAFT_UNAVAILABLE;
+}
+
+/* Check in seats, and update their record. Returns a result code. */
+static int check_in(struct session *session, struct server *home, const char *body,
+                    double timeout_s) {
+    struct route *route = home->route;
+    int is_confirmed = 0, code = send_checkin(session, home, body, timeout_s, &is_confirmed);
+    lock();
+    finish_checkin(session->client, route, body, is_confirmed);
+    unlock();
+    return code;
 }
 
 #define ONE_PATH "/v1/authorizations"
@@ -6645,6 +6762,22 @@ static void check_in_granted(struct client *client, struct server *server, const
                           clamp(60, json_number(json_member(granted, "ttl"), 0), MAX_TTL_S));
 }
 
+/* Ask the server that has granted these seats to end what its peers granted for the same request
+   ID. A checkin of such a duplicate would mark the ID as ended on all servers, and the application
+   would lose its seats in the next failover. Servers before 1.2 reject the request, and the
+   duplicate expires. The caller holds the lock. */
+static void end_duplicates(struct client *client, struct server *server, const char *granted) {
+    struct text body = {0};
+    char token[TOKEN_SIZE];
+    int count = 0;
+    add_json(&body, "{'tokens':[],'keep':[");
+    for (int i = 0; granted && i < MAX_FEATURES; granted = json_next(granted), i++)
+        if (json_string(json_member(granted, "token"), token, sizeof token))
+            add_json(&body, count++ ? ",?" : "?", token);
+    add(&body, "]}");
+    queue_cleanup(client, server, CHECKIN_PATH, body.data, RESPONSE_S);
+}
+
 /* Run one cleanup request. Returns 1 if it is finished, or 0 if it should be retried. */
 static int run_cleanup(struct session *session, struct cleanup *cleanup, double timeout_s) {
     struct client *client = session->client;
@@ -6653,10 +6786,11 @@ static int run_cleanup(struct session *session, struct cleanup *cleanup, double 
     if (!cleanup->again)
         return check_in(session, cleanup->server, cleanup->body, timeout_s) != LICRAFT_UNAVAILABLE;
     call_server(session, cleanup->server, cleanup->again, cleanup->body, timeout_s, -1, &response);
-    enum outcome outcome = classify_response(client, cleanup->server, &response,
-                                             expected_member(cleanup->again), &why);
+    int is_checkout = strcmp(cleanup->again, CHECKIN_PATH) != 0;
+    const char *expected = is_checkout ? expected_member(cleanup->again) : "released";
+    enum outcome outcome = classify_response(client, cleanup->server, &response, expected, &why);
     lock();
-    if (outcome == DONE)
+    if (outcome == DONE && is_checkout)
         check_in_granted(client, cleanup->server, first_granted(cleanup->again, response.body));
     unlock();
     free(response.text);
@@ -6775,6 +6909,7 @@ struct acquire_request {
     const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
     const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
     double wait_s, began;
+    double ttl; /* of the granted seats, or 0; a stalled server may keep its own grant that long */
     char id[NONCE_SIZE], nonce[PROOF_NONCE_SIZE];
     int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
     int omits_options; /* a server rejected the `options` field, so only the client checks them */
@@ -6885,7 +7020,7 @@ static void check_in_orphans(struct client *client, struct acquire_request *acqu
         acquire->unanswered_at[at] = acquire->omits_retry = 0;
         acquire->over = 1, acquire->retry = server->listed != 1;
         queue_cleanup(client, server, checkout_path(acquire),
-                      build_checkout_body(client, acquire, server, 0), 60);
+                      build_checkout_body(client, acquire, server, 0), max_of(60, acquire->ttl));
     }
     unlock();
     acquire->over = over, acquire->omits_retry = omits_retry;
@@ -6937,8 +7072,10 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
         json_number(json_member(body, "count"), 0) != (double)want->count)
         return set_error(&acquire->why, LICRAFT_UNAVAILABLE,
                          "%s: granted seats that do not match the request", url);
+    acquire->ttl = seat->ttl;
     seat->heartbeat = clamp(seat->ttl / 20, seat->heartbeat, seat->ttl / 2);
     seat->idle_after = clamp(0, json_number(json_member(body, "idle_after"), 0), 1e9);
+    seat->has_time_limit = json_member(body, "ends_in") != NULL;
     json_string(json_member(body, "server"), seat->server, sizeof seat->server);
     read_license(seat, body);
     read_payment(&seat->paid, body);
@@ -7124,10 +7261,16 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
         *unanswered_at = 0;
         outcome = accept_grant(session, acquire, server, response);
         if (outcome != DONE) check_in_orphans(session->client, acquire, NULL);
-        /* A duplicate of the seats that are kept must expire. Its checkin would mark the ID as
-           ended on all servers, and the application would lose its seats in the next failover. */
-        for (int i = 0; i < MAX_SERVERS; i++)
-            if (acquire->suffixes[i] == acquire->next_suffix) acquire->unanswered_at[i] = 0;
+        int may_have_duplicate = first_at > 0 && may_be_balancer(server);
+        for (int i = 0; i < MAX_SERVERS; i++) {
+            if (acquire->suffixes[i] != acquire->next_suffix) continue;
+            may_have_duplicate |= acquire->unanswered_at[i] > 0;
+            acquire->unanswered_at[i] = 0;
+        }
+        lock();
+        if (outcome == DONE && may_have_duplicate)
+            end_duplicates(session->client, server, first_granted(path, response->body));
+        unlock();
     } else if (outcome == TRY_NEXT && response->arrived) {
         if (*unanswered_at <= 0) *unanswered_at = response->sent_at;
         /* A server that is left this early may only be slow, and then its peers miss its grant.
@@ -7298,7 +7441,7 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
 }
 
 
-/* ---- Checkouts that first use or free the seats of this user's crashed processes ---- */
+/* ---- Checkouts that first use or free the seats left by crashes and unconfirmed checkins ---- */
 
 #define NOT_EXCHANGED (-1)
 
@@ -7314,7 +7457,7 @@ static struct server *find_recorded_server(const struct route *route, const char
 /* Return a server that this route shares with the record's writer on this machine, or NULL. */
 static struct server *find_common_server(const struct route *route, const char *record) {
     struct server *server = NULL;
-    if (!is_from_this_boot(record)) return NULL;
+    if (!is_from_here(record)) return NULL;
     for (const char *url = json_first(json_member(record, "servers")); url && !server;
          url = json_next(url))
         server = find_recorded_server(route, url);
@@ -7386,7 +7529,8 @@ static int recover_seats(struct session *session, const struct text *names,
         if (names->data[at] == '.' || !format_record_path(names->data + at, path)) continue;
         const char *record = read_file(path, &content) ? json_validate(content.data) : NULL;
         const char *seats = json_first(json_member(record, "seats"));
-        const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
+        const char *seat =
+            acquire && may_exchange(record) ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
             seat || !acquire ? find_common_server(session->route, record) : NULL;
         if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
@@ -11958,6 +12102,8 @@ static void close_client(struct client *client, double until) {
         run_final_cleanups(client, until);
         lock();
     }
+    for (struct route *route = client->routes; route; route = route->next)
+        finish_checkin(client, route, NULL, 0);
     while (client->references > 1 + own && clock_s() < until)
         cond_wait_for(&client->changed, max_of(0, until - clock_s()));
     end_thread(&client->heartbeats);

@@ -49,8 +49,8 @@ def release(
 ) -> None:
     """Release your seat after a crash, or on another machine.
 
-    If the ttl is over a minute, the seats of your crashed applications on this machine are freed at
-    once. If there are any, no other seat is released.
+    If the ttl is over a minute, the seats of your applications on this machine that crashed, or
+    were closed without a network, are freed at once. If there are any, no other seat is released.
 
     Other seats need a `self_release` rule in the policy. The application that holds the seat loses
     it at its next heartbeat, and may exit without saving. The seat is not free until then, so this
@@ -70,10 +70,12 @@ def release(
     with pool_options.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
         is_here = not id and (not host or is_same_host(host, own_client.host))
-        if is_here and (ids := _check_in_abandoned_seats(client, feature, yes)):
+        if is_here and (freed := _check_in_abandoned_seats(client, feature, yes)):
+            cause = "a closed application" if all(freed.values()) else "a crash"
             pool_options.print_result(
-                {"released": ids, "free": True},
-                f"released {format_count(len(ids), 'checkout')} that a crash left on this machine",
+                {"released": list(freed), "free": True},
+                f"released {format_count(len(freed), 'checkout')} that {cause} left on this "
+                "machine",
             )
             return
         note_omitted_sites(client, "your seats")
@@ -101,8 +103,11 @@ def release(
     )
 
 
-def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> list[str]:
-    """Check in all seats of the crashed processes that used `feature`, and return the IDs."""
+def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> dict[str, bool]:
+    """Check in all seats in the abandoned records that have `feature`.
+
+    Return their IDs, each with whether its application had tried to check it in.
+    """
     import msgspec
 
     from licraft.schema.checkouts import CheckinAnswer, CheckinRequest
@@ -113,18 +118,18 @@ def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> list[s
             lambda inner: inner._send_request("POST", "/v1/checkins", CheckinAnswer, body)
         )
 
-    released: list[str] = []
+    released: dict[str, bool] = {}
     # The application may have known the pool by other URLs.
     for record in list_unlocked_records():
         with record as is_locked:
             if is_locked and any(seat.feature == feature for seat in record.seats):
-                if not (record.is_this_boot or yes):
+                if not (record.is_unused or yes):
                     print_message(
                         "releasing a seat from before the last boot: if this machine is a clone, "
                         "the original loses it"
                     )
                 response = check_in([seat.token for seat in record.seats])
-                released += response.released
+                released |= dict.fromkeys(response.released, record.is_returned)
                 if not response.unknown:  # Their server may be down, or in another pool.
                     record.remove()
     return released

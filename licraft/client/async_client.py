@@ -366,7 +366,7 @@ class AsyncClient(AsyncOfflineMethods):
             selector.reload_urls = None if named else servers.reload
             manager.token_source = "" if self._pools.token else str(file)
         if not is_simulated:
-            manager.record = CheckoutRecord(selector.configured_urls)
+            manager.recorder.record = CheckoutRecord(selector.configured_urls)
             link.crash_recovery = CrashRecovery(requester, manager, selector)
         return link
 
@@ -880,7 +880,10 @@ class AsyncClient(AsyncOfflineMethods):
         checkins = asyncio.gather(*waits)
         if self._offline_seats is not None:
             await self._offline_seats.activations.close(self._close_timeout_s)
-        if not all(await checkins):
+        is_complete = all(await checkins)
+        for manager in self._managers:
+            manager.recorder.close()
+        if not is_complete:
             log.warning(
                 "not every seat could be checked in; the remaining seats will expire on "
                 "their servers"

@@ -5,6 +5,10 @@ therefore belongs to processes that are gone. Whoever finds it may use its token
 would have, so servers need not take anyone's word for a crash. That holds only within one boot: a
 file from another boot may be on a clone of a machine whose processes still run.
 
+A seat stays in its record until a server confirms the checkin. If none does, it moves to an
+unlocked record of its own, which has the field `exchange_until`. No process relies on such a
+*returned* seat, so that record is valid in any boot.
+
 The C client uses the same files. `licraft exec` loads this module, so it imports little. No
 failure here affects a checkout: without a record, the seats expire after their TTL.
 """
@@ -67,6 +71,20 @@ class CheckoutRecord:
                 self.path = ""
                 _remove_and_close(path, self._fd)
 
+    def leave_returned(self, seats: Sequence[RecordedSeat], exchange_s: float) -> None:
+        """Leave an unlocked record of seats whose checkin is unconfirmed.
+
+        For `exchange_s` seconds a checkout may take their place. Later they are only checked in.
+        """
+        left = CheckoutRecord(self._servers)
+        with suppress(OSError):
+            left._create()
+            try:
+                left._origin["exchange_until"] = int(time.time() + exchange_s) if exchange_s else 0
+                left._write(seats)
+            finally:
+                os.close(left._fd)
+
     def _write(self, seats: Sequence[RecordedSeat]) -> None:
         if not self.path:
             self._create()
@@ -103,12 +121,20 @@ class CheckoutRecord:
 
 
 class AbandonedRecord:
-    """The record of a process that has ended without checking in."""
+    """The record of a process that has ended without checking in, or of an unconfirmed checkin."""
 
     def __init__(
-        self, path: str, servers: Sequence[str], seats: Sequence[RecordedSeat], is_this_boot: bool
+        self,
+        path: str,
+        servers: Sequence[str],
+        seats: Sequence[RecordedSeat],
+        is_this_boot: bool,
+        exchange_until: float | None = None,
     ) -> None:
-        self.is_this_boot = is_this_boot
+        self.is_returned = exchange_until is not None
+        self.is_unused = is_this_boot or self.is_returned
+        """Whether it is certain that no process relies on the seats, not even on a clone."""
+        self.may_exchange = exchange_until is None or time.time() < exchange_until
         self.path = path
         self.servers = frozenset(servers)
         self.seats = seats
@@ -132,11 +158,11 @@ class AbandonedRecord:
 
 
 def find_abandoned_records(servers: Sequence[str]) -> list[AbandonedRecord]:
-    """List the records of clients that used one of `servers`, and have certainly ended."""
+    """List the records of clients that used one of `servers`, and no longer use the seats."""
     return [
         record
         for record in list_unlocked_records()
-        if record.is_this_boot and not record.servers.isdisjoint(servers)
+        if record.is_unused and not record.servers.isdisjoint(servers)
     ]
 
 
@@ -177,7 +203,8 @@ def _read_if_abandoned(path: str) -> AbandonedRecord | None:
         is_this_boot = fields["boot"] == boot and (
             bool(boot) or abs(fields["booted"] - _estimate_boot_time()) < _SAME_BOOT_S
         )
-        return AbandonedRecord(path, fields["servers"], seats, is_this_boot)
+        until = fields.get("exchange_until")
+        return AbandonedRecord(path, fields["servers"], seats, is_this_boot, until)
     except (OSError, ValueError, LookupError, TypeError):
         return None
 

@@ -38,76 +38,160 @@ static const char *read_boot_id(char *into) {
     return into;
 }
 
-/* Return whether a record was written on this machine since its last boot. */
-static int is_from_this_boot(const char *record) {
+/* Return whether a record was written on this machine, and no clone can still use its seats. */
+static int is_from_here(const char *record) {
     char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE], recorded[BOOT_ID_SIZE];
     double shift_s = json_number(json_member(record, "booted"), 0) - (wall_s() - uptime_s());
-    return json_string(json_member(record, "machine"), recorded, sizeof recorded) &&
-           !strcmp(recorded, read_installation_id(machine)) &&
-           json_string(json_member(record, "boot"), recorded, sizeof recorded) &&
-           !strcmp(recorded, read_boot_id(boot)) &&
-           (*boot || max_of(shift_s, -shift_s) < SAME_BOOT_S);
+    if (!json_string(json_member(record, "machine"), recorded, sizeof recorded) ||
+        strcmp(recorded, read_installation_id(machine)))
+        return 0;
+    return json_member(record, "exchange_until") ||
+           (json_string(json_member(record, "boot"), recorded, sizeof recorded) &&
+            !strcmp(recorded, read_boot_id(boot)) &&
+            (*boot || max_of(shift_s, -shift_s) < SAME_BOOT_S));
 }
 
-static int create_record(struct route *route) {
+static int may_exchange(const char *record) {
+    const char *until = json_member(record, "exchange_until");
+    return !until || wall_s() < json_number(until, 0);
+}
+
+static int create_record(struct record *record) {
     unsigned char bytes[16];
     char name[NONCE_SIZE + 5], path[PATH_SIZE];
     if (!random_bytes(bytes, sizeof bytes)) return 0;
     to_hex(bytes, sizeof bytes, name);
     if (!format_record_path(strcat(name, ".json"), path)) return 0;
-    int locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
+    int locked = lock_file(path, MUST_BE_WRITABLE, &record->file);
     if (locked < 0) {
         make_parent_directories(path);
-        locked = lock_file(path, MUST_BE_WRITABLE, &route->record_file);
+        locked = lock_file(path, MUST_BE_WRITABLE, &record->file);
     }
-    route->record_size = 0;
-    if (locked > 0 && (route->record_path = copy_string(path))) return 1;
+    record->size = 0;
+    if (locked > 0 && (record->path = copy_string(path))) return 1;
     remove_file(path);
-    if (locked > 0) unlock_file(route->record_file);
+    if (locked > 0) unlock_file(record->file);
     return 0;
 }
 
-static void remove_record(struct route *route) {
-    if (!route->record_path) return;
-    remove_file(route->record_path);
-    unlock_file(route->record_file);
-    free(route->record_path);
-    route->record_path = NULL;
+static void remove_record(struct record *record) {
+    if (!record->path) return;
+    remove_file(record->path);
+    unlock_file(record->file);
+    free(record->path);
+    record->path = NULL;
+}
+
+/* Complete `text`, which ends in a member, and write it. Removes the file if that fails. */
+static void write_record(struct record *record, const struct route *route, struct text *text) {
+    char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE];
+    int servers = 0;
+    if (!record->path && !create_record(record)) return;
+    add_json(text, ",'machine':?,'boot':?,'booted':%,'servers':[", read_installation_id(machine),
+             read_boot_id(boot), wall_s() - uptime_s());
+    for (struct server *server = route->servers; server; server = server->next)
+        if (server->given) add_json(text, servers++ ? ",?" : "?", server->url);
+    add(text, "]}");
+    /* With padding, one write replaces the content, so a crash cannot leave half of it. */
+    while (!text->failed && text->size < record->size) add(text, " ");
+    record->size = text->size;
+    if (text->failed || !write_locked_file(record->file, text->data, text->size))
+        remove_record(record);
 }
 
 static int needs_record(const struct seat *seat) {
-    return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S && !seat->client->closing;
+    return seat->home && seat->state == HELD && seat->ttl > LONG_TTL_S;
+}
+
+static void add_record_entry(struct text *text, const struct seat *seat) {
+    add_json(text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature, (double)seat->count,
+             seat->home->url, seat->token);
 }
 
 static void save_route_record(struct client *client, struct route *route) {
     struct text text = {0};
-    char machine[INSTALLATION_ID_SIZE], boot[BOOT_ID_SIZE];
-    int seats = 0, servers = 0;
+    int seats = 0;
+    for (struct returned_seat *seat = client->returned; seat; seat = seat->next) {
+        if (seat->route != route || seat->path) continue;
+        add_json(&text, seats++ ? "," : "{'seats':[");
+        add(&text, seat->entry);
+    }
     for (struct seat *seat = client->seats; seat; seat = seat->next) {
         if (seat->home->route != route) continue;
         seat->is_recorded = seats < MAX_RECORDED && needs_record(seat);
         if (!seat->is_recorded) continue;
         add_json(&text, seats++ ? "," : "{'seats':[");
-        add_json(&text, "{'feature':?,'count':#,'url':?,'token':?}", seat->feature,
-                 (double)seat->count, seat->home->url, seat->token);
+        add_record_entry(&text, seat);
     }
-    if (seats && (route->record_path || create_record(route))) {
-        add_json(&text, "],'machine':?,'boot':?,'booted':%,'servers':[",
-                 read_installation_id(machine), read_boot_id(boot), wall_s() - uptime_s());
-        for (struct server *server = route->servers; server; server = server->next)
-            if (server->given) add_json(&text, servers++ ? ",?" : "?", server->url);
-        add(&text, "]}");
-        /* With padding, one write replaces the content, so a crash cannot leave half of it. */
-        while (!text.failed && text.size < route->record_size) add(&text, " ");
-        route->record_size = text.size;
-        if (text.failed || !write_locked_file(route->record_file, text.data, text.size)) seats = 0;
-    }
-    if (!seats) remove_record(route);
+    if (seats) add(&text, "]"), write_record(&route->record, route, &text);
+    else remove_record(&route->record);
     free(text.data);
 }
 
-/* Make the records list the client's current seats. The caller holds the lock. */
+/* Make the records list the client's current seats. The caller holds the lock, here and below. */
 static void save_record(struct client *client) {
     for (struct route *route = client->routes; route; route = route->next)
         save_route_record(client, route);
+}
+
+/* Keep a seat on record until `finish_checkin`. Returns 0 if out of memory. */
+static int keep_returned_seat(const struct seat *seat) {
+    struct text entry = {0};
+    add_record_entry(&entry, seat);
+    struct returned_seat *returned = entry.data ? calloc(1, sizeof *returned) : NULL;
+    if (!returned) return free(entry.data), 0;
+    returned->route = seat->home->route, returned->entry = entry.data;
+    returned->expires_at = clock_s() + seat->ttl;
+    /* An exchange would pass a time limit on, even if the checkin has arrived. */
+    returned->exchange_s = seat->has_time_limit ? 0 : seat->ttl;
+    strcpy(returned->token, seat->token);
+    returned->next = seat->client->returned, seat->client->returned = returned;
+    return 1;
+}
+
+static int is_in_checkin(const struct returned_seat *seat, const struct route *route,
+                         const char *body) {
+    return seat->route == route && (!body || strstr(body, seat->token));
+}
+
+/* Write an unlocked record of a checkin's seats that have none yet. One of them keeps the path, so
+   that a successful retry removes the file. */
+static void leave_returned_seats(struct client *client, struct route *route, const char *body) {
+    struct returned_seat *first = NULL;
+    struct record record = {0};
+    struct text text = {0};
+    double exchange_s = MAX_TTL_S;
+    for (struct returned_seat *seat = client->returned; seat; seat = seat->next) {
+        if (seat->path || !is_in_checkin(seat, route, body)) continue;
+        add_json(&text, first ? "," : "{'seats':[");
+        add(&text, seat->entry);
+        exchange_s = min_of(exchange_s, seat->exchange_s);
+        if (!first) first = seat;
+    }
+    if (!first) return;
+    add_json(&text, "],'exchange_until':%", exchange_s > 0 ? wall_s() + exchange_s : 0.0);
+    write_record(&record, route, &text);
+    if ((first->path = record.path)) unlock_file(record.file);
+    free(text.data);
+}
+
+/* Take the seats of a checkin out of the route's record, and leave them to recovery unless it is
+   confirmed. `body` is that of the request, or NULL for all seats of a closing client. */
+static void finish_checkin(struct client *client, struct route *route, const char *body,
+                           int is_confirmed) {
+    int is_outdated = !body;
+    if (!is_confirmed) leave_returned_seats(client, route, body);
+    for (struct returned_seat **at = &client->returned, *seat; (seat = *at);) {
+        int is_sent = is_in_checkin(seat, route, body);
+        is_outdated |= is_sent;
+        if (is_sent && is_confirmed && seat->path) remove_file(seat->path);
+        int awaits_retry = seat->path && body && clock_s() < seat->expires_at;
+        if (is_sent ? awaits_retry && !is_confirmed : awaits_retry || !seat->path) {
+            at = &seat->next;
+            continue;
+        }
+        *at = seat->next;
+        free(seat->entry), free(seat->path), free(seat);
+    }
+    if (is_outdated) save_route_record(client, route);
 }

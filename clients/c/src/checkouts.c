@@ -18,6 +18,7 @@ struct acquire_request {
     const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
     const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
     double wait_s, began;
+    double ttl; /* of the granted seats, or 0; a stalled server may keep its own grant that long */
     char id[NONCE_SIZE], nonce[PROOF_NONCE_SIZE];
     int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
     int omits_options; /* a server rejected the `options` field, so only the client checks them */
@@ -128,7 +129,7 @@ static void check_in_orphans(struct client *client, struct acquire_request *acqu
         acquire->unanswered_at[at] = acquire->omits_retry = 0;
         acquire->over = 1, acquire->retry = server->listed != 1;
         queue_cleanup(client, server, checkout_path(acquire),
-                      build_checkout_body(client, acquire, server, 0), 60);
+                      build_checkout_body(client, acquire, server, 0), max_of(60, acquire->ttl));
     }
     unlock();
     acquire->over = over, acquire->omits_retry = omits_retry;
@@ -180,8 +181,10 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
         json_number(json_member(body, "count"), 0) != (double)want->count)
         return set_error(&acquire->why, LICRAFT_UNAVAILABLE,
                          "%s: granted seats that do not match the request", url);
+    acquire->ttl = seat->ttl;
     seat->heartbeat = clamp(seat->ttl / 20, seat->heartbeat, seat->ttl / 2);
     seat->idle_after = clamp(0, json_number(json_member(body, "idle_after"), 0), 1e9);
+    seat->has_time_limit = json_member(body, "ends_in") != NULL;
     json_string(json_member(body, "server"), seat->server, sizeof seat->server);
     read_license(seat, body);
     read_payment(&seat->paid, body);
@@ -367,10 +370,16 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
         *unanswered_at = 0;
         outcome = accept_grant(session, acquire, server, response);
         if (outcome != DONE) check_in_orphans(session->client, acquire, NULL);
-        /* A duplicate of the seats that are kept must expire. Its checkin would mark the ID as
-           ended on all servers, and the application would lose its seats in the next failover. */
-        for (int i = 0; i < MAX_SERVERS; i++)
-            if (acquire->suffixes[i] == acquire->next_suffix) acquire->unanswered_at[i] = 0;
+        int may_have_duplicate = first_at > 0 && may_be_balancer(server);
+        for (int i = 0; i < MAX_SERVERS; i++) {
+            if (acquire->suffixes[i] != acquire->next_suffix) continue;
+            may_have_duplicate |= acquire->unanswered_at[i] > 0;
+            acquire->unanswered_at[i] = 0;
+        }
+        lock();
+        if (outcome == DONE && may_have_duplicate)
+            end_duplicates(session->client, server, first_granted(path, response->body));
+        unlock();
     } else if (outcome == TRY_NEXT && response->arrived) {
         if (*unanswered_at <= 0) *unanswered_at = response->sent_at;
         /* A server that is left this early may only be slow, and then its peers miss its grant.

@@ -1,8 +1,11 @@
 /* ---- Checkins and other background cleanup ---- */
 
-/* Check in seats at their home server, or at another server if it does not respond. */
-static int check_in(struct session *session, struct server *home, const char *body,
-                    double timeout_s) {
+#define CHECKIN_PATH "/v1/checkins"
+
+/* Send a checkin to the seats' home server, or to another server if it does not respond. A seat
+   that is reported as unknown is not confirmed: the checkin may not have reached its server. */
+static int send_checkin(struct session *session, struct server *home, const char *body,
+                        double timeout_s, int *is_confirmed) {
     struct server_walk walk = {
         .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
     struct server *server = next_server(session, &walk);
@@ -10,11 +13,12 @@ static int check_in(struct session *session, struct server *home, const char *bo
     int may_repeat = !may_be_balancer(home);
     while (server && !is_canceled(session)) {
         struct response response;
-        call_server(session, server, "/v1/checkins", body, timeout_s, -1, &response);
+        call_server(session, server, CHECKIN_PATH, body, timeout_s, -1, &response);
         enum outcome outcome =
             classify_response(session->client, server, &response, "released", &why);
         const char *unknown = json_first(json_member(response.body, "unknown"));
         if (server != home && json_equals(unknown, "")) outcome = TRY_NEXT; /* a different pool */
+        *is_confirmed = outcome == DONE && !unknown;
         free(response.text);
         if (outcome != TRY_NEXT) return outcome == DONE ? LICRAFT_OK : why.code;
         plan_repeat(&walk, server, &response);
@@ -24,6 +28,17 @@ static int check_in(struct session *session, struct server *home, const char *bo
         if (!server && may_repeat) server = home, may_repeat = 0;
     }
     return LICRAFT_UNAVAILABLE;
+}
+
+/* Check in seats, and update their record. Returns a result code. */
+static int check_in(struct session *session, struct server *home, const char *body,
+                    double timeout_s) {
+    struct route *route = home->route;
+    int is_confirmed = 0, code = send_checkin(session, home, body, timeout_s, &is_confirmed);
+    lock();
+    finish_checkin(session->client, route, body, is_confirmed);
+    unlock();
+    return code;
 }
 
 #define ONE_PATH "/v1/authorizations"
@@ -53,6 +68,22 @@ static void check_in_granted(struct client *client, struct server *server, const
                           clamp(60, json_number(json_member(granted, "ttl"), 0), MAX_TTL_S));
 }
 
+/* Ask the server that has granted these seats to end what its peers granted for the same request
+   ID. A checkin of such a duplicate would mark the ID as ended on all servers, and the application
+   would lose its seats in the next failover. Servers before 1.2 reject the request, and the
+   duplicate expires. The caller holds the lock. */
+static void end_duplicates(struct client *client, struct server *server, const char *granted) {
+    struct text body = {0};
+    char token[TOKEN_SIZE];
+    int count = 0;
+    add_json(&body, "{'tokens':[],'keep':[");
+    for (int i = 0; granted && i < MAX_FEATURES; granted = json_next(granted), i++)
+        if (json_string(json_member(granted, "token"), token, sizeof token))
+            add_json(&body, count++ ? ",?" : "?", token);
+    add(&body, "]}");
+    queue_cleanup(client, server, CHECKIN_PATH, body.data, RESPONSE_S);
+}
+
 /* Run one cleanup request. Returns 1 if it is finished, or 0 if it should be retried. */
 static int run_cleanup(struct session *session, struct cleanup *cleanup, double timeout_s) {
     struct client *client = session->client;
@@ -61,10 +92,11 @@ static int run_cleanup(struct session *session, struct cleanup *cleanup, double 
     if (!cleanup->again)
         return check_in(session, cleanup->server, cleanup->body, timeout_s) != LICRAFT_UNAVAILABLE;
     call_server(session, cleanup->server, cleanup->again, cleanup->body, timeout_s, -1, &response);
-    enum outcome outcome = classify_response(client, cleanup->server, &response,
-                                             expected_member(cleanup->again), &why);
+    int is_checkout = strcmp(cleanup->again, CHECKIN_PATH) != 0;
+    const char *expected = is_checkout ? expected_member(cleanup->again) : "released";
+    enum outcome outcome = classify_response(client, cleanup->server, &response, expected, &why);
     lock();
-    if (outcome == DONE)
+    if (outcome == DONE && is_checkout)
         check_in_granted(client, cleanup->server, first_granted(cleanup->again, response.body));
     unlock();
     free(response.text);

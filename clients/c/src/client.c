@@ -41,6 +41,13 @@ static void free_pool_connection(struct pool_connection *connection) {
     memset(connection, 0, sizeof *connection);
 }
 
+/* A locked file with the tokens of seats. See checkout_records.c. */
+struct record {
+    char *path; /* NULL if there is no file */
+    intptr_t file;
+    size_t size;
+};
+
 /* The servers that share an access token: those of the settings, or of one connection file. Neither
    that token nor a seat's token is ever sent to the servers of another route. */
 struct route {
@@ -51,9 +58,7 @@ struct route {
     double reload_at;     /* the earliest time to look for new addresses in the connection file */
     double skip_until;    /* until then, a request that can use a trial does not ask this pool */
     double slowest_s;                    /* duration of the slowest recent heartbeat */
-    char *record_path; /* the locked file with the seats' tokens, or NULL; see checkout_records.c */
-    intptr_t record_file;
-    size_t record_size;
+    struct record record;
     double ca_check_due_s;    /* on the wall clock */
     licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
     int ca_warning_pending;   /* the application has not yet fetched the event */
@@ -82,11 +87,21 @@ struct pool_choice {
 struct cleanup {
     struct cleanup *next;
     struct server *server;
-    /* NULL for a checkin. Otherwise, the path of a checkout whose response was lost: repeat it, and
-       check in any seats that it granted. */
+    /* NULL for a checkin, and CHECKIN_PATH for a request to end duplicates. Otherwise, the path of
+       a checkout whose response was lost: repeat it, and check in any seats that it granted. */
     const char *again;
     double due_at, until, timeout_s;
     char *body;
+};
+
+/* A recorded seat whose checkin no server has confirmed. See checkout_records.c. */
+struct returned_seat {
+    struct returned_seat *next;
+    struct route *route;
+    char *entry; /* its JSON object in a record */
+    char *path;  /* its unlocked record; NULL while it is still in the route's record */
+    double expires_at, exchange_s;
+    char token[TOKEN_SIZE];
 };
 
 /* LAPSED means that the seat expired and is being reacquired. A seat never returns to HELD. */
@@ -126,6 +141,7 @@ struct seat {
     double last_s;     /* how long before a seat without a server ends to warn the application */
     intptr_t *locks;   /* `count` lock files that keep other processes from using an offline seat */
     int is_recorded;   /* its token is in the client's checkout record */
+    int has_time_limit;
     int license_days;
     char last_day[16]; /* `expires` as applications see it, which includes installed renewals */
     char *options;     /* JSON, or NULL */
@@ -219,6 +235,7 @@ struct client {
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
+    struct returned_seat *returned;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */

@@ -1,4 +1,4 @@
-/* ---- Checkouts that first use or free the seats of this user's crashed processes ---- */
+/* ---- Checkouts that first use or free the seats left by crashes and unconfirmed checkins ---- */
 
 #define NOT_EXCHANGED (-1)
 
@@ -14,7 +14,7 @@ static struct server *find_recorded_server(const struct route *route, const char
 /* Return a server that this route shares with the record's writer on this machine, or NULL. */
 static struct server *find_common_server(const struct route *route, const char *record) {
     struct server *server = NULL;
-    if (!is_from_this_boot(record)) return NULL;
+    if (!is_from_here(record)) return NULL;
     for (const char *url = json_first(json_member(record, "servers")); url && !server;
          url = json_next(url))
         server = find_recorded_server(route, url);
@@ -86,7 +86,8 @@ static int recover_seats(struct session *session, const struct text *names,
         if (names->data[at] == '.' || !format_record_path(names->data + at, path)) continue;
         const char *record = read_file(path, &content) ? json_validate(content.data) : NULL;
         const char *seats = json_first(json_member(record, "seats"));
-        const char *seat = acquire ? find_replaceable(acquire, seats) : NULL;
+        const char *seat =
+            acquire && may_exchange(record) ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
             seat || !acquire ? find_common_server(session->route, record) : NULL;
         if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {

@@ -161,6 +161,8 @@ static void close_client(struct client *client, double until) {
         run_final_cleanups(client, until);
         lock();
     }
+    for (struct route *route = client->routes; route; route = route->next)
+        finish_checkin(client, route, NULL, 0);
     while (client->references > 1 + own && clock_s() < until)
         cond_wait_for(&client->changed, max_of(0, until - clock_s()));
     end_thread(&client->heartbeats);

@@ -129,8 +129,9 @@ static void drop_seat(struct seat *seat) {
     while (*own != seat) own = &(*own)->sibling;
     if (*at) *at = seat->next;
     *own = seat->sibling;
+    int stays_recorded = seat->is_recorded && seat->state == HELD && keep_returned_seat(seat);
     seat->claim = NULL, seat->state = RETURNED;
-    if (seat->is_recorded) save_record(seat->client);
+    if (seat->is_recorded && !stays_recorded) save_record(seat->client);
     free_if_unused(seat);
 }
 

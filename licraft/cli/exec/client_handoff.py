@@ -27,6 +27,7 @@ from licraft.client.network.answers import classify_response
 from licraft.client.network.transport import ReceivedResponse
 from licraft.client.place import report_queue_position
 from licraft.errors import ClientError, Denied
+from licraft.offline.checkout_records import CheckoutRecord
 from licraft.schema.checkouts import Authorization, ClientInfo
 
 
@@ -35,6 +36,7 @@ def create_client_with_identity(
     identity: dict[str, Any],
     unresponsive_url: str = "",
     used_id: str | None = None,
+    continued_id: str | None = None,
 ) -> Client:
     """Create the full client (`licraft.client`) that takes over from the fast HTTP client.
 
@@ -42,6 +44,8 @@ def create_client_with_identity(
     `unresponsive_url` is a server that did not respond to the fast client. Until that server
     responds, requests are also sent to other servers. `used_id` is the ID of a request that a
     server may have executed; at a load balancer, the client repeats it as a `retry`.
+    `continued_id` is the ID with which the next checkout begins. Unlike an application's own ID, it
+    is replaced if a server hangs, so that servers of any release can check in the duplicate.
 
     The client's threads block the signals that `licraft exec` waits for, since a signal delivered
     to one of those threads would kill the process.
@@ -50,9 +54,11 @@ def create_client_with_identity(
 
     async def set_identity(async_client: AsyncClient) -> None:
         async_client.info = ClientInfo(**identity)
-        async_client._checkout_manager.record = None  # `ExecSeats` shares one with the command.
+        # `ExecSeats` shares a record with the command.
+        async_client._checkout_manager.recorder.record = None
         if unresponsive_url:
             async_client._requester.already_sent_to.append(unresponsive_url)
+        async_client._requester.continued_id = continued_id
         if used_id:
             async_client._requester.remember_id(used_id)
 
@@ -116,6 +122,20 @@ def hand_off_checkout(
         return seat
 
     return Seats(client, [client._run_blocking(start_renewing)])
+
+
+def hand_off_record(client: Client, record: CheckoutRecord) -> None:
+    """Have `client` maintain `record` while it checks the seats in."""
+
+    async def set_record(async_client: AsyncClient) -> None:
+        manager = async_client._checkout_manager
+        held = manager.list_checkouts()
+        for checkout in held:
+            checkout.is_repeatable = False  # No other process knows the request's ID.
+        manager.recorder.record = record
+        manager.recorder.update(held, held)
+
+    client._run_blocking(set_record)
 
 
 def choose_grace_s(checkout: HeldCheckout, given_s: float | None) -> float:

@@ -67,6 +67,10 @@ class FastCheckout:
         alone_s = HANDOFF_AFTER_S if fields["heartbeat"] >= _MIN_HEARTBEAT_S else 0.0
         self.handoff_at = reply.sent_at + alone_s
 
+    def to_recorded_seat(self) -> RecordedSeat:
+        """Return what another process needs to recover the seats."""
+        return RecordedSeat(self.feature, self.count, self.reply.url, self.fields["token"])
+
 
 class ExecSeats:
     """The seats held for one `licraft exec` command, for one or more features.
@@ -166,7 +170,9 @@ class ExecSeats:
         # Only a license server's own error, which has a code, shows that no seats were granted.
         is_refused = self._reply and self._reply.status >= 400 and b'"code"' in self._reply.body
         client = self._ensure_client(
-            self._pool_options.urls[0] if is_silent else "", None if is_refused else self._id
+            self._pool_options.urls[0] if is_silent else "",
+            None if is_refused else self._id,
+            self._id,
         )
         reply = None if wait_s else self._reply
         if reply and reply.status in (401, 403) and self._pool_options.known:
@@ -175,7 +181,7 @@ class ExecSeats:
             raise clarify_oversized_request(
                 refusal, client, self._requested_seats, self._alternatives
             )
-        terms = wait_s, self._version, lambda _: self._on_lost(), 0.0, self._id
+        terms = wait_s, self._version, lambda _: self._on_lost(), 0.0, None
         self._seats = check_out(
             client, self._requested_seats, *terms, self._options, self._alternatives
         )
@@ -197,8 +203,8 @@ class ExecSeats:
             self._record.save(self._list_recorded_seats())
 
     def _list_recorded_seats(self) -> list[RecordedSeat]:
-        if fast := self._granted:
-            return [RecordedSeat(fast.feature, fast.count, fast.reply.url, fast.fields["token"])]
+        if self._granted:
+            return [self._granted.to_recorded_seat()]
         held = self._list_seats_held_by_client()
         return [seat._checkout.to_recorded_seat() for seat in held if not seat.offline]
 
@@ -253,24 +259,34 @@ class ExecSeats:
         self._seats = hand_off_checkout(self._ensure_client(), granted.reply, *keep)
         self._granted = None
 
-    def _ensure_client(self, unresponsive_url: str = "", used_id: str | None = None) -> Client:
+    def _ensure_client(
+        self,
+        unresponsive_url: str = "",
+        used_id: str | None = None,
+        continued_id: str | None = None,
+    ) -> Client:
         if self._client is None:
             from licraft.cli.exec.client_handoff import create_client_with_identity
 
             self._session.close()
             self._client = create_client_with_identity(
-                self._pool_options, self._identity, unresponsive_url, used_id
+                self._pool_options, self._identity, unresponsive_url, used_id, continued_id
             )
         return self._client
 
     def _try_fast_checkin(self, granted: FastCheckout) -> bool:
         """Check in the seats with a direct request to the pool's first server.
 
-        Return whether that server confirmed the checkin.
+        Return whether that server accepted the checkin.
         """
         tokens = {"tokens": [granted.fields["token"]]}
         reply = self._session.post("/v1/checkins", tokens, CHECKIN_TIMEOUT_S, is_idempotent=True)
-        return reply is not None and "released" in reply.json_body
+        if reply is None or "released" not in reply.json_body:
+            return False
+        if reply.json_body.get("unknown") and granted.fields["ttl"] > LONG_TTL_S:
+            exchange_s = 0.0 if "ends_in" in granted.fields else granted.fields["ttl"]
+            self._record.leave_returned([granted.to_recorded_seat()], exchange_s)
+        return True
 
     def _check_in_unreceived_seats(self) -> None:
         """Check in any seats whose grant was on its way when a signal ended the checkout.
@@ -293,12 +309,15 @@ class ExecSeats:
     ) -> None:
         if self._granted and not self._try_fast_checkin(self._granted):
             self._hand_off_to_client(self._granted)
-        # After a failed checkin, such as during a shutdown, the next run recovers the seats.
-        was_held = self._seats and self._seats.valid
-        if not self._seats or self._seats.checkin() or not was_held:
-            self._record.save([])
         if self._client is not None:
+            from licraft.cli.exec.client_handoff import hand_off_record
+
+            # After a failed checkin, such as during a shutdown, the next run recovers the seats.
+            hand_off_record(self._client, self._record)
+            if self._seats:
+                self._seats.checkin()
             self._client.close()
+        self._record.save([])
         is_signaled = isinstance(error, SystemExit | KeyboardInterrupt)
         if is_signaled and self._request and not (self._granted or self._seats):
             self._check_in_unreceived_seats()

@@ -1,8 +1,8 @@
-"""Recovery of the seats that crashed processes have left. See `offline.checkout_records`."""
+"""Recovery of the seats left by crashes and unconfirmed checkins. See `checkout_records`."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from licraft.schema.checkouts import CheckoutRequest
 
 
 class CrashRecovery:
-    """Checks out seats, using or freeing those of this user's crashed processes first."""
+    """Checks out seats, first using or freeing those that this user's processes have left."""
 
     def __init__(
         self, requester: CheckoutRequester, manager: CheckoutManager, selector: ServerSelector
@@ -25,15 +25,35 @@ class CrashRecovery:
         self._requester = requester
         self._manager = manager
         self._selector = selector
+        self._requested_ids: list[str | None] = []
 
     async def check_out(
         self, request: Wish, unreached: list[LicraftError] | None = None
+    ) -> list[HeldCheckout]:
+        """Check out the requested seats. See `CheckoutRequester.check_out_all`."""
+        recorder = self._manager.recorder
+        self._requested_ids.append(request.id)
+        try:
+            recorder.leave_unconfirmed(self._requested_ids)
+            records = find_abandoned_records(self._selector.configured_urls)
+            granted = await self._recover(records, request, unreached)
+        finally:
+            self._requested_ids.remove(request.id)
+        if request.id is not None:
+            # The pool may have returned a checkout that is on record as unused.
+            recorder.forget_returned(request.id)
+            for checkout in granted:
+                checkout.application_id = request.id
+                _remove(r for r in records if any(s.token == checkout.token for s in r.seats))
+        return granted
+
+    async def _recover(
+        self, records: list[AbandonedRecord], request: Wish, unreached: list[LicraftError] | None
     ) -> list[HeldCheckout]:
         """Exchange an abandoned checkout for the requested one, or else check all of them in.
 
         An exchange comes first because a checkin would give the seats to a waiting request.
         """
-        records = find_abandoned_records(self._selector.configured_urls)
         for record in records:
             if (seat := _find_replaceable(record, request)) is None:
                 continue
@@ -50,9 +70,7 @@ class CrashRecovery:
         checked_in = await self._check_in(records)
         granted = await self._requester.check_out_all(request, unreached)
         # After a denial the records stay, because a down server may have missed the checkin.
-        for record in checked_in:
-            with record:
-                record.remove()
+        _remove(checked_in)
         return granted
 
     async def _exchange(
@@ -88,8 +106,14 @@ class CrashRecovery:
         return seat.url if seat.url in known else known[0]
 
 
+def _remove(records: Iterable[AbandonedRecord]) -> None:
+    for record in records:
+        with record:
+            record.remove()
+
+
 def _find_replaceable(record: AbandonedRecord, request: Wish) -> RecordedSeat | None:
-    if not isinstance(request, CheckoutRequest) or request.instead_of:
+    if not isinstance(request, CheckoutRequest) or request.instead_of or not record.may_exchange:
         return None
     wanted = acceptable_seat_counts(request)
     return next((s for s in record.seats if s.feature in wanted and s.count >= request.count), None)

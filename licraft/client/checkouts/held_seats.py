@@ -28,6 +28,7 @@ from licraft.client.callbacks import (
     warn_at_call_site,
 )
 from licraft.client.checkouts.absence import PauseDetector, format_rough_duration
+from licraft.client.checkouts.checkout_recorder import CheckoutRecorder
 from licraft.client.checkouts.heartbeat_timing import FIRST_HEARTBEAT_EARLY, heartbeat_delay
 from licraft.client.checkouts.heartbeats import (
     HeartbeatSchedule,
@@ -49,7 +50,6 @@ from licraft.client.network.transport import (
 from licraft.client.proofs.proof import LicenseProofVerifier
 from licraft.client.tasks import end, wait_for_any_task
 from licraft.errors import Denied, LicraftError, NotAuthorized, NotProved
-from licraft.offline.checkout_records import LONG_TTL_S, MAX_RECORDED, CheckoutRecord
 from licraft.schema.checkouts import CheckinAnswer, CheckinRequest
 
 T = TypeVar("T")
@@ -126,11 +126,9 @@ class CheckoutManager:
         )
         self.sources: dict[str, OfflineSeatSource] = {}
         """The managers of the checkouts whose server URL is `HERE` or `LOCAL`."""
-        self.record: CheckoutRecord | None = None
-        """Where the tokens are kept in case this process crashes."""
+        self.recorder = CheckoutRecorder()
         self.token_source = ""
         """The connection file that has the access token, for messages."""
-        self._recorded: dict[HeldCheckout, None] = {}
         self._clock = clock
         self._chance = chance
         self._read_timeout_s = read_timeout_s
@@ -183,23 +181,7 @@ class CheckoutManager:
 
     def _update_record(self, changed: Iterable[HeldCheckout]) -> None:
         """Record the current tokens, after these checkouts have begun, been renewed or ended."""
-        if self.record is None:
-            return
-        is_outdated = False
-        for checkout in changed:
-            if checkout in self._recorded:
-                del self._recorded[checkout]
-                is_outdated = True
-            if (
-                checkout.ttl_s > LONG_TTL_S
-                and checkout in self._renewals
-                and not (self._stopped or checkout.needs_no_server or checkout.is_repeatable)
-                and len(self._recorded) < MAX_RECORDED
-            ):
-                self._recorded[checkout] = None
-                is_outdated = True
-        if is_outdated:
-            self.record.save([each.to_recorded_seat() for each in self._recorded])
+        self.recorder.update(changed, self._renewals)
 
     def _warn_license_expiry(self, checkout: HeldCheckout) -> None:
         """Warn that a feature's license expires soon, once for each feature and expiry date."""
@@ -231,7 +213,6 @@ class CheckoutManager:
     async def stop_heartbeats(self) -> None:
         """Stop sending heartbeats, without checking anything in."""
         self._stopped = True
-        self._update_record(list(self._recorded))
         self._closing_event.set()
         if self._next_tick is not None:
             self._next_tick.cancel()
@@ -248,7 +229,7 @@ class CheckoutManager:
         held = self.list_checkouts()
         self._renewals = {}
         self._reacquire_tasks = {}
-        self._update_record(held)
+        self.recorder.forget_all()
         for checkout in held:
             if checkout.current_validity().reason != FORKED:
                 self.start_renewing(checkout)
@@ -632,7 +613,13 @@ class CheckoutManager:
             log.info("checkin not accepted by %s: %s", outcome.url, response)
             return None
 
-        response = await self._sender.send_with_failover(walk, send, heard, [], HANG_S, backoff=1.0)
+        response = None
+        try:
+            response = await self._sender.send_with_failover(
+                walk, send, heard, [], HANG_S, backoff=1.0
+            )
+        finally:
+            self.recorder.finish_checkin(tokens, response)
         return response is not None
 
 

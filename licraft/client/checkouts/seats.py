@@ -96,6 +96,8 @@ class HeldCheckout:
         """A request that may have replaced this checkout. See `proof_renewal`."""
         self.is_repeatable = False
         """Whether another process can get this same checkout, by repeating its request."""
+        self.application_id: str | None = None
+        """The `id` that the application gave. Repeating it may return this same checkout."""
         self.token_refused = False
         self.last_gap = ""
         self.until: str | None = None

@@ -164,6 +164,22 @@ def test_duplicate_of_the_kept_seat_is_not_checked_in(pool, begin):
     assert (len(alpha.calls(GRANT)), alpha.calls(CHECKIN)) == (2, [])
 
 
+@pytest.mark.parametrize("is_older", [False, True])
+def test_server_of_the_kept_seat_is_asked_once_to_end_the_duplicate(pool, begin, is_older):
+    alpha, beta, _ = pool.members
+    alpha.plan(GRANT, Lose(), Lose())
+    if is_older:
+        beta.plan(CHECKIN, unknown_field("keep"))
+    program = begin()
+    assert program.do("checkout 0 cad") == program.do("checkout 1 sim") == "checkout 0"
+    wait_for(lambda: beta.calls(CHECKIN))
+    tokens = {each["feature"]: each["token"] for each in beta.granted.values()}
+    program.close()
+    kept, returned = beta.calls(CHECKIN)
+    assert (kept["tokens"], kept["keep"]) == ([], [tokens["cad"]])
+    assert (sorted(returned["tokens"]), alpha.calls(CHECKIN)) == (sorted(tokens.values()), [])
+
+
 def test_older_server_gets_a_new_id_so_that_the_lost_grant_can_be_checked_in(pool, begin):
     alpha, beta, _ = pool.members
     alpha.plan(GRANT, Lose(), Lose())
