@@ -279,8 +279,7 @@ class ExecSeats:
 
         Return whether that server accepted the checkin.
         """
-        tokens = {"tokens": [granted.fields["token"]]}
-        reply = self._session.post("/v1/checkins", tokens, CHECKIN_TIMEOUT_S, is_idempotent=True)
+        reply = self._session.check_in(granted.fields["token"], CHECKIN_TIMEOUT_S)
         if reply is None or "released" not in reply.json_body:
             return False
         if reply.json_body.get("unknown") and granted.fields["ttl"] > LONG_TTL_S:

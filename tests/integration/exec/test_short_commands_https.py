@@ -1,8 +1,8 @@
-"""A short `licraft exec` needs no full client for the HTTPS server of a connection file either."""
+"""A short command needs no full client for the HTTPS server of a connection file either."""
 
 import pytest
 from support.real.expiring_ca import https_server
-from support.real.short_commands import run_with_variables
+from support.real.short_commands import CONNECTED, run_with_variables
 from support.runner.connection_files import install
 
 from licraft.client import Client
@@ -45,6 +45,14 @@ def test_the_seat_is_taken_and_returned_and_the_server_list_is_saved(server, run
     assert (status, modules & {"asyncio", "licraft.client"}) == (0, set())
     assert list_server_urls(connection) == (server.url, listed)
     assert count_seats_in_use(server) == 0
+
+
+@pytest.mark.parametrize("words", [("status",), ("free", "cad")], ids=" ".join)
+def test_a_query_connects_once_and_loads_no_client(server, words):
+    install(PoolConnection("acme", (server.url,), server.token, server.ca.cert))
+    status, modules, messages = run_with_variables({}, *words)
+    assert (status, modules & {"asyncio", "licraft.client"}) == (0, set())
+    assert messages.count(CONNECTED) == 1
 
 
 def test_the_full_client_takes_over_for_a_longer_command(server, run_exec):

@@ -4,6 +4,9 @@ import os
 import subprocess
 import sys
 
+CONNECTED = "(connected)"
+"""Appears in a command's messages once for each connection that it opens."""
+
 
 def run(pool, *arguments, alone_s=600.0, project=""):
     """The exit status of `licraft` with these arguments, and the modules that it has loaded."""
@@ -19,6 +22,9 @@ def run_with_variables(variables, *arguments, alone_s=600.0):
         "from licraft.cli.common.connection import fast_http\nfrom licraft.cli.exec import seats\n"
         # However busy this machine is.
         f"seats.HANDOFF_AFTER_S = {alone_s}\nfast_http.CONNECT_TIMEOUT_S = 10.0\n"
+        "fast_http.MAX_IDLE_S = fast_http.RESEND_AFTER_S = 10.0\n"
+        "sys.addaudithook(lambda event, _: event == 'socket.connect'"
+        f" and print({CONNECTED!r}, file=sys.stderr))\n"
         f"try:\n    cli.main({list(arguments)!r})\n"
         "except SystemExit as end:\n    status = end.code\n"
         "print(status, *sys.modules, file=sys.stderr)"

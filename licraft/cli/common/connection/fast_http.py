@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import selectors
 import socket
 import threading
 import time
@@ -39,7 +40,7 @@ RESPONSE_TIMEOUT_S = 0.7
 MAX_IDLE_S = 1.0
 """A connection that has been idle for longer is not reused, since a NAT may have dropped it."""
 RESEND_AFTER_S = 0.1
-"""How long, beyond a round trip, an idempotent POST waits for a response on a reused connection."""
+"""How long, beyond a round trip, a checkin waits for a response on a reused connection."""
 _MAX_DOWNLOAD_S = 10.0
 _MAX_BYTES = 16 * 1024 * 1024
 _MAX_HEADER_BYTES = 64 * 1024
@@ -105,26 +106,41 @@ class FastSession:
         if self._is_unreachable or not (request := self._encode_request("GET", path, None)):
             return None
         total_s = max(timeout_s, _MAX_DOWNLOAD_S)
-        reply = self._send_if_connected(request, timeout_s, total_s)
-        if reply and (reply.status or boottime() - reply.sent_at >= timeout_s):
-            return reply
-        return self._connect_and_send(request, timeout_s, total_s) or reply
+        reply = None
+        if idle := self._take_idle_connection():
+            reply = self._receive(idle, self._send(idle, request), timeout_s, total_s)
+            if reply.status or boottime() - reply.sent_at >= timeout_s:
+                return reply
+        return self._send_on_new_connection(request, timeout_s, total_s) or reply
 
-    def post(
-        self, path: str, content: object, timeout_s: float, *, is_idempotent: bool = False
-    ) -> FastResponse | None:
-        """Send `content` as JSON.
+    def post(self, path: str, content: object, timeout_s: float) -> FastResponse | None:
+        """Send `content` as JSON, exactly once.
 
-        Only an idempotent request reuses the connection, because that may have been closed or
-        dropped unnoticed. Without a prompt response, it is repeated on a new connection.
+        It goes on a new connection, because an idle one may have been closed or dropped unnoticed.
         """
-        if not (request := self._encode_request("POST", path, content)):
+        request = self._encode_request("POST", path, content)
+        return self._send_on_new_connection(request, timeout_s, timeout_s) if request else None
+
+    def check_in(self, token: str, timeout_s: float) -> FastResponse | None:
+        """Send a checkin, and repeat it on a new connection if the idle one seems to be dead."""
+        if not (request := self._encode_request("POST", "/v1/checkins", {"tokens": [token]})):
             return None
-        prompt_s = min(timeout_s, RESEND_AFTER_S + self._round_trip_s)
-        reply = self._send_if_connected(request, prompt_s, timeout_s) if is_idempotent else None
-        if reply and reply.status:
-            return reply
-        return self._connect_and_send(request, timeout_s, timeout_s) or reply
+        if not (idle := self._take_idle_connection()):
+            return self._send_on_new_connection(request, timeout_s, timeout_s)
+        first = self._send(idle, request)
+        if _wait_until_readable(idle, RESEND_AFTER_S + self._round_trip_s):
+            if self._receive(idle, first, timeout_s, timeout_s).status:
+                return first
+            return self._send_on_new_connection(request, timeout_s, timeout_s) or first
+        with idle:
+            second = self._send_on_new_connection(request, timeout_s, timeout_s)
+            if second and second.json_body.get("unknown"):
+                # The first request has arrived. Its response may be waiting for a commit, without
+                # which the next job would not get these seats.
+                left_s = max(0.0, first.sent_at + timeout_s - boottime())
+                self._receive(idle, first, left_s, timeout_s)
+                self.close()
+        return first if first.json_body else second or first
 
     def create_client(self) -> Client:
         """Create the full client. It tries the first server last if connecting has timed out."""
@@ -149,8 +165,11 @@ class FastSession:
 
         with suppress(ValueError, TypeError, ssl.SSLError):
             context = create_outgoing_context(known.connection.ca, system_cas=False)
-            ends_s = list_ca_expiries_s(context)
-            return context if min(ends_s) > time.time() + CA_WARNING_S else None
+            soon_s = time.time() + CA_WARNING_S
+            # The year usually decides, and parsing a whole date loads three more modules.
+            year = min(int(str(ca["notAfter"]).split()[-2]) for ca in context.get_ca_certs())
+            if year > time.gmtime(soon_s).tm_year or min(list_ca_expiries_s(context)) > soon_s:
+                return context
         return None
 
     def _encode_request(self, method: str, path: str, content: object) -> bytes | None:
@@ -178,24 +197,22 @@ class FastSession:
             return None
         return "\r\n".join([*lines, "", ""]).encode("ascii") + body
 
-    def _send_if_connected(
-        self, request: bytes, silence_s: float, total_s: float
-    ) -> FastResponse | None:
-        if self._connection and boottime() - self._idle_since <= MAX_IDLE_S:
-            return self._send(self._connection, request, silence_s, total_s)
-        return None
+    def _take_idle_connection(self) -> socket.socket | None:
+        if boottime() - self._idle_since > MAX_IDLE_S:
+            self.close()
+        connection, self._connection = self._connection, None
+        return connection
 
-    def _connect_and_send(
+    def _send_on_new_connection(
         self, request: bytes, silence_s: float, total_s: float
     ) -> FastResponse | None:
         self.close()
         try:
             connection = self._connect()
         except (OSError, ValueError) as error:
-            self.close()
             self._is_unreachable = isinstance(error, TimeoutError)
             return None
-        return self._send(connection, request, silence_s, total_s)
+        return self._receive(connection, self._send(connection, request), silence_s, total_s)
 
     def _connect(self) -> socket.socket:
         """Connect to the server's first address. Raises OSError or ValueError."""
@@ -204,38 +221,44 @@ class FastSession:
         host, _, port = netloc.rpartition(":")
         if not host or not port.isdecimal():
             host, port = netloc, "80" if scheme == "http" else "443"
-        host = host.strip("[]")
-        family, kind, protocol, _, address = _resolve_first_address(host, port)
-        self._connection = socket.socket(family, kind, protocol)
-        self._connection.settimeout(CONNECT_TIMEOUT_S)
-        began = boottime()
-        self._connection.connect(address)
-        self._round_trip_s = boottime() - began
-        if scheme != "http":
+        name = host.strip("[]").encode()  # For a `str`, Python would load the IDNA codec.
+        family, kind, protocol, _, address = _resolve_first_address(name, port)
+        with socket.socket(family, kind, protocol) as plain:
+            plain.settimeout(CONNECT_TIMEOUT_S)
+            began = boottime()
+            plain.connect(address)
+            self._round_trip_s = boottime() - began
+            # Otherwise, a request would wait for the acknowledgment of the TLS handshake's end.
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if scheme == "http":
+                return plain.dup()
             assert self._tls_context is not None
-            # Otherwise, the request would wait for the acknowledgment of the handshake's end.
-            self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self._connection = self._tls_context.wrap_socket(
-                self._connection, server_hostname=host, session=self._tls_session
+            return self._tls_context.wrap_socket(
+                plain, server_hostname=name, session=self._tls_session
             )
-        return self._connection
 
-    def _send(
-        self, connection: socket.socket, request: bytes, silence_s: float, total_s: float
-    ) -> FastResponse:
-        """Send a request, and keep the connection only if it is ready for another."""
+    def _send(self, connection: socket.socket, request: bytes) -> FastResponse:
+        """Send a request, and return its response without a status. `_receive` completes it."""
         reply = FastResponse(self._pool_options.urls[0], boottime())
+        with suppress(OSError):
+            connection.sendall(request)
+        return reply
+
+    def _receive(
+        self, connection: socket.socket, reply: FastResponse, silence_s: float, total_s: float
+    ) -> FastResponse:
+        """Complete `reply`. Keep the connection if it is ready for another request, or close it."""
         is_reusable = False
         with suppress(OSError, ValueError):
             connection.settimeout(silence_s)
-            connection.sendall(request)
-            reply.status, reply.body, is_reusable = _read_response(
-                connection, reply.sent_at + total_s
-            )
+            until = reply.sent_at + total_s
+            reply.status, reply.body, is_reusable = _read_response(connection, until)
             self._tls_session = getattr(connection, "session", None)
-        self._idle_since = boottime()
-        if not is_reusable:
+        if is_reusable:
             self.close()
+            self._connection, self._idle_since = connection, boottime()
+        else:
+            connection.close()
         return reply
 
 
@@ -257,7 +280,13 @@ def new_client_identity() -> dict[str, Any]:
     return {"id": os.urandom(16).hex(), **detect_identity()}
 
 
-def _resolve_first_address(host: str, port: str) -> Any:
+def _wait_until_readable(connection: socket.socket, timeout_s: float) -> bool:
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection, selectors.EVENT_READ)
+        return bool(selector.select(timeout_s))
+
+
+def _resolve_first_address(host: bytes, port: str) -> Any:
     """Return the first result of `getaddrinfo`. Raises OSError on failure or timeout."""
     found: list[Any] = []
 
@@ -270,7 +299,7 @@ def _resolve_first_address(host: str, port: str) -> Any:
     looking.start()
     looking.join(CONNECT_TIMEOUT_S)
     if not found:
-        raise OSError(f"cannot resolve {host}")
+        raise OSError("the host name was not resolved")
     return found[0]
 
 
