@@ -74,5 +74,5 @@ async def test_a_retry_has_no_proof_field_and_keeps_the_limits_of_a_withdrawn_pr
         await pool.install({"units": 20})
         await pool.advance(2)
         _, seat = await pool.checkout("alpha", msgspec.structs.replace(request, retry=True))
-        body = msgspec.to_builtins(seat)
+        body = msgspec.json.decode(msgspec.json.encode(seat))
         assert {"idle_after", "ends_in", "proof"} & body.keys() == {"idle_after", "ends_in"}
