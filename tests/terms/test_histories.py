@@ -15,7 +15,7 @@ pytestmark = pytest.mark.gate
 
 SEEDS = range(4)
 FOUND = {
-    "shared": [2170],
+    "shared": [2170, 3135, 3150],
     "pool": [1144],
     "named": [1028],
     "site": [1161],
