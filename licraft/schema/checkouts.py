@@ -7,6 +7,7 @@ from typing import Annotated, TypedDict
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from licraft.schema.fields import (
+    MAX_ABANDONED,
     MAX_ALTERNATIVES,
     MAX_COUNT,
     MAX_FEATURES,
@@ -186,6 +187,15 @@ class CheckinRequest(Struct, forbid_unknown_fields=True, gc=False):
 
     tokens: Annotated[list[Token], Meta(max_length=MAX_TOKENS)]
     """The tokens of the checkouts to check in."""
+    # Servers before version 1.2 reject a request that has any of these fields.
+    keep: Annotated[list[Token], Meta(max_length=MAX_FEATURES)] | UnsetType = UNSET
+    """The tokens that a checkout request has received. If another server has also granted that
+    request, the pool ends the duplicate in the background.
+    """
+    abandoned: Annotated[list[RequestId], Meta(max_length=MAX_ABANDONED)] | UnsetType = UNSET
+    """With `keep`: the ids under which the client sent that request, if it will never use them
+    again. Their checkouts end, except for those in `keep`, even after those have been checked in.
+    """
 
 
 class Authorization(Struct):

@@ -16,6 +16,7 @@ MAX_REQUIRED_OPTIONS = 8
 SLICE_S = 40.0
 """Clients split a longer wait into requests of this length. Servers preserve the queue position."""
 MAX_TOKENS = 1000
+MAX_ABANDONED = 32
 MAX_ALTERNATIVES = 15
 MAX_FEATURES = 100
 """The maximum number of features in one checkout request."""

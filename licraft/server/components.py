@@ -52,6 +52,7 @@ from licraft.server.checkout.eligibility.policy_evaluator import POLICY_RPC, Pol
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.eligibility.referrals import ParentReferrals
 from licraft.server.checkout.ending.checkin import CheckinProcessor
+from licraft.server.checkout.ending.duplicates import DuplicateRemover
 from licraft.server.checkout.ending.site_excess import ExcessTerminator
 from licraft.server.checkout.ending.termination import CheckoutTerminator
 from licraft.server.checkout.failover import FailoverHandler
@@ -315,6 +316,7 @@ class ClientComponents:
         admission = self.admission
         acquirer = self.acquirer
         self.forwarder = forwarder = HeartbeatForwarder(context, lease, grants)
+        duplicates = DuplicateRemover(context, grants, seat_modes.sharing, quota_claimer)
         failover = FailoverHandler(
             context.name,
             grants,
@@ -327,6 +329,7 @@ class ClientComponents:
             acquirer,
             self._remote_seats,
             forwarder,
+            duplicates,
         )
         failures = ProofFailures(context, license_manager, pricing)
         self.proof_issuer = proof_issuer = ProofIssuer(
@@ -355,6 +358,7 @@ class ClientComponents:
             terminator,
             self.excess_terminator,
             license_manager.expiry,
+            duplicates,
         )
         direct_claims = DirectClaims(grants, admission, responses, policy_evaluator, quota_claimer)
         responder = GrantResponder(

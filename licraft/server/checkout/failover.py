@@ -34,6 +34,7 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
+from licraft.server.checkout.ending.duplicates import DuplicateRemover
 from licraft.server.checkout.heartbeat_forwarding import CheckoutHeartbeat, HeartbeatForwarder
 from licraft.server.checkout.model.acquire_request import (
     AcquireRequest,
@@ -75,7 +76,9 @@ class FailoverHandler:
         acquirer: SeatAcquirer,
         remote_seats: RemoteSeatBroker,
         forwarder: HeartbeatForwarder,
+        duplicates: DuplicateRemover,
     ) -> None:
+        self._duplicates = duplicates
         self._server = server
         self._grants = grants
         self._lease = lease
@@ -99,7 +102,7 @@ class FailoverHandler:
         marked down.
         """
         # The owner comes before a local checkout with the same ID. That may be a duplicate from a
-        # repeated request, which must be left to expire.
+        # repeated request, which must not be renewed.
         owner = self._owning_peer(fields)
         if owner is not None and self._forwarder.should_forward_to(owner.name):
             return self._forward_or_take_over(fields, heartbeat, confirm, owner.name)
@@ -135,6 +138,7 @@ class FailoverHandler:
         waited_s: float = 0.0,
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Bring a checkout to this server, or find that it is already here or has ended."""
+        self._duplicates.note_failover(fields.id)
         known = self._sharing.find_by_old_token(fields)
         token = heartbeat.token
         if known is not None and self._grants.tombstones.is_permanently_ended(token):

@@ -22,6 +22,7 @@ from licraft.schema.checkouts import (
 )
 from licraft.schema.problems import Problem
 from licraft.server.checkout.ending.checkin import ENDED, MOVES, CheckinProcessor
+from licraft.server.checkout.ending.duplicates import DuplicateRemover
 from licraft.server.checkout.ending.site_excess import ExcessTerminator
 from licraft.server.checkout.ending.termination import CheckoutTerminator
 from licraft.server.checkout.failover import FailoverHandler
@@ -67,7 +68,9 @@ class HeartbeatCheckinHandler:
         terminator: CheckoutTerminator,
         excess_terminator: ExcessTerminator,
         expiry: ExpiryMonitor,
+        duplicates: DuplicateRemover,
     ) -> None:
+        self._duplicates = duplicates
         self._expiry = expiry
         self._is_grace_ending = False
         self._server = server
@@ -197,6 +200,8 @@ class HeartbeatCheckinHandler:
 
     def checkin(self, request: CheckinRequest) -> CheckinResult | Awaitable[CheckinResult]:
         """Check in checkouts, forwarding those that other servers own."""
+        if request.keep and self.state.is_formed:
+            self._duplicates.report(request.keep, request.abandoned or [])
         released: list[str] = []
         unknown: list[str] = []
         elsewhere: dict[str, TokenFields] = {}

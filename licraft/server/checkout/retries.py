@@ -9,7 +9,8 @@ if any server knows that the checkout has ended. Every server also remembers the
 asked about, so that it recognizes a first attempt that arrives after its retry.
 
 This is best effort, because a silent server is skipped. A duplicate uses seats of its server's own
-allocation, so it cannot cause an over-issue, and it expires because its client does not renew it.
+allocation, so it cannot cause an over-issue. It ends when its client reports it (see
+`ending.duplicates`), or else expires.
 """
 
 from __future__ import annotations
