@@ -138,6 +138,7 @@ class Transport:
         An unverified token is withheld until the file's pool has recognized its fingerprint.
         """
         self._proxy = resolve_proxy(proxy)
+        self.has_proxy = self._proxy is not None
         self._headers = {
             "accept": "application/json",
             "accept-encoding": "identity",
