@@ -60,7 +60,8 @@ def create_outgoing_context(ca_pem: str | None = None, *, system_cas: bool) -> s
 
     A trusted CA need not be a root. Raises ValueError or SSLError if `ca_pem` has no certificate.
     """
-    context = (ssl.SSLContext if system_cas else create_private_context)(ssl.PROTOCOL_TLS_CLIENT)
+    protocol = ssl.PROTOCOL_TLS_CLIENT
+    context = ssl.SSLContext(protocol) if system_cas else create_private_context(protocol)
     context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
     context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | _PARTIAL_CHAIN
     if system_cas:

@@ -6,9 +6,10 @@ from pathlib import Path
 import pytest
 
 PACKAGE = Path(__file__).resolve().parents[2] / "licraft"
-ALLOWED = ["util/outgoing_tls.py: SSLContext"]
+ALLOWED = ["util/outgoing_tls.py: SSLContext", "util/outgoing_tls.py: create_private_context"]
 FACTORIES = {"SSLContext", "create_default_context", "_create_unverified_context"}
 FACTORIES |= {"load_default_certs"}  # On Windows, it also trusts all intermediate CAs.
+FACTORIES |= {"StandardContext", "create_private_context"}
 DEFAULT_TO_OWN_CONTEXT = {"HTTPSConnection", "HTTPSHandler", "SMTP_SSL", "starttls", "urlopen"}
 
 
@@ -55,3 +56,9 @@ def test_only_one_function_creates_outgoing_contexts():
 )
 def test_the_check_finds_each_way_to_get_another_context(source, is_found):
     assert bool(list(find_contexts(source))) == is_found
+
+
+def test_only_one_module_lists_the_cas_of_a_context():
+    """The contexts of `truststore` raise NotImplementedError."""
+    found = [path.name for path in PACKAGE.rglob("*.py") if b".get_ca_certs(" in path.read_bytes()]
+    assert found == ["outgoing_tls.py"]

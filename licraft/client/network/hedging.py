@@ -210,6 +210,9 @@ class HedgedSender:
                     if (result := task.result()) is not None:
                         return result
         finally:
+            for task in running:
+                if task.done() and not task.cancelled():
+                    task.exception()  # Otherwise, asyncio logs a denial that nobody waits for.
             await end(running)
 
     def start_walk(self, urls: Iterator[str]) -> ServerWalk:

@@ -1,9 +1,11 @@
 """Choosing the server for a request: connections are hedged, but requests are not."""
 
 import asyncio
+import gc
 import socket
 import time
 from collections.abc import Coroutine
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -160,6 +162,29 @@ def test_slower_connection_is_used_when_the_first_server_refuses():
         )
 
     assert run_virtual(run()) == "yes"
+
+
+def test_a_denial_that_arrives_as_the_caller_is_canceled_is_not_logged():
+    servers, logged = Servers({A: 0.0}), []
+
+    async def request():
+        caller = asyncio.current_task()
+
+        def deny(_):
+            caller.cancel()
+            raise LookupError
+
+        sender = HedgedSender(servers, ServerSelector([A]), asyncio.get_running_loop().time)
+        with suppress(asyncio.CancelledError):
+            await sender.send_with_failover(iter([A]), servers.send, deny, [], None)
+
+    async def run():
+        asyncio.get_running_loop().set_exception_handler(lambda _, event: logged.append(event))
+        await asyncio.create_task(request())
+        gc.collect()
+
+    run_virtual(run())
+    assert logged == []
 
 
 class Busy:
