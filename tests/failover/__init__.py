@@ -8,13 +8,13 @@ Raft and the client library are the product's code, while sockets and load balan
 *cell* is the clients of a run that are in one situation (the *row*) and use one *path*. It reports
 the worst of them. A cell that misses its row's limit must have a known cause.
 
-`.ci/run` plays a part that reaches every cause. `make soak` plays six mutants, and all cells with
+`.ci/run` plays a part that reaches every cause. `make soak` plays seven mutants, and all cells with
 three seeds.
 
     sockets      TCP connections and the server processes behind them
     balancers    nginx, HAProxy and a Kubernetes Service, with the shipped settings
     world        a pool, its network and its applications
-    variants     the same with HTTPS, a limit per user, shared seats, or as a site
+    variants     the same with HTTPS, a limit per user, shared seats, own IDs, or as a site
     faults       what happens to the servers and the network
     stories      what the applications do meanwhile, and what they observe
     duplicates   the check that no application keeps two seats for one request

@@ -87,7 +87,7 @@ def find_cause(cell):
 
 
 def list_problems(result):
-    """Describe what fails a run: bad cells without a cause, and duplicates that do not expire."""
+    """Describe what fails a run: bad cells without a cause, and duplicates that last too long."""
     cells = [cell for cell in result.cells if cell.verdict != "ok" and not find_cause(cell)]
     return [
         *(f"no known cause: {cell}" for cell in cells),

@@ -1,7 +1,10 @@
 """Finds the seats that servers keep for an application besides the one that it received.
 
-If a response is lost, two servers may grant one request. The client checks the duplicate in, or
-lets it expire if it has the ID of the application's checkout. Nothing may keep it alive.
+If a server stalls or a response is lost, two servers may grant one request. The duplicate must end
+within 10 s of its server's return. The exception is an application that supplied its own ID and has
+checked in already. That duplicate looks like a new use of the ID, and must expire. Clients that
+should share a seat, but were given one each, both use theirs. The next heartbeat merges them, and
+the vacated seat then expires.
 """
 
 import asyncio
@@ -9,6 +12,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 
 PERIOD_S = 0.5
+LIMIT_S = 10.0
 EXPIRY_MARGIN_S = 5.0
 """Servers add the allowed clock drift to the `ttl`, and look for expired checkouts periodically."""
 
@@ -21,7 +25,11 @@ class Duplicate:
     has_same_id: bool
     since_s: float
     seconds: float = 0.0
-    is_overdue: bool = False
+    limit_s: float = LIMIT_S
+
+    @property
+    def is_overdue(self):
+        return self.seconds > self.limit_s
 
 
 class DuplicateMonitor:
@@ -29,7 +37,6 @@ class DuplicateMonitor:
 
     def __init__(self, world):
         self._world = world
-        self._limit_s = world.pool.ttl_s + EXPIRY_MARGIN_S
         self._current = {}
         self._found = []
         self._app_by_token = {}
@@ -45,26 +52,31 @@ class DuplicateMonitor:
         return [each for each in self._found if each.seconds]
 
     async def _run(self):
+        ttl_s = self._world.pool.ttl_s
         while True:
             await asyncio.sleep(PERIOD_S)
             now_s, earlier, self._current = self._world.now(), self._current, {}
-            for app, ids in self._list_surpluses():
+            for owner, ids in self._list_surpluses():
+                app = owner.name
                 if app not in earlier:
                     earlier[app] = Duplicate(app, len(ids) == 1, now_s)
                     self._found.append(earlier[app])
                 duplicate = self._current[app] = earlier[app]
                 duplicate.seconds = round(now_s - duplicate.since_s, 1)
-                duplicate.is_overdue = duplicate.seconds > self._limit_s
+                if owner.request_id and owner.is_closed and not duplicate.seconds:
+                    duplicate.limit_s = ttl_s + EXPIRY_MARGIN_S
+                elif len(ids) > 1 and ids == {seat.id for seat in owner.seats}:
+                    duplicate.limit_s = ttl_s / 3 + ttl_s + EXPIRY_MARGIN_S
 
     def _list_surpluses(self):
-        """Yield the name of each application with a surplus seat, and its checkouts' IDs."""
+        """Yield each application with a surplus seat, and its checkouts' IDs."""
         held = self._read_ledgers()
         for app in self._world.apps:
             if checkouts := {each for each in held[app.name] if each[1] != app.expired_id}:
                 if app.is_closed and app.seats:  # Its own seat counts even after the checkin.
                     checkouts.add((app.server, app.seats[0].id))
                 if len(checkouts) > 1:
-                    yield app.name, {id for _, id in checkouts}
+                    yield app, {id for _, id in checkouts}
 
     def _read_ledgers(self):
         pool, held = self._world.pool, defaultdict(set)

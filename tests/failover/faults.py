@@ -7,6 +7,8 @@ from functools import partial
 
 SETUP_TTL_S = 600.0
 """The `ttl` that `licraft setup` gives a single server."""
+SHORT_STALLS_S = {"short_stall": 1.5, "short_stall_1s": 1.0, "short_stall_2s": 2.0}
+"""Stalls that are shorter than the lease."""
 _VICTIMS = {
     "nobody": slice(0),
     "leader": slice(1),
@@ -106,7 +108,8 @@ def _list_faults():
     for operation in ("kill", "freeze", "unplug"):
         yield f"{operation}-two_of_five", Fault(apply_to_each(operation), "two", servers=5)
     # The server keeps its lease, so it still grants the requests that clients have sent elsewhere.
-    yield "short_stall", Fault(partial(stall, length_s=1.5))
+    for name, length_s in SHORT_STALLS_S.items():
+        yield name, Fault(partial(stall, length_s=length_s))
     yield "rolling_restart", Fault(restart_in_turn, "all")
     yield "drain-all", Fault(apply_to_each("drain"), "all", allows_grants=False)
     yield "freeze-last_ready", Fault(freeze_last_ready_server, allows_grants=False, is_outage=True)

@@ -1,4 +1,4 @@
-"""Mutants that each remove one fix of the failover, so that one of the causes A to E returns."""
+"""Mutants that each remove one fix of the failover, such as those of the causes A to E."""
 
 from support.runner.mutants import Mutant
 
@@ -9,6 +9,7 @@ from licraft.client.checkouts.server_watch import ServerWatch
 from licraft.client.network.hedging import HedgedSender
 from licraft.client.network.servers import ServerSelector
 from licraft.client.tasks import wait_for_any_task
+from licraft.server.checkout.ending.duplicates import DuplicateRemover
 from licraft.server.consensus.server_lease import ServerLease
 
 _should_repeat_now = CheckoutRequester._should_repeat_now
@@ -89,6 +90,11 @@ NEVER_READY = remove_fix(
     "D: a drained server is ready as a last resort",
     "holder",
     {(ServerLease, "is_last_resort"): lambda self: False},
+)
+NO_REPORT = Mutant(
+    "the pool ends a reported duplicate",
+    {(DuplicateRemover, "report"): lambda self, kept_tokens, abandoned_ids: None},
+    killed_by="lasting duplicate",
 )
 ONE_CHECKIN = remove_fix(
     "E: a checkin tries its server again",

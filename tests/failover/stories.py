@@ -10,7 +10,7 @@ import asyncio
 import random
 from dataclasses import dataclass
 
-from failover.faults import FAULTS, OUTAGE_KINDS, make_outage
+from failover.faults import FAULTS, OUTAGE_KINDS, SHORT_STALLS_S, make_outage
 from licraft.errors import LicraftError
 
 FOREVER_S = 86_400.0
@@ -18,6 +18,8 @@ ARRIVALS_S = (0.05, 1.0, 2.0, 3.0, 4.5, 8.0, 20.0)
 """How long after the fault newcomers arrive."""
 WAITER_ROWS = ("waiter",) * 6 + ("waiter-early",) * 3 + ("waiter-stranded",)
 """The waiters on each path. Each waits for a feature of its own."""
+JOB_S = 15.0
+"""How long a newcomer keeps its seat after a short stall."""
 JITTER_S = 4.0
 """The seed moves a fault by up to this much, against the timers of servers and clients."""
 
@@ -38,6 +40,7 @@ class Sample:
     outcome: str
     seconds: float
     detail: str = ""
+    app: str = ""
 
 
 class Story:
@@ -69,7 +72,7 @@ class Story:
         return self.samples
 
     def _record(self, row, app, outcome, seconds, detail=""):
-        self.samples.append(Sample(row, app.path, outcome, round(seconds, 1), detail))
+        self.samples.append(Sample(row, app.path, outcome, round(seconds, 1), detail, app.name))
 
     def _start_app(self, path, n):
         """Return an application. Its first server is the nth after the first victim."""
@@ -137,6 +140,8 @@ class Story:
         await self._sleep_until_after_fault(at_s)
         app = self._start_app(path, n)
         await self._measure(row, app, app.checkout("free", wait=0 if row == "newcomer" else 300))
+        if self.run.fault in SHORT_STALLS_S and row == "newcomer":  # The other jobs end at once.
+            await asyncio.sleep(JOB_S)
         await app.close()
 
     async def _wait(self, path, n, row, feature):

@@ -11,6 +11,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 from failover.causes import CAUSES, find_cause, list_problems
+from failover.duplicates import LIMIT_S
 from failover.table import list_runs, play
 
 
@@ -56,7 +57,8 @@ def summarize(results):
         f"{verdicts['failed']} failed; "
         f"causes: {', '.join(f'{name} {n}' for name, n in sorted(causes.items())) or 'none'}; "
         f"duplicates: {len(duplicates)}, "
-        f"of which {sum(each.has_same_id for each in duplicates)} with the same ID"
+        f"of which {sum(each.has_same_id for each in duplicates)} with the same ID, "
+        f"and {sum(each.seconds > LIMIT_S for each in duplicates)} for more than {LIMIT_S:g} s"
     )
 
 
@@ -76,7 +78,7 @@ def main():
                     continue
                 print_cells(result, shows_all=arguments.all)
                 problems += [f"seed {seed}: {each}" for each in list_problems(result)]
-                by_variant.setdefault(result.run.variant, []).append(result)
+                by_variant.setdefault(result.run.group, []).append(result)
             summaries += [f"seed {seed}, {v}: {summarize(own)}" for v, own in by_variant.items()]
     legend = [f"{letter}: {text}" for letter, text in CAUSES.items()]
     print("", *legend, "", *summaries, "", *problems, f"problems: {len(problems)}", sep="\n")

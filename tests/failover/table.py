@@ -11,7 +11,7 @@ from unittest.mock import patch
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from failover.duplicates import Duplicate, DuplicateMonitor
-from failover.faults import FAULTS, OUTAGE_KINDS
+from failover.faults import FAULTS, OUTAGE_KINDS, SHORT_STALLS_S
 from failover.stories import Sample, Story
 from failover.variants import VARIANTS
 from licraft.client.network import liveness, transport
@@ -38,7 +38,7 @@ _FAULTS_OF_VARIANTS = (
     "freeze-follower",
     "freeze-leader",
     "address",
-    "short_stall",
+    *SHORT_STALLS_S,
 )
 
 
@@ -55,6 +55,12 @@ class Run:
     def __str__(self):
         return f"{self.variant} | {self.fault} | {self.story}"
 
+    @property
+    def group(self):
+        """Its line in the summary. The 821 plain cells stay comparable with release 1.0."""
+        is_extra = self.variant == "plain" and self.fault in SHORT_STALLS_S
+        return "short stalls" if is_extra else self.variant
+
     def includes_row(self, row):
         return row in self.rows
 
@@ -67,10 +73,14 @@ class Cell:
     row: str
     path: str
     samples: tuple[Sample, ...]
+    duplicates: tuple[Duplicate, ...] = ()
 
     def __str__(self):
         failures = Counter(each.outcome for each in self.samples if each.outcome != "ok")
         counts = "".join(f", {n} of {len(self.samples)} {name}" for name, n in failures.items())
+        if self.duplicates:
+            longest_s = max(each.seconds for each in self.duplicates)
+            counts += f", {len(self.duplicates)} leftover seats for up to {longest_s:.0f} s"
         return f"{self.run} | {self.path} | {self.row}: {self.worst_s:.0f} s{counts}"
 
     @property
@@ -99,8 +109,6 @@ class Result:
 def list_runs():
     """Yield the runs of the whole table, beginning with those of the variant `plain`."""
     for name, fault in FAULTS.items():
-        if name == "short_stall":  # The 821 plain cells stay comparable with those of release 1.0.
-            continue
         paths = PATHS if fault.servers > 1 else PATHS[:1]
         yield Run("plain", name, "steady", paths)
         if name.partition("-")[0] in _FAULTS_AFTER_OUTAGE and fault.allows_grants:
@@ -162,5 +170,9 @@ async def _simulate(run, seed):
     by_cell = defaultdict(list)
     for sample in samples:
         by_cell[sample.row, sample.path].append(sample)
-    cells = [Cell(run, row, path, tuple(own)) for (row, path), own in sorted(by_cell.items())]
+    cells = []
+    for (row, path), own in sorted(by_cell.items()):
+        apps = {sample.app for sample in own}
+        leftovers = tuple(each for each in duplicates if each.app in apps)
+        cells.append(Cell(run, row, path, tuple(own), leftovers))
     return Result(run, cells, duplicates)

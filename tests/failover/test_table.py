@@ -10,9 +10,10 @@ from support.runner.mutants import Mutant, assert_killed
 
 from failover import mutants
 from failover.causes import CAUSES, find_cause, list_problems
+from failover.sockets import Link
 from failover.table import Run, play
 from failover.variants import VARIANTS
-from failover.world import App
+from failover.world import App, World
 
 pytestmark = pytest.mark.gate
 
@@ -25,6 +26,7 @@ FIXES = [
     (mutants.SKIPS_DRAINED, Run("plain", "freeze-last_ready", paths=DIRECT)),
     (mutants.NEVER_READY, Run("plain", "freeze-last_ready", paths=SERVICE)),
     (mutants.ONE_CHECKIN, Run("plain", "single-address", paths=DIRECT, rows=("waiter",))),
+    (mutants.NO_REPORT, Run("own_id", "short_stall", rows=("newcomer", "woken"))),
 ]
 RUNS_BY_CAUSE = {
     "F": (Run("plain", "power-all", "long", DIRECT), 0),
@@ -85,8 +87,9 @@ def test_every_path_fails_over_in_time(run, seed):
     check(run, seed)
 
 
-def test_the_duplicates_of_a_stalled_server_expire():
-    assert check(Run("site", "short_stall")).duplicates
+@pytest.mark.parametrize("variant", ["site", "own_id"])
+def test_the_duplicates_of_a_stalled_server_end_in_time(variant):
+    assert any(cell.duplicates for cell in check(Run(variant, "short_stall")).cells)
 
 
 def test_a_duplicate_that_is_kept_alive_fails_the_run():
@@ -99,6 +102,25 @@ def test_a_duplicate_that_is_kept_alive_fails_the_run():
 
     mutant = Mutant("two seats", {(App, "checkout"): check_out_twice}, killed_by="duplicate")
     assert_killed(mutant, partial(check, Run("plain", "none", paths=DIRECT, rows=("woken",))))
+
+
+def test_a_waiter_leaves_a_server_that_its_proxy_cannot_reach(monkeypatch):
+    """The proxy accepts every connection and acknowledges every packet."""
+
+    async def connect_to_proxy(self, name, client, within_s):
+        return Link(self, client, self.processes[name])
+
+    def add_proxied_client(self, urls):
+        add_client(self, urls)
+        self.clients[-1]._transport.has_proxy = True
+
+    add_client = App.add_client
+    monkeypatch.setattr(World, "connect_to_server", connect_to_proxy)
+    monkeypatch.setattr(Link, "is_unacked", property(lambda _: False, lambda *_: None), False)
+    run = Run("plain", "cut_clients-follower", paths=DIRECT, rows=("waiter",))
+    assert [cell.verdict for cell in play(run, 0).cells] == ["slow"]
+    monkeypatch.setattr(App, "add_client", add_proxied_client)
+    check(run)
 
 
 def test_a_seed_repeats_its_run():

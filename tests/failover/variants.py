@@ -1,4 +1,4 @@
-"""Worlds that differ from the plain one in their transport, policy, license or source of seats."""
+"""Worlds that differ from the plain one in their transport, policy, license, seats or IDs."""
 
 import asyncio
 import ssl
@@ -67,6 +67,15 @@ class SharedWorld(World):
         await self.pool.install(features | dict.fromkeys(contested, 1), options={"share": "user"})
 
 
+class OwnIdWorld(World):
+    """Each application supplies the ID of its request, which all servers therefore get."""
+
+    def start_app(self, path, first, *, is_pinned=False, user=""):
+        app = super().start_app(path, first, is_pinned=is_pinned, user=user)
+        app.request_id = app.name.replace(" ", "-")
+        return app
+
+
 class SiteWorld(World):
     """The pool is a site, which leases seats on demand from a parent that never fails."""
 
@@ -83,4 +92,5 @@ VARIANTS = {
     "limit": LimitedWorld,
     "shared": SharedWorld,
     "site": SiteWorld,
+    "own_id": OwnIdWorld,
 }

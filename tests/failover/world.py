@@ -25,6 +25,7 @@ class App:
         self.seats = []
         self.is_closed = False
         self.expired_id = None
+        self.request_id = None
 
     def add_client(self, urls, **options):
         identity = {"user": self.user, "host": "host", "app": self.name}
@@ -34,7 +35,9 @@ class App:
         self.clients.append(client)
 
     async def checkout(self, feature, wait=0.0, grace=0.0):
-        self.seats = await self._call_all(lambda c: c.checkout(feature, wait=wait, grace=grace))
+        self.seats = await self._call_all(
+            lambda c: c.checkout(feature, wait=wait, grace=grace, id=self.request_id)
+        )
 
     async def close(self):
         self.is_closed = True

@@ -2,16 +2,17 @@
 
 Lost responses. A server may have granted seats even though its response was lost. The request then
 goes to the next server with the same `id`, marked as a `retry`, and that server finds the grant or
-takes over the queue position. If the first server is silent to its peers too, its grant expires
-after its `ttl`. It is not checked in, because the pool would record that this `id` has ended.
+takes over the queue position. If the first server is silent to its peers too, both may grant.
 
 Hung servers. A server may accept connections and still hang. If it responds to neither the checkout
 nor a health check, the client also tries the next server, but keeps the first request open in case
 the server is merely slow or far away. The timeout doubles for each further server. The first grant
 wins. Both servers may grant seats, so the second request gets an `id` of its own, unless the
-application supplied one. The client then repeats the other request to learn its checkout, and
-checks that in. A "no seats" denial is accepted only after the slow servers have timed out, because
-one of them may have granted the last seat to this same request.
+application supplied one. A "no seats" denial is accepted only after the slow servers have timed
+out, because one of them may have granted the last seat to this same request.
+
+Duplicates. Whenever a second server may have granted the request, the client has the pool end that
+grant (see `orphaned_grants`).
 
 Retries. The first round tries every server once. After that, while wait time remains, the client
 tries one server per round. The delay starts at 0.4 to 0.6 s and grows to 2.6 to 4.4 s, or roughly
@@ -123,6 +124,7 @@ class _CheckoutRun(Struct):
     unreached: list[LicraftError] | None  # see `CheckoutRequester.check_out_all`
     tasks: list[asyncio.Task[list[HeldCheckout] | None]] = []
     lost_servers: int = 0  # how often the watch has left a failed server
+    kept_id: str | None = None  # the ID of the request whose seats the application received
 
     def raise_if_unreached(self) -> None:
         """End the checkout if another pool may serve it, and this one has granted nothing."""
@@ -193,6 +195,8 @@ class CheckoutRequester:
         self._read_timeout_s = read_timeout_s
         self.already_sent_to: list[str] = []
         """Servers that were already sent the next checkout request and have not responded."""
+        self.continued_id: str | None = None
+        """The invented ID with which the next checkout request was already sent."""
         self._grant_renewer = GrantRenewer(transport, self._sender, clock, verifier, read_timeout_s)
         self._used_ids: dict[str, tuple[HeldCheckout, Denied] | None] = {}
         """The application's request IDs. For seats from a parent pool: those, and the referral."""
@@ -238,25 +242,24 @@ class CheckoutRequester:
             if earlier and not earlier[0].current_validity().has_ended:
                 pending.referral.denial = earlier[1]  # The site would not recognize the repetition.
             self.remember_id(request.id)
-        kept_id = None
+        elif id := self.continued_id:
+            self.continued_id = None
+            pending.continue_request(id, may_be_executed=id in self._used_ids)
+        checkouts: list[HeldCheckout] = []
         try:
             checkouts = await self._try_servers_until_granted(run)
             server = pending.server(checkouts[0].url)
             server.may_hold_seats = False
-            kept_id = server.build_request().id
+            run.kept_id = server.build_request().id
             is_from_site = checkouts[0].url in self._server_selector.site_urls
             if pending.referral.denial and not is_from_site and request.id in self._used_ids:
                 self._used_ids[request.id] = checkouts[0], pending.referral.denial
             return checkouts
         finally:
-            # After a failure, keep the grants if the application supplied an `id`: it may retry.
-            disowned = kept_id is not None or request.id is None
             for task in run.tasks:
                 task.cancel()
-            if run.tasks or (disowned and pending.list_unconfirmed()):
-                self._checkout_manager.run_in_background(
-                    self._clean_up_attempts(run, kept_id, disowned=disowned)
-                )
+            if run.tasks or pending.may_have_duplicates():
+                self._checkout_manager.run_in_background(self._clean_up_attempts(run, checkouts))
 
     async def _try_servers_until_granted(self, run: _CheckoutRun) -> list[HeldCheckout]:
         """Try the servers in turn until one grants the seats. Raise an error if none does."""
@@ -266,7 +269,8 @@ class CheckoutRequester:
         pause_s = FIRST_PAUSE_S
         while self.already_sent_to:
             url = self.already_sent_to.pop()
-            pending.server(url).mark_silent()
+            pending.begin_attempt(url)
+            pending.leave_open(url)
             self._start_attempt(run, iter([url])).allow_next_attempt()
         while True:
             if holds := await self._run_round(run, servers):
@@ -629,23 +633,18 @@ class CheckoutRequester:
             prefer=prefer,
         )
 
-    async def _clean_up_attempts(
-        self, run: _CheckoutRun, kept_id: str | None, *, disowned: bool
-    ) -> None:
-        """Wait until all requests that were sent for one checkout have ended.
-
-        A server may have granted seats that the application never received. If `disowned` is true,
-        the application will not use such seats, so they are checked in.
-
-        A duplicate with the ID of the application's checkout is left to expire. Its checkin would
-        mark that ID as ended, and the application would lose its seats in the next failover.
-        """
+    async def _clean_up_attempts(self, run: _CheckoutRun, kept: list[HeldCheckout]) -> None:
+        """Wait until all attempts have ended, and end their grants other than those `kept`."""
         await asyncio.gather(*run.tasks, return_exceptions=True)
-        if disowned:
-            parts = self._transport, self._server_selector, self._checkout_manager
-            orphans = OrphanedGrants(*parts, self._post_checkout_request, self._read_timeout_s)
-            abandoned = run.pending.list_orphans(kept_id)
-            await asyncio.gather(*starmap(orphans.check_in, abandoned.items()))
+        pending = run.pending
+        if not kept and pending.request.id is not None:
+            return  # The application may retry with its ID, and get those seats.
+        parts = self._transport, self._server_selector, self._checkout_manager
+        orphans = OrphanedGrants(*parts, self._post_checkout_request, self._read_timeout_s)
+        jobs = list(starmap(orphans.check_in, pending.list_orphans(run.kept_id).items()))
+        if kept and pending.may_have_duplicates():
+            jobs.append(orphans.report(kept, pending.list_abandoned_ids()))
+        await asyncio.gather(*jobs)
 
 
 # Names that earlier releases exported.

@@ -24,8 +24,9 @@ Invariants:
 3. `may_hold_seats` is set by every outcome that leaves a grant possible. It is cleared only when
    the seats are accounted for: they were denied, checked in, or given to the application.
 4. A request whose ID may have been executed anywhere is sent as a `retry`.
-5. The ID of the application's checkout is never checked in by the cleanup. The pool would record
-   that the ID has ended, and the application would lose its seats in the next failover.
+5. The cleanup never checks in the ID of the application's checkout. The pool would record that the
+   ID has ended, and the application would lose its seats in the next failover. Only the pool can
+   end such a duplicate safely.
 """
 
 from __future__ import annotations
@@ -186,7 +187,8 @@ class PendingCheckout:
         self._servers: dict[str, ServerProgress] = {}
         self._failures: dict[str, RetryableFailure] = {}  # for the error message, the latest last
         self._successor_of: Wish | None = None  # whose ID and nonce the next server gets
-        self._retried_ids: set[str | None] = set()
+        self._retried_ids: set[str | None] = set()  # those that any server may have executed
+        self._is_id_reused = False
 
     # -- servers ------------------------------------------------------------------------------
 
@@ -217,6 +219,15 @@ class PendingCheckout:
     def list_orphans(self, kept_id: str | None) -> dict[str, Wish]:
         """Return those of `list_unconfirmed` whose seats may be checked in (invariant 5)."""
         return {url: each for url, each in self.list_unconfirmed().items() if each.id != kept_id}
+
+    def may_have_duplicates(self) -> bool:
+        """Return whether a second server may have granted the request, once one has."""
+        return bool(self._retried_ids or self.list_unconfirmed())
+
+    def list_abandoned_ids(self) -> list[str]:
+        """Return the invented IDs that may have been granted unnoticed. None is used again."""
+        ids = self._retried_ids | {each.id for each in self.list_unconfirmed().values()}
+        return sorted(id for id in ids if id and id != self.request.id)
 
     # -- time ---------------------------------------------------------------------------------
 
@@ -271,18 +282,28 @@ class PendingCheckout:
         self._assign_id(url, str(uuid4()))
 
     def _assign_id(self, url: str, id: str) -> None:
+        self._successor_of = self._build_request(id)
+        self.server(url).request = copy(self._successor_of)
+
+    def _build_request(self, id: str) -> Wish:
         # The nonce of an application's ID is kept, because a server signs only the first one.
         nonce = self._verifier.make_nonce(self.request.id or "") if self._verifier else None
-        self._successor_of = replace(self.request, id=id, nonce=nonce)
-        self.server(url).request = copy(self._successor_of)
+        return replace(self.request, id=id, nonce=nonce)
 
     def mark_id_reused(self) -> None:
         """Record that an earlier checkout may have been executed with the application's ID."""
-        self._retried_ids.add(self.request.id)
+        self._is_id_reused = True
+
+    def continue_request(self, id: str, *, may_be_executed: bool) -> None:
+        """Begin with the invented ID of a request that was sent before this checkout began."""
+        self._successor_of = self._build_request(id)
+        if may_be_executed:
+            self._retried_ids.add(id)
 
     def may_be_executed(self, url: str) -> bool:
         """Return whether any server may have executed the request that `url` gets."""
-        return self.server(url).build_request().id in self._retried_ids
+        id = self.server(url).build_request().id
+        return id in self._retried_ids or (self._is_id_reused and id == self.request.id)
 
     def mark_maybe_executed(self, url: str) -> None:
         """Record that the request to `url` may have been executed."""

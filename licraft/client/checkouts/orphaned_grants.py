@@ -1,4 +1,10 @@
-"""Checking in the seats that a server may have granted to a request that the client abandoned."""
+"""Ending the seats that a server may have granted to a request that the client abandoned.
+
+After a successful checkout, the client reports its tokens to the pool, which finds and ends any
+duplicate (see `licraft.server.checkout.ending.duplicates`). That needs servers of version 1.2. A
+request with another ID than the application's checkout is therefore also repeated, to learn its
+token and check that in, which works with every release and after a failed checkout.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import msgspec
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.client.checkouts.checkout_requests import (
@@ -15,6 +22,7 @@ from licraft.client.checkouts.checkout_requests import (
     response_type_for,
 )
 from licraft.client.checkouts.held_seats import CheckoutManager
+from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.checkouts.server_watch import is_server_hung
 from licraft.client.network.answers import RetryableFailure, classify_response
 from licraft.client.network.hedging import HANG_S
@@ -25,15 +33,20 @@ from licraft.client.network.transport import (
     SingleServerLatch,
     Transport,
 )
-from licraft.client.tasks import end
+from licraft.client.tasks import end, wait_for_any_task
 from licraft.errors import LicraftError
 from licraft.schema.checkouts import CheckinAnswer, CheckinRequest
+from licraft.schema.fields import MAX_ABANDONED
 
 ORPHAN_RETRY_S = 1.0
 """The initial delay between attempts to check in an orphaned checkout."""
 
-MAX_ORPHAN_RETRY_S = 27.0
+MAX_ORPHAN_RETRY_S = 3.0
 """The maximum delay between attempts to check in an orphaned checkout."""
+
+_GIVE_UP_S = 65.0
+"""When the client stops trying. With the default `ttl`, the checkout has expired by then."""
+_REPORT_ATTEMPTS = 3
 
 
 class OrphanedGrants:
@@ -55,21 +68,42 @@ class OrphanedGrants:
         self._post = post
         self._read_timeout_s = read_timeout_s
 
+    async def report(self, kept: list[HeldCheckout], abandoned_ids: list[str]) -> None:
+        """Have the pool end all grants for one request except those `kept`.
+
+        The request checks in no token, so it is harmless at a server that does not know its fields.
+        """
+        for _ in range(_REPORT_ATTEMPTS):
+            tokens = [each.token for each in kept]
+            body = msgspec.json.encode(
+                CheckinRequest([], keep=tokens, abandoned=abandoned_ids[:MAX_ABANDONED] or UNSET)
+            )
+            sending = asyncio.create_task(self._post_checkin(kept[0].url, body))
+            try:
+                # A client that is closing gives the report only a moment.
+                if not await wait_for_any_task([sending], 2 * HANG_S):
+                    await self._checkout_manager.run_unless_closed(asyncio.wait([sending]))
+                if not sending.done() or sending.result():
+                    return
+            finally:
+                await end([sending])
+            if not await self._checkout_manager.sleep_unless_closed(ORPHAN_RETRY_S):
+                return
+
     async def check_in(self, url: str, sent_request: Wish) -> None:
         """Check in any seats that the server at `url` granted to an abandoned request.
 
         The server may be unreachable for a while, so retry with exponential backoff.
         """
+        now = asyncio.get_running_loop().time
+        give_up_s = now() + _GIVE_UP_S
         pause_s = ORPHAN_RETRY_S
         patience_s = HANG_S
-        while (
-            not await self._try_check_in(url, sent_request, patience_s)
-            and pause_s <= MAX_ORPHAN_RETRY_S
-        ):
+        while not await self._try_check_in(url, sent_request, patience_s) and now() < give_up_s:
             if not await self._checkout_manager.sleep_unless_closed(pause_s):
                 return
-            pause_s = 3 * pause_s
-            patience_s = 3 * patience_s
+            pause_s = min(3 * pause_s, MAX_ORPHAN_RETRY_S)
+            patience_s = min(3 * patience_s, self._read_timeout_s)
 
     async def _try_check_in(self, url: str, sent_request: Wish, timeout_s: float) -> bool:
         """Try once to check in any seats that a server granted to an abandoned request.
@@ -95,7 +129,10 @@ class OrphanedGrants:
         if not tokens:
             return True
         # Do not fail over: another server may have a different checkout with the same ID.
-        body = msgspec.json.encode(CheckinRequest(tokens=tokens))
+        return await self._post_checkin(url, msgspec.json.encode(CheckinRequest(tokens=tokens)))
+
+    async def _post_checkin(self, url: str, body: bytes) -> bool:
+        """Send a checkin request to `url` alone, and return whether its response is final."""
         wait_s = self._read_timeout_s
         outcome = await self._transport.request(
             "POST", url, "/v1/checkins", body, read_timeout_s=wait_s, repeat=True

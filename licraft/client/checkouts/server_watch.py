@@ -3,6 +3,9 @@
 A client cannot tell a hung server from a busy one. The pool can, because a busy server keeps its
 lease. A waiting request therefore asks the pool which servers are down, with a heartbeat without
 tokens, which servers of every release answer with their list.
+
+The pool cannot see that a client has lost its route to a server, but the client's connections fail.
+Through an HTTP proxy they do not, so there a server is also left if only its peers keep answering.
 """
 
 from __future__ import annotations
@@ -34,6 +37,8 @@ OUTAGE_PERIOD_S = 15.0
 MAX_PERIOD_S = 20.0
 _MAX_SILENCE_S = 3.0
 """When the next server is asked at the latest. Jobs must pass two hung servers within 30 s."""
+_MAX_MISSES = 2
+"""How often in a row a peer may answer in place of a server that is reached through a proxy."""
 _REQUESTS_PER_S = 50
 """How often the requests in one queue ask in total."""
 
@@ -62,6 +67,7 @@ class ServerWatch:
         self._url = url
         self._period_s = period_s
         self._down = selector.server_list_for(url).down
+        self._misses = 0
 
     async def wait_for_failure(self, request: asyncio.Task[Any]) -> bool:
         """Return True when the request's server may have failed, or False when the request ends."""
@@ -76,12 +82,12 @@ class ServerWatch:
         return False
 
     async def _has_failed(self) -> bool:
-        """Ask the server, or else its peers. Silence alone proves nothing."""
+        """Ask the server, or else its peers. Without a proxy, silence alone proves nothing."""
         url = self._url
         selector = self._selector
         version = selector.server_list_for(url).version
         body = msgspec.json.encode(HeartbeatRequest(tokens=[], servers_version=version))
-        is_disconnected = False
+        is_disconnected = is_heard = False
 
         def send(
             to: str, gate: SingleServerLatch
@@ -92,13 +98,15 @@ class ServerWatch:
             )
 
         def read(outcome: ReceivedResponse | NoResponse) -> bool | None:
-            nonlocal is_disconnected
+            nonlocal is_disconnected, is_heard
             if isinstance(outcome, NoResponse) and outcome.url == url and not outcome.late:
                 is_disconnected = True  # The waiting request's connection is probably dead too.
             response = classify_response(outcome, HeartbeatAnswer)
             if isinstance(response, (HeartbeatAnswer, RetryableFailure)):
                 selector.update_server_list(response.servers, outcome.url)
             is_answered = isinstance(response, HeartbeatAnswer)
+            if is_answered and outcome.url == url:
+                is_heard = True
             return True if is_answered and selector.is_same_pool(outcome.url, url) else None
 
         urls = selector.iter_servers(self._clock, url, trust_home=True)
@@ -107,6 +115,9 @@ class ServerWatch:
             return is_disconnected
         servers = selector.server_list_for(url)
         if selector.is_direct(url):
+            self._misses = 0 if is_heard else self._misses + 1
+            if self._transport.has_proxy and self._misses >= _MAX_MISSES:
+                return True
             return is_disconnected or any(servers.named[name] == url for name in servers.down)
         # Behind a load balancer, any server that has just failed may have the request.
         before, self._down = self._down, servers.down

@@ -266,7 +266,8 @@ def test_a_newer_server_list_is_followed(pool, clock):
         assert gamma.calls(BEAT)[0]["servers_version"] == 5
 
 
-def test_draining_server_is_a_last_resort_for_failover(pool, clock):
+def test_a_heartbeat_fails_over_to_a_draining_server_with_most_of_its_ttl_left(pool, clock):
+    """Clients of 1.0 tried such a server only in the last 40% of the `ttl`."""
     alpha, beta, gamma = pool.members
     servers = pool.servers() | {"version": 2}
     for entry in servers["list"][:2]:
@@ -278,3 +279,5 @@ def test_draining_server_is_a_last_resort_for_failover(pool, clock):
         seat = client.checkout("cad")
         clock.advance(20)
         wait_for(lambda: seat.server == "beta")
+        # The client had the list that shows this server as draining.
+        assert beta.calls(BEAT)[0]["servers_version"] == 2

@@ -72,10 +72,19 @@ def test_retry_after_a_lost_response_does_not_check_out_twice(pool, answer, wait
     first, *more = [(wish["id"], wish["client"]) for wish in alpha.calls(GRANT)]
     assert more
     assert all(again == first for again in more)
-    # Unlike these fakes, a real server answers a retry with its peer's grant.
-    elsewhere = [wish for server in pool.members[1:] for wish in server.calls(GRANT)]
-    assert all((wish["id"], wish["client"], wish["retry"]) == (*first, True) for wish in elsewhere)
-    assert sum(len(server.granted) for server in pool.members) <= len(elsewhere)
+    assert [server.granted for server in pool.members] == [{}, {}, {}]
+
+
+def test_exec_abandons_the_id_that_it_sent_to_a_hung_server(pool):
+    alpha, beta, _ = pool.members
+    alpha.plan(GRANT, Hang(), Hang(), Hang())
+    alpha.always["/healthz"] = Hang()
+    assert run(pool, "exec", "cad", "--", "true")[0] == 0
+    (abandoned,) = {wish["id"] for wish in alpha.calls(GRANT)}
+    (kept,) = (wish["id"] for wish in beta.calls(GRANT))
+    (report,) = beta.reports
+    assert kept != abandoned
+    assert report == {"tokens": [], "keep": [f"{kept}|beta|1"], "abandoned": [abandoned]}
 
 
 def test_denied_request_is_not_retried(pool):

@@ -52,6 +52,7 @@ class FakeServer:
     script: dict[str, deque[Step]] = field(default_factory=dict)
     always: dict[str, Step] = field(default_factory=dict)
     requests: list[tuple[str, Body]] = field(default_factory=list)
+    reports: list[Body] = field(default_factory=list)
     granted: dict[str, Body] = field(default_factory=dict)
     listener: asyncio.Server | None = None
     writers: set[asyncio.StreamWriter] = field(default_factory=set)
@@ -132,6 +133,14 @@ class FakeServer:
             # A slow checkout makes the client ask for the server list, so this is not scripted.
             self._write(writer, 200, {"results": [], "servers": self.pool.servers()}, "")
             return True
+        if path == "/v1/checkins" and "keep" in body:
+            # Like the servers of 1.1, these reject a report of duplicates. It is not scripted.
+            self.reports.append(body)
+            detail = "Object contains unknown field `keep`"
+            self._write(
+                writer, 400, {"status": 400, "code": "invalid_request", "detail": detail}, ""
+            )
+            return True
         self.requests.append((path, {**body, "_method": method, "_target": target, "_head": head}))
         steps = self.script.get(path)
         step = steps.popleft() if steps else self.always.get(path)
@@ -160,6 +169,9 @@ class FakeServer:
 
     def _do(self, path: str, body: Body) -> tuple[int, Body]:
         if path == "/v1/authorizations":
+            for peer in self.pool.members if body.get("retry") else ():
+                if body["id"] in peer.granted:
+                    return 200, peer.granted[body["id"]]
             known = body["id"] in self.granted
             if not known:
                 self.granted[body["id"]] = self.authorization(body)
@@ -173,8 +185,11 @@ class FakeServer:
             }
         if path == "/v1/checkins":
             ids = [token.split("|")[0] for token in body["tokens"]]
-            for id in ids:
+            for token, id in zip(body["tokens"], ids, strict=True):
                 self.granted.pop(id, None)
+                for owner in self.pool.members:  # A checkin is forwarded to the issuing server.
+                    if owner.granted.get(id, {}).get("token") == token:
+                        del owner.granted[id]
             return 200, {"released": ids, "unknown": []}
         return 404, {"status": 404, "code": "not_found", "detail": f"no {path}"}
 

@@ -144,6 +144,7 @@ def test_a_duplicate_at_a_stalled_server_costs_no_seat_in_a_later_failover(id):
                 pool.line.takes_s = 0.0
                 await pool.advance(8)
             assert seat.server == "beta"
+            assert [len(pool.server(name).grants.ledger) for name in pool.running] == [0, 1, 0]
             pool.crash("beta")
             await pool.advance(70)
             assert seat.valid
