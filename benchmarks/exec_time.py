@@ -1,12 +1,14 @@
-"""Benchmark the overhead that a checkout adds to a short command or a short Python program.
+"""Benchmark the time of short commands and of a short Python program.
 
 It times `licraft exec cad -- true`, which checks out a seat from a real server, runs the command,
-and checks the seat in. The baselines are a Python program that does the same with the client
-library, the client's imports, the bare interpreter, and `true` alone. Two rows use HTTPS and a
-connection file, as after `licraft setup`. Runs are interleaved and use cached bytecode, as an
-installed package would. Ratios are of CPU time, to the bare interpreter.
+and checks the seat in; a Python program that does the same with the client library; `status`;
+`free`; and tab completion. The HTTPS rows use a connection file, as after `licraft setup`, and a
+pool of three servers. Runs are interleaved and use cached bytecode, as an installed package would.
+Ratios are of CPU time, to a Python program that makes one HTTPS request over a bare socket.
 
-Usage: python -m benchmarks.exec_time [--runs 30] [--json FILE]
+--other names the Python of another installation of licraft, whose commands are then timed too.
+
+Usage: python -m benchmarks.exec_time [--runs 30] [--other PYTHON] [--json FILE]
 """
 
 from __future__ import annotations
@@ -16,8 +18,11 @@ import resource
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from statistics import median
+from urllib.parse import urlsplit
 
 from benchmarks.support.controls import compare, control_name, run_interleaved
 from benchmarks.support.reporting import make_argument_parser, report_results
@@ -25,54 +30,69 @@ from benchmarks.support.systems import FEATURE, SEATS, PoolSetup, run_licraft_po
 from licraft.offline.connection_file import format_connection
 from licraft.provisioning.directory_connection import read_directory_connection
 
-LICRAFT = "from licraft.__main__ import main; main()"
 PROGRAM = f"""
 from licraft.client import Client
 with Client() as client, client.checkout({FEATURE!r}):
     pass
 """
-_BARE = "python -c pass"
-_EXEC = f"licraft exec {FEATURE} -- true"
-_PROGRAM = "a program with a seat"
-COMMANDS = {
-    _EXEC: [LICRAFT, "exec", FEATURE, "--", "true"],
-    f"licraft exec {FEATURE} --wait 60 -- true": [
-        *(LICRAFT, "exec", FEATURE),
-        *("--wait", "60", "--", "true"),
-    ],
-    _PROGRAM: [PROGRAM],
-    "import licraft.client": ["import licraft.client"],
-    "import asyncio, h11, msgspec": ["import asyncio, h11, msgspec"],
-    _BARE: ["pass"],
-    control_name(_BARE): ["pass"],
-}
+ONE_REQUEST = """
+import socket, ssl, sys
+ca, host, port = sys.argv[1:]
+context = ssl.create_default_context(cafile=ca)
+with context.wrap_socket(socket.create_connection((host, port)), server_hostname=host) as server:
+    server.sendall(f"GET /healthz HTTP/1.1\\r\\nhost: {host}:{port}\\r\\n\\r\\n".encode())
+    assert server.recv(65536).startswith(b"HTTP/1.1 200")
+"""
+_BASELINE = "Python, one HTTPS request"
+_TAB = {"_LICRAFT_COMPLETE": "bash_complete", "COMP_WORDS": "licraft ", "COMP_CWORD": "1"}
+
+Trial = Callable[[], tuple[float, float]]
 
 
-def measure(runs: int) -> dict[str, list[tuple[float, float]]]:
+def measure(runs: int, other: Path | None) -> dict[str, list[tuple[float, float]]]:
     """Return the wall time and CPU time of each run of each command, in milliseconds."""
-    commands = {name: [sys.executable, "-c", *words] for name, words in COMMANDS.items()}
-    commands["true"] = ["true"]
     with (
         run_licraft_pool(1, {FEATURE: SEATS}) as pool,
-        run_licraft_pool(1, {FEATURE: SEATS}, setup=PoolSetup(https=True)) as secure,
+        run_licraft_pool(3, {FEATURE: SEATS}, setup=PoolSetup(https=True)) as secure,
     ):
-        servers = ",".join(pool.urls.values())
-        environ = os.environ | {"LICRAFT_SERVERS": servers, "LICRAFT_TOKEN": pool.client_token}
-        environ.pop("PYTHONDONTWRITEBYTECODE", None)
-        trials = {name: partial(_time_ms, command, environ) for name, command in commands.items()}
+        http = {"LICRAFT_SERVERS": ",".join(pool.urls.values()), "LICRAFT_TOKEN": pool.client_token}
         file = secure.folder / "pool.licraft"
-        file.write_text(format_connection(read_directory_connection(secure.folder, admin=False)))
-        environ = environ | {"LICRAFT_CONNECTION": str(file)}
-        del environ["LICRAFT_SERVERS"], environ["LICRAFT_TOKEN"]
-        for name in (_EXEC, _PROGRAM):
-            trials[f"{name}, HTTPS connection file"] = partial(_time_ms, commands[name], environ)
+        connection = read_directory_connection(secure.folder, admin=False)
+        file.write_text(format_connection(connection))
+        https = {"LICRAFT_CONNECTION": str(file)}
+        trials = _create_trials(Path(sys.executable), http, https)
+        if other:
+            more = _create_trials(other, http, https)
+            trials |= {f"{name}, other": trial for name, trial in more.items()}
+        python = [sys.executable, "-I", "-c"]
+        url = urlsplit(connection.servers[0])
+        target = [str(secure.folder / "ca.crt"), str(url.hostname), str(url.port)]
+        for name in (_BASELINE, control_name(_BASELINE)):
+            trials[name] = partial(_time_ms, [*python, ONE_REQUEST, *target], {})
+        for code in ("import licraft.client", "import asyncio, h11, msgspec", "pass"):
+            trials[f"python -c {code!r}"] = partial(_time_ms, [*python, code], {})
         return {name: each[1:] for name, each in run_interleaved(trials, 1 + runs).items()}
 
 
-def _time_ms(command: list[str], environ: dict[str, str]) -> tuple[float, float]:
+def _create_trials(python: Path, http: dict[str, str], https: dict[str, str]) -> dict[str, Trial]:
+    """Return the trials of the installation that `python` belongs to."""
+    licraft = str(python.with_name("licraft"))
+    lines = [f"exec {FEATURE} -- true", f"exec {FEATURE} --wait 60 -- true"]
+    lines += ["status", f"free {FEATURE}"]
+    commands = {f"licraft {line}": [licraft, *line.split()] for line in lines}
+    commands["a program with a seat"] = [str(python), "-I", "-c", PROGRAM]
+    trials: dict[str, Trial] = {"licraft <Tab>": partial(_time_ms, [licraft], _TAB)}
+    for name, command in commands.items():
+        trials[f"{name}, HTTP"] = partial(_time_ms, command, http)
+        trials[f"{name}, HTTPS"] = partial(_time_ms, command, https)
+    return trials
+
+
+def _time_ms(command: list[str], variables: dict[str, str]) -> tuple[float, float]:
+    environ = {name: value for name, value in os.environ.items() if not name.startswith("LICRAFT_")}
     began = time.perf_counter()
     used = _children_cpu_s()
-    subprocess.run(command, env=environ, check=True)
+    subprocess.run(command, env=environ | variables, check=True, capture_output=True)
     return (time.perf_counter() - began) * 1e3, (_children_cpu_s() - used) * 1e3
 
 
@@ -86,15 +106,16 @@ def main() -> None:
     """Run the benchmark, print the table, and write the JSON results."""
     parser = make_argument_parser(__doc__)
     parser.add_argument("--runs", type=int, default=30)
+    parser.add_argument("--other", type=Path, metavar="PYTHON")
     options = parser.parse_args()
-    found = measure(options.runs)
+    found = measure(options.runs, options.other)
     used_ms = {name: [used for _, used in runs] for name, runs in found.items()}
     rows = [
         [
             name,
             f"{median(took for took, _ in runs):.0f}",
             f"{median(used_ms[name]):.0f}",
-            str(compare(used_ms, name, _BARE)),
+            str(compare(used_ms, name, _BASELINE)),
         ]
         for name, runs in found.items()
     ]
