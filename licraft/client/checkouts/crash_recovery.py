@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
@@ -14,6 +15,9 @@ from licraft.client.network.servers import ServerSelector
 from licraft.errors import Denied, InvalidRequest, LicraftError, PoolUnavailable
 from licraft.offline.checkout_records import AbandonedRecord, RecordedSeat, find_abandoned_records
 from licraft.schema.checkouts import CheckoutRequest
+
+_OLD_CHECKIN_S = 1.5
+"""How long the checkin of a seat that has probably expired may delay a checkout."""
 
 
 class CrashRecovery:
@@ -93,8 +97,13 @@ class CrashRecovery:
         done: list[AbandonedRecord] = []
         for record in records:
             with record as is_locked:
+                timeout_s = None if record.may_exchange else _OLD_CHECKIN_S
                 for seat in record.seats if is_locked else ():
-                    if not await self._manager.check_in([seat.token], self._url_of(seat)):
+                    checkin = self._manager.check_in([seat.token], self._url_of(seat))
+                    try:
+                        if not await asyncio.wait_for(checkin, timeout_s):
+                            return done
+                    except asyncio.TimeoutError:
                         return done
                 if is_locked:
                     done.append(record)

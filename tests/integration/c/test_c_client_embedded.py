@@ -138,7 +138,7 @@ def test_responses_from_another_service_are_ignored(pool, begin):
     assert program.do("checkout 0 cad") == "checkout 0"
     assert program.do("checkin 0") == "checkin 0"
     assert pool.members[1].granted == {}
-    assert len(pool.members[1].calls(CHECKIN)) == 1
+    assert len([call for call in pool.members[1].calls(CHECKIN) if "keep" not in call]) == 1
 
 
 def test_after_a_silent_server_the_others_are_only_probed(pool, begin):
