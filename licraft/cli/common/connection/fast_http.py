@@ -46,6 +46,8 @@ _MAX_BYTES = 16 * 1024 * 1024
 _MAX_HEADER_BYTES = 64 * 1024
 _END_OF_HEADERS = re.compile(rb"\n\r?\n")
 _CONNECTION_CLOSE = re.compile(rb"\nconnection:.*close")
+_EXPIRY_YEAR = re.compile(rb"\x17\r\d{12}Z\x17\r([0-4]\d)\d{10}Z")
+"""The validity of a DER certificate that expires before 2050 (RFC 5280, 4.1.2.5)."""
 _SIMPLE_HEADERS = re.compile(rb"http/1\.1 ([2-5]\d\d) .*\ncontent-length: (\d+)\r\n", re.DOTALL)
 
 
@@ -161,15 +163,11 @@ class FastSession:
             return None
         import ssl
 
-        from licraft.util.outgoing_tls import create_outgoing_context, list_ca_expiries_s
+        from licraft.util.outgoing_tls import create_outgoing_context
 
         with suppress(ValueError, TypeError, ssl.SSLError):
             context = create_outgoing_context(known.connection.ca, system_cas=False)
-            soon_s = time.time() + CA_WARNING_S
-            # The year usually decides, and parsing a whole date loads three more modules.
-            year = min(int(str(ca["notAfter"]).split()[-2]) for ca in context.get_ca_certs())
-            if year > time.gmtime(soon_s).tm_year or min(list_ca_expiries_s(context)) > soon_s:
-                return context
+            return context if _cas_outlast(context, time.time() + CA_WARNING_S) else None
         return None
 
     def _encode_request(self, method: str, path: str, content: object) -> bytes | None:
@@ -278,6 +276,16 @@ def fetch_json(session: FastSession, path: str, kind: type[T]) -> T | None:
 def new_client_identity() -> dict[str, Any]:
     """Return a new client identity for this process, with the fields of `ClientInfo`."""
     return {"id": os.urandom(16).hex(), **detect_identity()}
+
+
+def _cas_outlast(context: ssl.SSLContext, until_s: float) -> bool:
+    """Return whether all of a context's CAs are valid until then. Raises ValueError without any."""
+    from licraft.util.outgoing_tls import list_ca_certs, list_ca_expiries_s
+
+    # The year usually decides, and parsing a whole date loads three more modules.
+    found = map(_EXPIRY_YEAR.search, list_ca_certs(context))
+    year = min(2000 + int(match[1]) if match else 0 for match in found)
+    return year > time.gmtime(until_s).tm_year or min(list_ca_expiries_s(context)) > until_s
 
 
 def _wait_until_readable(connection: socket.socket, timeout_s: float) -> bool:
