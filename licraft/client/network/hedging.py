@@ -210,9 +210,7 @@ class HedgedSender:
                     if (result := task.result()) is not None:
                         return result
         finally:
-            for task in running:
-                if task.done() and not task.cancelled():
-                    task.exception()  # Otherwise, asyncio logs a denial that nobody waits for.
+            _discard_errors(running)
             await end(running)
 
     def start_walk(self, urls: Iterator[str]) -> ServerWalk:
@@ -253,6 +251,13 @@ class HedgedSender:
         else:
             self._server_selector.record_success(outcome.url)
         return response
+
+
+def _discard_errors(tasks: Iterable[asyncio.Task[Any]]) -> None:
+    """Keep asyncio from logging the denials of finished requests that nobody waits for anymore."""
+    for task in tasks:
+        if task.done() and not task.cancelled():
+            task.exception()
 
 
 def _assert_no_response(outcome: ReceivedResponse | NoResponse) -> NoResponse:
