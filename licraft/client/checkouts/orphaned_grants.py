@@ -75,6 +75,10 @@ class OrphanedGrants:
         """
         for _ in range(_REPORT_ATTEMPTS):
             tokens = [each.token for each in kept]
+            ids = {each.id for each in kept}
+            held = self._checkout_manager.list_checkouts()
+            if any(each.id in ids and each.token not in tokens for each in held):
+                return  # The application has repeated its ID, and uses the other grant too.
             body = msgspec.json.encode(
                 CheckinRequest([], keep=tokens, abandoned=abandoned_ids[:MAX_ABANDONED] or UNSET)
             )

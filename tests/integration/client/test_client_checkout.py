@@ -220,6 +220,7 @@ def test_abandoned_duplicate_request_does_not_check_in_the_original(pool):
         assert list(alpha.granted) == ["job-7"]
         assert not alpha.calls(CHECKIN)
         assert len(beta.calls(CHECKIN)) == 1
+    assert not beta.reports, "the pool would end the first checkout as a duplicate"
 
 
 @pytest.mark.parametrize("grant", [{"count": 2}, {"feature": "cam"}, {"ttl": 0.0}, {"token": ""}])

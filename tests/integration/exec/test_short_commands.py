@@ -67,6 +67,7 @@ def test_full_client_takes_over_for_a_long_running_command(pool):
 def test_retry_after_a_lost_response_does_not_check_out_twice(pool, answer, wait):
     alpha = pool.members[0]
     alpha.plan(GRANT, answer)
+    pool.finds_retries = True
     status, _ = run(pool, "exec", "cad", *wait, "--", "true")
     assert status == 0
     first, *more = [(wish["id"], wish["client"]) for wish in alpha.calls(GRANT)]

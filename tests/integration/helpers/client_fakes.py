@@ -169,7 +169,7 @@ class FakeServer:
 
     def _do(self, path: str, body: Body) -> tuple[int, Body]:
         if path == "/v1/authorizations":
-            for peer in self.pool.members if body.get("retry") else ():
+            for peer in self.pool.members if body.get("retry") and self.pool.finds_retries else ():
                 if body["id"] in peer.granted:
                     return 200, peer.granted[body["id"]]
             known = body["id"] in self.granted
@@ -214,6 +214,8 @@ class FakePool:
         self.tls = tls
         self.ttl = 60.0
         self.version = 1
+        self.finds_retries = False
+        """Whether a retry gets a peer's grant. Otherwise, the peers count as silent."""
         self.loop = asyncio.new_event_loop()
         self.thread = threading.Thread(target=self.loop.run_forever, daemon=True)
         self.thread.start()

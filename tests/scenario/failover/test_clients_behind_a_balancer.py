@@ -173,7 +173,8 @@ async def test_older_server_that_rejects_retry_gets_the_request_without_it():
             assert in_use(front) == 2
             await front.pool.advance(2 * TTL_S)
             assert (seat.valid, in_use(front)) == (True, 1)
-        assert len(front.requests(CHECKIN)) == 1, "the duplicate has the same id, so it expired"
+        checkins = [each for each in front.requests(CHECKIN) if each.body["tokens"]]
+        assert len(checkins) == 1, "the duplicate has the same id, so it must not be checked in"
 
 
 # -- waiting ----------------------------------------------------------------------------------
