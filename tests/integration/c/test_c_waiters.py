@@ -169,13 +169,13 @@ def test_server_of_the_kept_seat_is_asked_once_to_end_the_duplicate(pool, begin,
     alpha, beta, _ = pool.members
     alpha.plan(GRANT, Lose(), Lose())
     if is_older:
-        beta.plan(CHECKIN, unknown_field("keep"))
+        beta.report_reply = unknown_field("keep")
     program = begin()
     assert program.do("checkout 0 cad") == program.do("checkout 1 sim") == "checkout 0"
-    wait_for(lambda: beta.calls(CHECKIN))
+    wait_for(lambda: beta.reports)
     tokens = {each["feature"]: each["token"] for each in beta.granted.values()}
     program.close()
-    kept, returned = beta.calls(CHECKIN)
+    (kept,), (returned,) = beta.reports, beta.calls(CHECKIN)
     assert (kept["tokens"], kept["keep"]) == ([], [tokens["cad"]])
     assert (sorted(returned["tokens"]), alpha.calls(CHECKIN)) == (sorted(tokens.values()), [])
 

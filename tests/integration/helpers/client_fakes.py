@@ -53,6 +53,7 @@ class FakeServer:
     always: dict[str, Step] = field(default_factory=dict)
     requests: list[tuple[str, Body]] = field(default_factory=list)
     reports: list[Body] = field(default_factory=list)
+    report_reply: Reply = field(default_factory=lambda: Reply(200, {"released": [], "unknown": []}))
     granted: dict[str, Body] = field(default_factory=dict)
     listener: asyncio.Server | None = None
     writers: set[asyncio.StreamWriter] = field(default_factory=set)
@@ -134,12 +135,9 @@ class FakeServer:
             self._write(writer, 200, {"results": [], "servers": self.pool.servers()}, "")
             return True
         if path == "/v1/checkins" and "keep" in body:
-            # Like the servers of 1.1, these reject a report of duplicates. It is not scripted.
+            # A report of duplicates checks nothing in, so it is not among the scripted calls.
             self.reports.append(body)
-            detail = "Object contains unknown field `keep`"
-            self._write(
-                writer, 400, {"status": 400, "code": "invalid_request", "detail": detail}, ""
-            )
+            self._write(writer, self.report_reply.status, self.report_reply.body, "")
             return True
         self.requests.append((path, {**body, "_method": method, "_target": target, "_head": head}))
         steps = self.script.get(path)
