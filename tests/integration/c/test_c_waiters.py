@@ -1,6 +1,7 @@
 """A C client's checkout whose server or connection fails, against scripted servers."""
 
 import ssl
+import time
 
 import pytest
 from integration.helpers.c_programs import LOAD_CURL_AT_RUNTIME, MEMORY, CProgram, build_once
@@ -178,6 +179,17 @@ def test_server_of_the_kept_seat_is_asked_once_to_end_the_duplicate(pool, begin,
     (kept,), (returned,) = beta.reports, beta.calls(CHECKIN)
     assert (kept["tokens"], kept["keep"]) == ([], [tokens["cad"]])
     assert (sorted(returned["tokens"]), alpha.calls(CHECKIN)) == (sorted(tokens.values()), [])
+
+
+@pytest.mark.soak
+def test_duplicate_is_checked_in_after_a_stall_of_over_a_minute(pool, begin):
+    alpha = pool.members[0]
+    pool.ttl = 600.0
+    alpha.always[HEALTH] = alpha.always[GRANT] = Hang()
+    assert begin().do("checkout 0 cad") == "checkout 0"
+    time.sleep(70)
+    alpha.always.clear()
+    wait_for(lambda: alpha.calls(CHECKIN) and not alpha.granted)
 
 
 def test_older_server_gets_a_new_id_so_that_the_lost_grant_can_be_checked_in(pool, begin):
