@@ -393,7 +393,7 @@ class OutboundSettings(ConfigSection):
     ] = None
     """The HTTP proxy, as `http://[user:password@]host:port`, or `""` for none. The default is
     `https_proxy` or `http_proxy` in the server's environment. Email does not use it. In the
-    login, write `%` as `%25`.
+    login, write `%` as `%25`. The default port is 80.
     """
     proxy_password_file: FilePath | None = None
     """A file with the password for the user in `proxy`."""

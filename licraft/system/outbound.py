@@ -53,6 +53,20 @@ class Route:
             raise ValueError(f"`outbound.proxy_password_file`: {error.detail}") from None
         return proxy
 
+    def list_warnings(self) -> list[str]:
+        """Return what is wrong with the configured proxy, or is probably a mistake."""
+        try:
+            proxy = self.read_proxy()
+        except ValueError as error:
+            return [f"{error}. License updates and notifications cannot use the proxy"]
+        if proxy and (password := proxy.password.decode(errors="replace")) != password.strip():
+            key = "proxy_password_file" if self.password_file else "proxy"
+            return [
+                f"the proxy's password in `outbound.{key}` begins or ends with whitespace, which "
+                "is sent as part of it: remove that unless it belongs to the password"
+            ]
+        return []
+
     def find_proxy(self, url: str) -> ProxyUrl | None:
         """Return the proxy for a URL, or None for a direct request. Raises ValueError."""
         if is_exception(url, self.no_proxy):

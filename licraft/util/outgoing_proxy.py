@@ -14,6 +14,8 @@ from urllib.parse import quote, unquote_to_bytes, urlsplit
 from urllib.request import getproxies, getproxies_environment, proxy_bypass
 
 LOOPBACK = "localhost,127.0.0.1,::1"
+DEFAULT_PROXY_PORT = 80
+"""That of any `http://` URL. The C client has a copy."""
 _URL = re.compile(r"(?s)(?:(\w+)://)?(?:(.*)@)?([^/]*).*")
 """The login ends at the last `@`, so it may contain any character."""
 _ADDRESS = re.compile(r"(?:[\w.-]+|\[[\w.:]+\])(?::(\d{0,9}))?")
@@ -31,17 +33,22 @@ class ProxyUrl:
 
     @classmethod
     def parse(cls, text: str) -> ProxyUrl:
-        """Split any text. In its login, `%` and two hexadecimal digits stand for one byte."""
+        """Split any text. In its login, `%` and two hexadecimal digits stand for one byte.
+
+        A missing port is added, because urllib, requests and curl would each choose another.
+        """
         scheme, login, address = _URL.findall(text.strip())[0]
         user, _, password = login.encode("utf-8", "surrogateescape").partition(b":")
         scheme = scheme.lower() or "http"
+        if (found := _ADDRESS.fullmatch(address)) and not found[1]:
+            address = f"{address.rstrip(':')}:{443 if scheme == 'https' else DEFAULT_PROXY_PORT}"
         return cls(scheme, address, unquote_to_bytes(user), unquote_to_bytes(password))
 
     @property
     def is_valid(self) -> bool:
-        """Whether the address is a host with a possible port, or without one."""
+        """Whether the address is a host with a possible port."""
         found = _ADDRESS.fullmatch(self.address)
-        return found is not None and 0 < int(found[1] or 80) <= 65535
+        return found is not None and 0 < int(found[1] or 0) <= 65535
 
     @property
     def url(self) -> str:

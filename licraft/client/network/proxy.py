@@ -14,6 +14,7 @@ from base64 import b64encode
 from urllib.parse import unquote_to_bytes
 
 from licraft.errors import InvalidRequest
+from licraft.util.outgoing_proxy import DEFAULT_PROXY_PORT
 from licraft.util.value_parsing import ServerUrl, parse_server_url
 
 _MAX_HEADER_BYTES = 64 * 1024
@@ -83,12 +84,13 @@ def resolve_proxy(proxy: str | None) -> HttpProxy | None:
         address = parse_server_url(f"http://{found[2]}") if found else None
     except ValueError:
         address = None
-    if found is None or address is None or address.port is None:
+    if found is None or address is None:
         raise InvalidRequest(
             f"{name}: expected http://host:port or http://user:password@host:port, with special "
             "characters in the user name and password percent-encoded"
         )
+    port = address.port or DEFAULT_PROXY_PORT
     if found[1] is None:
-        return HttpProxy(address.host, address.port)
+        return HttpProxy(address.host, port)
     user, _, password = os.fsencode(found[1]).partition(b":")
-    return HttpProxy(address.host, address.port, unquote_to_bytes(user + b":" + password))
+    return HttpProxy(address.host, port, unquote_to_bytes(user + b":" + password))
