@@ -165,7 +165,21 @@ def systemctl(arguments: Sequence[str]) -> int:
     verb, *units = [word for word in arguments if word not in options]
     if "--user" in options:
         return 1
-    if verb == "daemon-reload" or (units and units[0].endswith(".timer")):
+    if verb == "daemon-reload":
+        return 0
+    file = _UNITS / units[0] if units[0].endswith(".timer") else _unit_file(units[0])
+    enabled = _RUN / f"{file.name}.enabled"
+    if verb == "enable":
+        _RUN.mkdir(exist_ok=True)
+        enabled.touch()
+    elif verb == "disable":
+        enabled.unlink(missing_ok=True)
+    elif verb == "is-enabled" and file.exists():
+        print("enabled" if enabled.exists() else "disabled")
+        return int(not enabled.exists())
+    if file.suffix == ".timer":
+        if verb == "is-active":
+            print("active" if enabled.exists() else "inactive")
         return 0
     for name in units:
         if not _unit_file(name).exists():

@@ -166,7 +166,7 @@ class Deployment:
         for machine in machines:
             _validate_files(machine)
             if check:
-                _validate_certificates(machine.server)
+                validate_certificates(machine.server)
         plan = {
             machine: self._choose_deploy_action(machine, start, restart) for machine in machines
         }
@@ -508,7 +508,7 @@ def _validate_files(target: DeployTarget) -> None:
         raise SettingsError(source, ["`tokens`: both files hold the same token"])
 
 
-def _validate_certificates(server: ConfiguredServer) -> None:
+def validate_certificates(server: ConfiguredServer) -> None:
     """Raise SettingsError if a certificate does not match its key or peers would reject it."""
     files = {key: file for key, file in server.referenced_files().items() if file.exists()}
     source = str(server.config)

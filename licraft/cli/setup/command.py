@@ -18,6 +18,7 @@ import click
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
 from licraft.cli.common.terminal.confirmation import is_interactive
 from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import join_names
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.root_shell import DeployError
 from licraft.cli.init import LAST_PORT
@@ -28,6 +29,7 @@ from licraft.cli.setup import (
     firewall,
     growth,
     handover,
+    installed_changes,
     network,
     outbound,
     pool_contents,
@@ -37,7 +39,6 @@ from licraft.cli.setup import (
 from licraft.cli.setup.layout import (
     DEFAULT_KEEP_DAYS,
     SINGLE_SERVER_TTL_S,
-    SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
     SYSTEM_LAYOUT,
     Layout,
@@ -51,7 +52,7 @@ from licraft.cli.setup.services import (
     Service,
     SystemService,
     choose_service,
-    has_system_server,
+    list_system_server_files,
     move_data_to_system,
 )
 from licraft.cli.setup.takeover import MOVING_SUFFIX, take_over_pool
@@ -321,6 +322,10 @@ def _set_up(layout: Layout, options: _Options) -> None:
         recovery.restore_files(
             layout, service, options.restore, options.addresses, wait_s, yes=options.yes
         )
+    service.is_fresh = bool(options.restore) or not layout.has_pool
+    remaining = []
+    if isinstance(service, SystemService) and not service.is_fresh:
+        remaining += installed_changes.adopt_edited_files(layout.pool)
     if layout.has_pool or _adopt_existing_pool(layout, options):
         summary.assume_handed_over(layout.pool)
     else:
@@ -328,7 +333,8 @@ def _set_up(layout: Layout, options: _Options) -> None:
             _ask_questions(layout, options, keys)
         _create_pool(layout, options)
     checks.require_started_certificates(layout)
-    remaining = _apply_options(layout, options)
+    earlier = read_own_server(layout.pool)
+    remaining += _apply_options(layout, options)
     remaining += outbound.save_settings(read_own_server(layout.pool), route)
     had_updates = read_own_server(layout.pool).settings.license_updates
     _add_vendors(layout, options, bundled, keys[len(bundled) :])
@@ -343,9 +349,11 @@ def _set_up(layout: Layout, options: _Options) -> None:
         capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
     growth.shorten_default_ttl(layout.pool)
     if service.has_timer:
-        daily.expect_daily_backups(layout.pool, even_if_turned_off=True)
-    remaining += firewall.open_port(layout)
+        daily.expect_daily_backups(layout.pool, even_if_turned_off=service.is_fresh)
+    earlier_hosts = [earlier.host, *pool_contents.list_client_hosts(earlier)]
+    remaining += firewall.open_port(layout, earlier_hosts, is_requested=bool(options.firewall))
     problems = outbound.try_downloads(layout.pool, service.start, had_updates=had_updates)
+    remaining += outbound.advise_on_route(read_own_server(layout.pool))
     output = handover.write_handover_files(layout, options.output)
     backup = daily.back_up(layout, quiet=True)
     if (view := ManagedPool(layout.pool, None).view) is None:
@@ -377,11 +385,11 @@ def _adopt_existing_pool(layout: Layout, options: _Options) -> bool:
         if layout.pool.with_suffix(MOVING_SUFFIX).exists():
             raise CommandError("root has begun to take this server over: repeat setup with sudo")
         return False
-    if has_system_server():
+    if found := list_system_server_files():
         raise CommandError(
-            f"this machine already has a license server, in {SYSTEM_CONFIG_DIR} or "
-            f"{SYSTEM_DATA_DIR}, but no {layout.pool}. Manage it with `licraft deploy` from its "
-            "pool directory, or replace it with --restore"
+            f"this machine already has a license server, in {join_names([*map(str, found)])}, but "
+            f"no {layout.pool}. Manage it with `licraft deploy` from its pool directory, or "
+            "replace it with --restore. If that is only an old copy, move it away, and repeat setup"
         )
     if options.from_user is None:
         user = handover.find_sudo_user() or find_account(0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import ip_network
 from itertools import product
@@ -25,10 +26,14 @@ _NETSH = "netsh"
 _EXISTING_RULE = ("ALREADY_ENABLED", "Skipping adding existing rule")
 
 
-class _SourceZone(NamedTuple):
-    name: str
-    sources: list[str]
-    may_be_ban: bool
+class _Zone(NamedTuple):
+    """What a zone's rules say about the server's port. ufw has one zone, named ""."""
+
+    is_open: bool
+    is_narrowed: bool
+    """Whether the administrator has a rule for the port, which opening it would override."""
+    sources: Sequence[str] = ()
+    may_be_ban: bool = False
 
 
 def find_firewall() -> str:
@@ -40,48 +45,69 @@ def find_firewall() -> str:
     return _UFW if "Status: active" in run_program(_UFW, "status").stdout else ""
 
 
-def open_port(layout: Layout) -> list[str]:
-    """Open the port where the desktops' traffic arrives, or return what remains to be done."""
+def open_port(
+    layout: Layout, earlier_hosts: Sequence[str] = (), *, is_requested: bool = False
+) -> list[str]:
+    """Open the port where the desktops' traffic arrives, or return what remains to be done.
+
+    Unless it `is_requested`, a port is opened only once, and later only for the networks that the
+    server's `earlier_hosts` were not in. What is closed after that is the administrator's choice.
+    """
     record = read_record(layout.pool)
     server = read_own_server(layout.pool)
     port = server.settings.api.listen.port
     if is_loopback(server.host):
         return []
+    firewall = find_firewall() if layout.is_system and record.firewall else ""
+    hosts = [server.host, *list_client_hosts(server)]
+    off_limits: set[str] = set()
+    if record.firewall_zones:
+        before = _read_zones(firewall, record.opened_port)
+        known = {*record.firewall_zones, *_choose_zones(firewall, before, earlier_hosts or hosts)}
+        was_open = {name for name in known if name not in before or before[name].is_open}
+        off_limits = known if record.opened_port == port else known - was_open
     if record.opened_port != port:
         close_port(record)
         record.save(layout.pool)
-    firewall = find_firewall() if layout.is_system and record.firewall else ""
     if not firewall:
         return [f"If a firewall protects this machine, let the desktops reach TCP port {port}."]
-    zones = _recall_zones(firewall, record)
-    hosts = [server.host, *list_client_hosts(server)]
-    wanted = _list_zones(firewall, hosts)
-    remaining = []
-    for closed in _list_closed_source_zones(port) if firewall == _FIREWALLD else ():
-        if not closed.may_be_ban and _overlaps(closed.sources, list_networks(hosts)):
-            wanted.append(closed.name)
-        elif closed.name not in wanted:
-            commands = _list_commands(closed.name, port, opens=True)
-            remaining.append(
-                f"TCP port {port} is closed in the firewall's zone {closed.name}, which has "
-                f"{join_names(closed.sources, 4)}. If desktops are in that zone, run:"
-                + "".join(f"\nsudo {' '.join(command)}" for command in commands)
-            )
-    for zone in wanted:
-        if zone in zones:
-            continue
-        where = f" in the zone {zone}" if zone else ""
-        results = [run_program(*command) for command in _list_commands(zone, port, opens=True)]
-        if any(result.returncode for result in results):
-            remaining.append(f"Open TCP port {port}{where} of the firewall. {firewall} has failed.")
-            continue
-        output = results[-1].stdout + results[-1].stderr
-        zones[zone] = not any(text in output for text in _EXISTING_RULE)
-        click.echo(f"opened TCP port {port}{where} with {firewall}")
+    opened = _recall_zones(firewall, record)
+    zones = _read_zones(firewall, port)
+    off_limits |= {name for name, zone in zones.items() if zone.is_narrowed and not is_requested}
+    wanted = _choose_zones(firewall, zones, hosts)
+    missing = [name for name in wanted if name not in {*opened, *off_limits}]
+    remaining = [
+        _describe_closed_zone(name, zone, port)
+        for name, zone in zones.items()
+        if not zone.is_open and name not in missing and (zone.sources or name in wanted)
+    ]
+    for name in wanted:
+        where = f" in the zone {name}" if name else ""
+        if name in missing:
+            results = [run_program(*command) for command in _list_commands(name, port, opens=True)]
+            if any(result.returncode for result in results):
+                remaining.append(
+                    f"Open TCP port {port}{where} of the firewall. {firewall} has failed."
+                )
+                continue
+            output = results[-1].stdout + results[-1].stderr
+            opened[name] = not any(text in output for text in _EXISTING_RULE)
+            click.echo(f"opened TCP port {port}{where} with {firewall}")
+        opened.setdefault(name, False)
         record.opened_port = port
-        record.firewall_zones = zones
+        record.firewall_zones = opened
         record.save(layout.pool)
     return remaining
+
+
+def _describe_closed_zone(name: str, zone: _Zone, port: int) -> str:
+    state = "restricted by your own rule" if zone.is_narrowed else "closed"
+    where = f"the firewall's zone {name}" if name else "the firewall"
+    sources = f", which has {join_names(zone.sources, 4)}" if zone.sources else ""
+    return (
+        f"TCP port {port} is {state} in {where}{sources}. If that keeps desktops out, run:"
+        + "".join(f"\nsudo {' '.join(words)}" for words in _list_commands(name, port, opens=True))
+    )
 
 
 def close_port(record: SetupRecord) -> None:
@@ -103,7 +129,7 @@ def _recall_zones(firewall: str, record: SetupRecord) -> dict[str, bool]:
     return dict(record.firewall_zones) or dict.fromkeys(_list_zones(firewall, []), True)
 
 
-def _list_zones(firewall: str, hosts: list[str]) -> list[str]:
+def _list_zones(firewall: str, hosts: Sequence[str]) -> list[str]:
     """Return the zones of the interfaces that have these addresses, or else the default zone."""
     if firewall != _FIREWALLD:
         return [""]
@@ -116,22 +142,49 @@ def _list_zones(firewall: str, hosts: list[str]) -> list[str]:
     return list(dict.fromkeys(zones or [default]))
 
 
-def _list_closed_source_zones(port: int) -> list[_SourceZone]:
-    """Return firewalld's zones that have sources, and do not accept the port.
+def _choose_zones(firewall: str, zones: dict[str, _Zone], hosts: Sequence[str]) -> list[str]:
+    """Return the zones that packets from these hosts' networks enter.
 
     A packet enters only one zone, and its source decides before its interface.
     """
-    zones = []
-    for block in re.split(r"\n(?=\S)", run_program(_FIREWALLD, "--list-all-zones").stdout):
+    by_source = [
+        name
+        for name, zone in zones.items()
+        if zone.sources
+        and not (zone.may_be_ban or zone.is_open)
+        and _overlaps(zone.sources, list_networks(hosts))
+    ]
+    return list(dict.fromkeys([*_list_zones(firewall, hosts), *by_source]))
+
+
+def _read_zones(firewall: str, port: int) -> dict[str, _Zone]:
+    """Return the firewall's zones by name, or nothing if its rules cannot be read."""
+    if firewall == _UFW:
+        rules = re.findall(r"(?m)^([\d,:]+)(?:/tcp)? +(.*)", run_program(_UFW, "status").stdout)
+        own = [rule.split("#")[0].split() for ports, rule in rules if _has_port(ports, port)]
+        is_open = ["ALLOW", "Anywhere"] in own
+        return {"": _Zone(is_open, bool(own) and not is_open)}
+    zones = {}
+    text = run_program(_FIREWALLD, "--list-all-zones").stdout if firewall == _FIREWALLD else ""
+    for block in filter(str.strip, re.split(r"\n(?=\S)", text)):
         fields = {key: text.split() for key, text in re.findall(r"(?m)^ +(\w+):(.*)", block)}
         target = "".join(fields.get("target", ()))
-        is_open = target == "ACCEPT" or f"{port}/tcp" in fields.get("ports", ())
-        if fields.get("sources") and not is_open:
-            zones.append(_SourceZone(block.split()[0], fields["sources"], target != "default"))
+        ports = ",".join(each for each in fields.get("ports", ()) if each.endswith("/tcp"))
+        is_open = target == "ACCEPT" or _has_port(ports, port)
+        accepted = re.findall(r' port port="([\d-]+)" protocol="tcp".* accept', block)
+        is_narrowed = not is_open and _has_port(",".join(accepted), port)
+        sources = fields.get("sources", ())
+        zones[block.split()[0]] = _Zone(is_open, is_narrowed, sources, target != "default")
     return zones
 
 
-def _overlaps(sources: list[str], networks: list[str]) -> bool:
+def _has_port(ports: str, port: int) -> bool:
+    """Return whether a list of ports and ranges, such as `22,7700-7800`, includes a port."""
+    ranges = re.findall(r"(\d+)(?:[-:](\d+))?", ports)
+    return any(int(first) <= port <= int(last or first) for first, last in ranges)
+
+
+def _overlaps(sources: Sequence[str], networks: list[str]) -> bool:
     for source, network in product(sources, networks):
         with suppress(ValueError):  # A source can also be a MAC address or an IP set.
             if ip_network(source, strict=False).overlaps(ip_network(network, strict=False)):

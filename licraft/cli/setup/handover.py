@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from msgspec import structs
@@ -38,6 +38,7 @@ from licraft.util.portable.accounts import (
     find_account,
     is_administrator,
 )
+from licraft.util.portable.files import copy_permissions
 
 REQUEST_SUFFIX = "-request.txt"
 
@@ -59,7 +60,8 @@ def write_handover_files(layout: Layout, output: Path | None) -> Path:
     for path in list_installed_paths(local, all_users=layout.is_system):
         if path.suffix == SUFFIX and not is_own_connection_file(path, local):
             own_files.set_aside(path)  # It has this server's address or name.
-    install_connection(local, all_users=layout.is_system)
+    with _keep_permissions(list_installed_paths(local, all_users=layout.is_system)):
+        install_connection(local, all_users=layout.is_system)
     record = read_record(layout.pool)
     record.connection_servers = list(connection.servers)
     record.save(layout.pool)
@@ -86,8 +88,22 @@ def _write_files(directory: Path, files: Mapping[str, str], connection: PoolConn
     for name, text in files.items():
         path = directory.absolute() / name
         is_own = _is_earlier_version(path, text, connection)
-        own_files.write_file(path, text.encode(), 0o644, is_own=is_own)
+        with _keep_permissions([path] if is_own else []):
+            own_files.write_file(path, text.encode(), 0o644, is_own=is_own)
     return directory.absolute()
+
+
+@contextmanager
+def _keep_permissions(paths: Iterable[Path]) -> Iterator[None]:
+    """The administrator may have restricted who can read the client token in these files."""
+    before = {path: path.stat() for path in paths if path.is_file()}
+    yield
+    for path, model in before.items():
+        if sys.platform != "win32":
+            with suppress(OSError):
+                descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+                with open(descriptor, "rb"):
+                    copy_permissions(model, descriptor)
 
 
 def _is_earlier_version(path: Path, text: str, connection: PoolConnection) -> bool:

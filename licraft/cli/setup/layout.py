@@ -56,6 +56,8 @@ class SetupRecord(msgspec.Struct):
     """The command that last started a server which is not a system service."""
     restoring: str = ""
     """The backup whose state has yet to be restored."""
+    enabling: bool = False
+    """Whether setup has yet to enable its units. If not, the administrator has disabled them."""
     renewing: bool = False
     """Whether some server may not have its renewed certificates yet."""
     connection_servers: list[str] = []

@@ -140,6 +140,30 @@ def save_settings(own: ConfiguredServer, given: Choices) -> list[str]:
     return advice
 
 
+def advise_on_route(own: ConfiguredServer) -> list[str]:
+    """Return what remains to be done about the proxy, once setup has adopted what it may."""
+    outbound = own.settings.outbound
+    password_file = outbound.proxy_password_file and own.locate_file(outbound.proxy_password_file)
+    route = replace(build_route(outbound), password_file=password_file)
+    advice = [f"{text[0].upper()}{text[1:]}." for text in route.list_warnings()]
+    if not _has_web_channels(own):
+        return advice
+    if found := _find_missing_settings(own, []).proxy:
+        proxy = replace(ProxyUrl.parse(found), password=b"")
+        login = " --proxy-password-file FILE" if proxy.user else ""
+        advice.append(
+            f"This machine has the proxy {proxy.address}, but the server is not configured to use "
+            "it. Test the notifications with `licraft notify`. If they need the proxy, repeat "
+            f"setup with `--proxy {proxy.url}{login}`."
+        )
+    elif route.proxy and not route.for_notifications().proxy:
+        advice.append(
+            "Only license updates use the proxy. Test the notifications with `licraft notify`. If "
+            "they need it too, repeat setup with `--no-proxy localhost`."
+        )
+    return advice
+
+
 def _has_web_channels(server: ConfiguredServer) -> bool:
     return not all(isinstance(each, MailChannel) for each in build_channels(server.settings.notify))
 

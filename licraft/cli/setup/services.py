@@ -24,6 +24,7 @@ from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.targets import DeployError, LocalTarget, ProcessState
 from licraft.cli.setup import units
 from licraft.cli.setup.checks import raise_logged_problem
+from licraft.cli.setup.installed_changes import INSTALLED_CONFIG, keep_permissions
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -38,6 +39,7 @@ from licraft.daemon.data_guard import DataGuard
 from licraft.provisioning.archive import find_own_archive
 from licraft.provisioning.formed_marker import build_marker, format_marker_name
 from licraft.provisioning.pool_directory import ConfiguredServer, list_configuration_files
+from licraft.provisioning.pool_files import replace_file
 from licraft.provisioning.systemd_unit import render_unit
 from licraft.replication.data_directory import LOCK_NAME
 from licraft.replication.directory_copy_detection import INODE_MARKER_NAME
@@ -60,12 +62,15 @@ class Service(ABC):
 
     description: str
     has_timer = True
+    is_fresh = False
+    """Whether this run has created, restored or first installed the server."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
         self.remaining: list[str] = []
         """What the administrator still has to do."""
         self._started_s = time.time()
+        self._scope = "--system" if layout.is_system else "--user"
 
     @abstractmethod
     def start(self) -> None:
@@ -81,9 +86,77 @@ class Service(ABC):
 
     def _read_log(self) -> str:
         """Return what the server has logged since setup started it."""
-        scope = "--system" if self._layout.is_system else "--user"
         since = f"--since=@{self._started_s:.6f}"
-        return run_program("journalctl", scope, "-u", units.SERVER_UNIT, since, "-o", "cat").stdout
+        return run_program(
+            "journalctl", self._scope, "-u", units.SERVER_UNIT, since, "-o", "cat"
+        ).stdout
+
+    def _write_units(self, directory: Path, files: Mapping[str, str]) -> None:
+        """Write units, and keep the administrator's edits, masks and permissions."""
+        directory.mkdir(parents=True, exist_ok=True)
+        for name, text in files.items():
+            path = directory / name
+            content = own_files.read_file(path)
+            if path.is_symlink() and content is None:  # It is masked.
+                continue
+            old = (content or b"").decode(errors="replace")
+            if content is None or (self.is_fresh and not old.startswith(units.HEADER)):
+                own_files.write_file(path, text.encode(), 0o644, is_own=False)
+                continue
+            merged = units.update_paths(old, text)
+            if merged != old:
+                replace_file(path, merged)
+            if merged != text:
+                self.remaining.append(
+                    f"{path} has your changes, so setup has not replaced it. To get this "
+                    "release's version, delete it, and repeat setup."
+                )
+
+    def _query_unit(self, question: str, name: str) -> str:
+        return run_program("systemctl", self._scope, question, name).stdout.strip()
+
+    def _list_units_to_enable(self, *, is_deployed: bool = True) -> list[str]:
+        """Return the units that the administrator has not turned off, and name the others."""
+        server, timer = units.SERVER_UNIT, units.DAILY_TIMER
+        sudo = "sudo systemctl" if self._layout.is_system else "systemctl --user"
+        states = {name: self._query_unit("is-enabled", name) for name in units.NAMES}
+        masked = [name for name, state in states.items() if state.startswith("masked")]
+        if server in masked:
+            raise CommandError(
+                f"{server} is masked: run `{sudo} unmask {server}`, and repeat setup"
+            )
+        record = read_record(self._layout.pool)
+        known = {name for name, state in states.items() if state not in ("", "not-found")}
+        is_finished = server in known and (timer in known or record.connection_servers)
+        self.is_fresh |= record.enabling or not (is_deployed and is_finished)
+        record.enabling = self.is_fresh
+        record.save(self._layout.pool)
+        is_running = states[timer] == "enabled" and self._query_unit("is-active", timer) == "active"
+        self.has_timer = not masked and (self.is_fresh or is_running)
+        if not self.has_timer:
+            setup = (
+                f"{sudo.partition('systemctl')[0]}licraft {' '.join(self._layout.setup_arguments)}"
+            )
+            unmask = f"\n{sudo} unmask {' '.join(masked)}\n{setup}" if masked else ""
+            self.remaining.append(
+                f"{timer} is turned off, so it makes no backups and renews no certificates. To "
+                f"turn it on, run:{unmask}\n{sudo} enable --now {timer}"
+            )
+        names = [timer] if self.has_timer else []
+        if self.is_fresh or states[server] != "disabled":
+            return [server, *names]
+        self.description = self.description.replace("starts at", "does not start at")
+        self.remaining.append(
+            f"{server} is disabled. To start it at boot, run:\n{sudo} enable {server}"
+        )
+        return names
+
+    def _enable_units(self, names: list[str], *options: str) -> None:
+        for name in names:
+            require_success("systemctl", self._scope, "enable", "--now", *options, name)
+        record = read_record(self._layout.pool)
+        record.enabling = False
+        record.save(self._layout.pool)
 
     def _deploy(self, *, restart: bool = False, upgrade: bool = False) -> None:
         deployment = Deployment(ManagedPool(self._layout.pool, None), upgrade=upgrade)
@@ -113,20 +186,25 @@ class SystemService(Service):
     def start(self) -> None:
         """Install licraft unless the machine has a later version, and deploy."""
         server = read_own_server(self._layout.pool)
+        enabled = self._list_units_to_enable(is_deployed=INSTALLED_CONFIG.exists())
         has_moved = not find_own_archive() and self._link_python_installation()
         installed = _read_version([PROGRAM])
         # Without a unit, `deploy` expects a server on loopback to run from the pool directory.
         if is_loopback(server.host) and not server.unit_path.exists():
-            _write_units(self._layout.pool, {server.unit_path.name: render_unit("server")})
-        self._deploy(
-            restart=has_moved or self._fetch_running_version() not in ("", installed),
-            upgrade=_is_upgrade(installed),
-        )
+            self._write_units(self._layout.pool, {server.unit_path.name: render_unit("server")})
+        try:
+            with keep_permissions(server, self.remaining):
+                self._deploy(
+                    restart=has_moved or self._fetch_running_version() not in ("", installed),
+                    upgrade=_is_upgrade(installed),
+                )
+        finally:
+            if units.SERVER_UNIT not in enabled:  # A deployment enables what it starts.
+                run_program("systemctl", "disable", units.SERVER_UNIT)
         self._mark_pool_directory()
-        _write_units(SYSTEM_UNIT_DIR, units.render_daily_units([PROGRAM, "setup", "--daily"]))
+        self._write_units(SYSTEM_UNIT_DIR, units.render_daily_units([PROGRAM, "setup", "--daily"]))
         require_success("systemctl", "daemon-reload")
-        require_success("systemctl", "enable", units.SERVER_UNIT)
-        require_success("systemctl", "enable", "--now", units.DAILY_TIMER)
+        self._enable_units(enabled)
         run_program("sync", "-f", str(SYSTEM_UNIT_DIR), PROGRAM)
 
     def stop(self) -> None:
@@ -147,7 +225,7 @@ class SystemService(Service):
             source = Path(licraft.__file__).parents[1]
             paths = sorted({Path(sys.prefix), Path(sys.base_prefix), source} - {Path("/usr")})
             drop_in = {units.DROP_IN: units.render_visible_paths(paths)}
-            _write_units(SYSTEM_UNIT_DIR / f"{units.SERVER_UNIT}.d", drop_in)
+            self._write_units(SYSTEM_UNIT_DIR / f"{units.SERVER_UNIT}.d", drop_in)
             _PROGRAM.parent.mkdir(parents=True, exist_ok=True)
             write_atomically(_PROGRAM, wrapper.encode(), 0o755)
             self.remaining.append(
@@ -254,14 +332,16 @@ class UserService(DetachedProcess):
         files = units.render_daily_units([*program, *self._layout.setup_arguments, "--daily"])
         command = [*program, "run", "--config", str(server.config)]
         files[units.SERVER_UNIT] = units.render_user_server(command)
-        _write_units(Path.home() / USER_UNIT_DIR, files)
+        enabled = self._list_units_to_enable()
+        self._write_units(Path.home() / USER_UNIT_DIR, files)
         systemctl = ("systemctl", "--user")
         require_success(*systemctl, "daemon-reload")
         if run_program(*systemctl, "is-active", units.SERVER_UNIT).returncode:
             self.stop()
         self._started_s = time.time()
-        names = units.SERVER_UNIT, units.DAILY_TIMER
-        require_success(*systemctl, "enable", "--now", "--no-block", *names)
+        self._enable_units(enabled, "--no-block")
+        if units.SERVER_UNIT not in enabled:
+            require_success(*systemctl, "start", "--no-block", units.SERVER_UNIT)
         self._wait_until_serving(server, lambda: False, "`journalctl --user -u licraft`")
         user = str(read_user_id())
         run_program("loginctl", "--no-ask-password", "enable-linger", user)
@@ -276,7 +356,7 @@ class UserService(DetachedProcess):
 
 def choose_service(layout: Layout) -> Service:
     """Return the best way to run the server that this machine and user allow."""
-    if layout.is_system and has_system_server():
+    if layout.is_system and list_system_server_files():
         return SystemService(layout)
     probe = run_program("systemctl", "--system" if layout.is_system else "--user", "daemon-reload")
     if probe.returncode or "ignoring" in probe.stderr:  # In a chroot, it succeeds with a warning.
@@ -284,9 +364,10 @@ def choose_service(layout: Layout) -> Service:
     return SystemService(layout) if layout.is_system else UserService(layout)
 
 
-def has_system_server() -> bool:
-    """Return whether this machine has the configuration or the data of a deployed server."""
-    return bool(list_configuration_files(SYSTEM_CONFIG_DIR)) or has_stored_log(SYSTEM_DATA_DIR)
+def list_system_server_files() -> list[Path]:
+    """Return the configuration files and the data directory of a deployed server, if any."""
+    data = [SYSTEM_DATA_DIR] if has_stored_log(SYSTEM_DATA_DIR) else []
+    return [*list_configuration_files(SYSTEM_CONFIG_DIR), *data]
 
 
 def _is_upgrade(installed: str) -> bool:
@@ -361,8 +442,11 @@ def move_data_to_system(server: ConfiguredServer) -> None:
         return
     # The service gets its configuration only after the move, so it never runs on a partial copy.
     is_foreign = own_files.has_same_secret(source, SYSTEM_DATA_DIR) is False
-    if is_foreign or list_configuration_files(SYSTEM_CONFIG_DIR):
-        raise CommandError(f"{source} has data that the system service does not use: move it away")
+    if found := [SYSTEM_DATA_DIR] if is_foreign else list_configuration_files(SYSTEM_CONFIG_DIR):
+        raise CommandError(
+            f"{source} has data that the system service does not use, because of {found[0]}: "
+            "move away the one that is not in use, and repeat setup"
+        )
     stop_local_server(server.config.parent)
     copy_data(source, SYSTEM_DATA_DIR)
     own_files.delete_files(own_files.list_data_files(source))
@@ -389,10 +473,3 @@ def copy_file(source: str | Path, target: str | Path) -> None:
     """Copy a file with its mode and times. On Windows, the copy inherits its access list."""
     shutil.copyfile(source, target)
     shutil.copystat(source, target)
-
-
-def _write_units(directory: Path, files: Mapping[str, str]) -> None:
-    directory.mkdir(parents=True, exist_ok=True)
-    for name, text in files.items():
-        is_own = units.is_unedited(own_files.read_file(directory / name))
-        own_files.write_file(directory / name, text.encode(), 0o644, is_own=is_own)

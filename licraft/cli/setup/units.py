@@ -9,9 +9,11 @@ from pathlib import Path
 SERVER_UNIT = "licraft.service"
 DAILY_UNIT = "licraft-daily.service"
 DAILY_TIMER = "licraft-daily.timer"
+NAMES = SERVER_UNIT, DAILY_UNIT, DAILY_TIMER
 DROP_IN = "setup.conf"
 
-_HEADER = "# Written by `licraft setup`. Make your own changes with `systemctl edit`.\n"
+HEADER = "# Written by `licraft setup`. Make your own changes with `systemctl edit`.\n"
+_QUOTED_WORDS = r'(?: ?"(?:[^"\\\n]|\\.)*")+'
 _DAILY = """
 [Unit]
 Description=licraft backup and certificate renewal
@@ -67,25 +69,37 @@ BindReadOnlyPaths={optional}
 def render_daily_units(command: Iterable[str]) -> dict[str, str]:
     """Return the service and the timer that run `command` every day, by file name."""
     service = _DAILY.format(command=_quote_command(command))
-    return {DAILY_UNIT: _HEADER + service, DAILY_TIMER: _HEADER + _TIMER}
+    return {DAILY_UNIT: HEADER + service, DAILY_TIMER: HEADER + _TIMER}
 
 
 def render_user_server(command: Iterable[str]) -> str:
     """Return the server's unit for a user's service manager, which cannot sandbox it."""
-    return _HEADER + _USER_SERVER.format(command=_quote_command(command))
+    return HEADER + _USER_SERVER.format(command=_quote_command(command))
 
 
 def render_visible_paths(paths: Sequence[Path]) -> str:
     """Return a drop-in that lets the sandboxed server read `paths`."""
     optional = _quote_words(f"-{path}" for path in paths)  # An archive may replace them later.
-    return _HEADER + _VISIBLE_PATHS.format(optional=optional, paths=_quote_words(map(str, paths)))
+    return HEADER + _VISIBLE_PATHS.format(optional=optional, paths=_quote_words(map(str, paths)))
 
 
 def is_unedited(content: bytes | None) -> bool:
     """Return whether a file is one of these units as setup wrote it, with any paths."""
-    text = re.sub(r'(?m)=(?: ?"(?:[^"\\\n]|\\.)*")+$', "=", (content or b"").decode("latin-1"))
+    text = re.sub(f"(?m)={_QUOTED_WORDS}$", "=", (content or b"").decode("latin-1"))
     units = _DAILY, _TIMER, _USER_SERVER, _VISIBLE_PATHS
-    return any(text == _HEADER + re.sub(r"\{\w+\}", "", unit) for unit in units)
+    return any(text == HEADER + re.sub(r"\{\w+\}", "", unit) for unit in units)
+
+
+def update_paths(edited: str, unit: str) -> str:
+    """Give an edited unit the paths of a new one, in the lines that still have setup's form."""
+    new = dict(re.findall(rf"(?m)^(\w+)=({_QUOTED_WORDS})$", unit))
+
+    def update(line: re.Match[str]) -> str:
+        value = new.get(line[1])
+        is_kept = value is None or (line[1] == "ExecStart" and value in line[0])  # It is wrapped.
+        return line[0] if is_kept else f"{line[1]}={value}"
+
+    return re.sub(rf"(?m)^(\w+)={_QUOTED_WORDS}$", update, edited)
 
 
 def _quote_command(command: Iterable[str]) -> str:

@@ -175,3 +175,43 @@ def test_root_hands_no_outside_file_to_the_desktops(layout):
 def test_a_program_with_a_quote_in_its_path_can_be_a_unit():
     unit = units.render_user_server(["/home/o'brien/licraft", "run"])
     assert 'ExecStart="/usr/bin/env" "/home/o\'brien/licraft" "run"' in unit
+
+
+RICH_RULE = 'rule family="ipv4" source address="10.0.0.0/28" port port="{}" protocol="tcp" accept'
+
+
+@pytest.mark.parametrize(
+    ("history", "rule", "is_opened"),
+    [
+        ("new", "", True),
+        ("new", RICH_RULE.format(77000), True),
+        ("new", RICH_RULE.format("7000-8000"), False),
+        ("repeated", "", False),
+        ("another port", "", False),
+        ("another network", "", True),
+        ("--firewall", RICH_RULE.format(7700), True),
+    ],
+)
+def test_a_zone_that_the_administrator_may_have_closed_is_only_named(
+    layout, monkeypatch, history, rule, is_opened
+):
+    firewalld = Firewalld()
+    firewalld.zones = f"work\n  target: default\n  sources: 10.0.0.0/16\n  rich rules: \n\t{rule}\n"
+    monkeypatch.setattr(firewall, "run_program", firewalld.run)
+    monkeypatch.setattr(firewall, "list_interfaces", lambda _: ["eth0"])
+    monkeypatch.setattr(firewall, "list_networks", lambda hosts: [f"{hosts[0]}/24"])
+    monkeypatch.setattr(Layout, "is_system", True)
+    if history not in ("new", "--firewall"):
+        port = 7600 if history == "another port" else 7700
+        change_record(layout, opened_port=port, firewall_zones={"internal": True})
+    earlier = ["192.168.0.5" if history == "another network" else "10.0.0.11"]
+    remaining = firewall.open_port(layout, earlier, is_requested=history == "--firewall")
+    assert (("work", True, "7700/tcp") in firewalld.rules) == is_opened
+    assert ("--zone=work --add-port=7700/tcp" in "".join(remaining)) != is_opened
+
+
+def test_an_edited_unit_gets_the_new_program_unless_it_wraps_it():
+    old, new = (units.render_user_server([f"/{name}/licraft", "run"]) for name in ("old", "new"))
+    assert units.update_paths(f"{old}# mine\n", new) == f"{new}# mine\n"
+    wrapped = new.replace("ExecStart=", 'ExecStart="/usr/bin/nice" ')
+    assert units.update_paths(wrapped, new) == wrapped

@@ -13,7 +13,9 @@ from support.external.notifications import self_signed
 from licraft.cli.setup import outbound
 from licraft.cli.setup.layout import read_own_server
 from licraft.cli.setup.pool_contents import create_pool, set_config_key
+from licraft.client.network.proxy import resolve_proxy
 from licraft.provisioning.pool_files import PlannedServer
+from licraft.system.outbound import Route
 
 
 @pytest.fixture
@@ -75,3 +77,31 @@ def test_a_ca_may_have_any_common_format(pool, tmp_path):
         saved = save(pool, ca_file=tmp_path / "company.cer").ca_file
         assert saved.read_text() == pem
         saved.unlink()
+
+
+@pytest.mark.parametrize("url", ["http://proxy", "http://ann:s@proxy/", "http://[fd00::1]"])
+def test_a_proxy_without_a_port_has_port_80_everywhere(pool, url):
+    os.environ["https_proxy"] = url
+    for route in (Route(url), Route()):
+        assert route.find_proxy("https://vendor.example").address.endswith(":80")
+    assert Route(url).make_variables()["https_proxy"].endswith(":80")
+    assert save(pool, url).proxy.endswith(":80")
+    assert resolve_proxy(url).port == 80
+
+
+@pytest.mark.parametrize("password", [b"secret \n", b"secret\t", b" secret", b"se cret\r\n"])
+def test_whitespace_around_a_password_gets_a_warning(pool, password):
+    save(pool, "ann@proxy:3128", password)
+    advice = "".join(outbound.advise_on_route(read_own_server(pool)))
+    assert ("whitespace" in advice) == (b"se " not in password)
+    assert "cret" not in advice
+
+
+def test_an_unused_proxy_is_named_if_there_are_web_channels(pool):
+    os.environ["https_proxy"] = "http://ann:secret@proxy:3128"
+    assert outbound.advise_on_route(read_own_server(pool)) == []
+    set_config_key(read_own_server(pool), "notify", {"webhook": {"url": "http://chat/a"}}, "")
+    (advice,) = outbound.advise_on_route(read_own_server(pool))
+    assert "`--proxy http://ann@proxy:3128 --proxy-password-file FILE`" in advice
+    save(pool, "none")
+    assert outbound.advise_on_route(read_own_server(pool)) == []

@@ -1,0 +1,115 @@
+"""The administrator's changes to /etc/licraft, which deploying the pool directory would undo."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from licraft.cli.deploy import own_files
+from licraft.cli.deploy.deployment import validate_certificates
+from licraft.cli.setup.layout import SYSTEM_CONFIG_DIR, read_own_server
+from licraft.cli.setup.pool_contents import read_vendor_keys
+from licraft.config.loading import load_settings
+from licraft.errors import LicraftError, SettingsError
+from licraft.provisioning.pool_directory import ROLES, ConfiguredServer
+from licraft.util.atomic_files import write_atomically
+from licraft.util.portable.accounts import change_owner, find_account
+
+INSTALLED_CONFIG = SYSTEM_CONFIG_DIR / "server.yaml"
+_PUBLIC_SUFFIXES = (".crt", ".pub")
+
+
+def adopt_edited_files(pool: Path) -> list[str]:
+    """Copy the installed files that were edited into the pool directory, and return advice.
+
+    If both copies were edited, the later one wins. Either way, the other is set aside.
+    """
+    own = read_own_server(pool)
+    if not (INSTALLED_CONFIG.exists() and own_files.has_same_secret(pool, SYSTEM_CONFIG_DIR)):
+        return []
+    record = own_files.read_file(SYSTEM_CONFIG_DIR / own_files.format_record_name(own)) or b""
+    deployed = record.decode(errors="replace").splitlines()
+    try:
+        installed = ConfiguredServer(INSTALLED_CONFIG, load_settings(INSTALLED_CONFIG, {}))
+        files = installed.referenced_files().values()
+        copies = {path: pool / path.relative_to(SYSTEM_CONFIG_DIR) for path in files}
+        copies[INSTALLED_CONFIG] = own.config
+        edited = [path for path, copy in copies.items() if _is_edited(path, copy, deployed)]
+        if INSTALLED_CONFIG in edited:  # It may name new files.
+            known = own.referenced_files().values()
+            edited[:0] = [
+                path
+                for path, copy in copies.items()
+                if path.is_file() and not copy.exists() and copy not in known
+            ]
+        if edited:
+            _require_usable(installed, own)
+    except LicraftError as error:
+        reason = " ".join(str(error).split())
+        return [f"Setup has installed the files of {pool} again, because of this error: {reason}"]
+    for path in edited:
+        if (copy := copies[path]).exists():
+            write_atomically(own_files.name_aside(copy), copy.read_bytes())
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        write_atomically(copy, path.read_bytes(), 0o600 | path.stat().st_mode & stat.S_IXUSR)
+    return [
+        f"Setup has copied your changes from {path} to {copies[path]}. Edit that file from now "
+        "on, because backups and `licraft deploy` use it."
+        for path in edited
+    ]
+
+
+def _is_edited(path: Path, copy: Path, deployed: list[str]) -> bool:
+    content, original = own_files.read_file(path), own_files.read_file(copy)
+    if not content or original in (None, content):
+        return False
+    if own_files.format_record_line(path, content) in deployed:
+        return False
+    is_later = path.stat().st_mtime_ns > copy.stat().st_ctime_ns  # 1.0 kept no record.
+    return is_later or own_files.format_record_line(path, original or b"") in deployed
+
+
+def _require_usable(installed: ConfiguredServer, own: ConfiguredServer) -> None:
+    """Raise LicraftError for damaged files, which the deployment then repairs."""
+    if (installed.name, installed.settings.pool) != (own.name, own.settings.pool):
+        raise SettingsError(str(installed.config), ["is for another server"])
+    validate_certificates(installed)
+    read_vendor_keys(installed)
+    for role in ROLES:
+        installed.read_tokens(role)
+
+
+@contextmanager
+def keep_permissions(own: ConfiguredServer, advice: list[str]) -> Iterator[None]:
+    """Give the installed files their owners and modes back after the block has reset them.
+
+    Those that would lock the server out or reveal a secret stay reset, and are added to `advice`.
+    """
+    names = [path.relative_to(own.config.parent) for path in own.referenced_files().values()]
+    paths = {INSTALLED_CONFIG, *(SYSTEM_CONFIG_DIR / name for name in names)}
+    before = {path: path.stat() for path in sorted(paths) if path.exists()}
+    yield
+    for path, old in before.items():
+        new = path.stat()
+        if (old.st_mode, old.st_uid, old.st_gid) == (new.st_mode, new.st_uid, new.st_gid):
+            continue
+        if old.st_mode & stat.S_IRWXO:
+            is_usable = path.suffix in _PUBLIC_SUFFIXES and old.st_mode & 0o7 == stat.S_IROTH
+        else:
+            needed = new.st_mode & stat.S_IRWXG
+            is_usable = old.st_gid == new.st_gid and old.st_mode & needed == needed
+            is_usable |= old.st_uid == _find_server_user() and bool(old.st_mode & stat.S_IRUSR)
+        if is_usable:
+            change_owner(path, old.st_uid, old.st_gid)
+            path.chmod(stat.S_IMODE(old.st_mode))
+        else:
+            advice.append(
+                f"Setup has reset the permissions of {path}, because the server must be able to "
+                "read it, and other users must not."
+            )
+
+
+def _find_server_user() -> int | None:
+    return account.uid if (account := find_account("licraft")) else None

@@ -1,0 +1,59 @@
+"""Repeating or upgrading `licraft setup` undoes nothing that the administrator has changed."""
+
+import shlex
+import sys
+
+import pytest
+from docs.test_deploying import follow
+from support.external.containers import base_image, booted_machine, soak
+from support.external.containers import podman_fixture as podman_fixture
+
+from licraft import __version__
+from released.setup_changes import FILES, NO_BACKUP_ALERT, ROUNDS, TIMER, list_steps
+from released.upgrades.test_upgrade_setup import find_archive
+
+PACKAGES = "systemd-sysv dbus libpam-systemd iproute2 firewalld ufw openssl procps netbase"
+NETWORK = """
+ip link add office0 type veth peer name lan0
+ip address add 10.0.0.11/24 dev office0
+ip link set office0 up
+ip link set lan0 up
+"""
+
+
+@pytest.mark.gate
+def test_a_repeated_setup_keeps_changes_to_files_and_units(tmp_path):
+    steps = [
+        "rm -r /opt/licraft",
+        f"{sys.executable} -m licraft setup --pool office --address 127.0.0.1",
+        *list_steps(FILES, "licraft setup --yes"),
+        f"systemctl enable --now {TIMER}; echo damaged > /etc/licraft/alpha.crt",
+        *list_steps([NO_BACKUP_ALERT], "licraft setup --yes"),
+        "cmp /etc/licraft/alpha.crt /var/lib/licraft-pool/alpha.crt && grep alpha.crt printed",
+    ]
+    script = "\n".join(f"{{ {step}\n}}" for step in steps)
+    (tmp_path / "steps.sh").write_text(script)
+    follow(tmp_path, (f"ssh office sh -ex {shlex.quote(str(tmp_path / 'steps.sh'))}", None))
+
+
+@soak("podman", "runc", "debootstrap", "micromamba")
+@pytest.mark.parametrize("name", ROUNDS)
+@pytest.mark.parametrize("version", ["1.0.0", "1.1.0", __version__])
+def test_changes_survive_with_real_systemd_and_firewalls(
+    podman, tmp_path, tmp_path_factory, version, name
+):
+    base = tmp_path_factory.getbasetemp()
+    archives = {find_archive(base, each) for each in (version, __version__)}
+    old, new = (f"/srv/licraft-{each}/bin/licraft" for each in (version, __version__))
+    image = base_image(podman, tmp_path, "bookworm", PACKAGES.split())
+    options = "--cap-add=NET_ADMIN", "--cap-add=NET_RAW"
+    with booted_machine(podman, image, *archives, options=options) as inside:
+        for step in (
+            NETWORK,
+            "systemctl disable --now firewalld" if name == "ufw" else "firewall-cmd --state",
+            "for each in *.tar.gz; do tar xf $each; done",
+            f"{old} setup --yes --pool office --address 10.0.0.11",
+            *list_steps(ROUNDS[name], f"{new} setup --yes"),
+            f"licraft --version | grep -F {__version__}",
+        ):
+            inside("sh", "-ec", f"cd /srv; {step}")
