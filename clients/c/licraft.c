@@ -4819,6 +4819,7 @@ struct session {
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
     struct session *owner; /* if not NULL, cancel when that session is canceled */
     int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
+    int has_met_silence; /* the checkin of a recorded seat has just timed out */
     const char *header; /* an additional header line for POST requests, or NULL */
     struct sigpipe_guard sigpipe_guard;
     /* Called repeatedly while a request waits in a server's queue. */
@@ -5329,7 +5330,11 @@ static void remember_route(struct client *client, const char *feature, struct ro
 /* ---- Watching the server at which a request waits ----
    A client cannot tell a hung server from a busy one. The pool can, because a busy server keeps its
    lease. Servers of every release answer a heartbeat without tokens with their list. The periods
-   are those of licraft/client/checkouts/server_watch.py. */
+   are those of licraft/client/checkouts/server_watch.py.
+
+   The pool cannot see that a client has lost its route to a server, but the client's connections
+   fail. Through an HTTP proxy they do not, so there a server is also left if only its peers keep
+   answering. */
 
 #ifndef WATCH_S
 #define WATCH_S 3.0
@@ -5339,6 +5344,7 @@ static void remember_route(struct client *client, const char *feature, struct ro
 #define WATCHES_PER_S 50 /* how often the requests in one queue ask in total */
 #define MAX_SILENCE_S 3.0
 #define MAX_WATCH_REQUESTS 4
+#define MAX_MISSES 2
 
 struct server_watch {
     struct server *server;
@@ -5348,6 +5354,7 @@ struct server_watch {
     struct request asked[MAX_WATCH_REQUESTS];
     double first_sent_at;
     int count, down_count;
+    int misses; /* the rounds in a row in which a peer has answered in place of `server` */
     char body[64];
 };
 
@@ -5384,6 +5391,8 @@ static enum failure read_watch_response(struct session *session, struct server_w
     if (is_down) return SERVER_FAILED;
     /* Behind a load balancer, any server that has just failed may have the request. */
     if (!is_direct && down_count > watch->down_count) return CONNECTION_FAILED;
+    watch->misses = from == own ? 0 : watch->misses + (watch->next_at < FOREVER_S);
+    if (is_direct && *session->client->proxy && watch->misses >= MAX_MISSES) return SERVER_FAILED;
     watch->down_count = down_count, watch->next_at = FOREVER_S;
     /* An open connection that has been silent since the previous round is dead if a newer one
        works, or if the pool is reachable and no new one can be opened. */
@@ -6697,11 +6706,12 @@ static int collect_due_seats(struct client *client, struct seat **batch) {
 #define CHECKIN_PATH "/v1/checkins"
 
 /* Send a checkin to the seats' home server, or to another server if it does not respond. A seat
-   that is reported as unknown is not confirmed: the checkin may not have reached its server. */
+   that is reported as unknown is not confirmed: the checkin may not have reached its server.
+   `extra_s` extends the time for repeats at a load balancer (see failover.c). */
 static int send_checkin(struct session *session, struct server *home, const char *body,
-                        double timeout_s, int *is_confirmed) {
+                        double timeout_s, double extra_s, int *is_confirmed) {
     struct server_walk walk = {
-        .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
+        .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + extra_s};
     struct server *server = next_server(session, &walk);
     licraft_error why;
     int may_repeat = !may_be_balancer(home);
@@ -6726,9 +6736,10 @@ static int send_checkin(struct session *session, struct server *home, const char
 
 /* Check in seats, and update their record. Returns a result code. */
 static int check_in(struct session *session, struct server *home, const char *body,
-                    double timeout_s) {
+                    double timeout_s, double extra_s) {
     struct route *route = home->route;
-    int is_confirmed = 0, code = send_checkin(session, home, body, timeout_s, &is_confirmed);
+    int is_confirmed = 0,
+        code = send_checkin(session, home, body, timeout_s, extra_s, &is_confirmed);
     lock();
     finish_checkin(session->client, route, body, is_confirmed);
     unlock();
@@ -6762,29 +6773,14 @@ static void check_in_granted(struct client *client, struct server *server, const
                           clamp(60, json_number(json_member(granted, "ttl"), 0), MAX_TTL_S));
 }
 
-/* Ask the server that has granted these seats to end what its peers granted for the same request
-   ID. A checkin of such a duplicate would mark the ID as ended on all servers, and the application
-   would lose its seats in the next failover. Servers before 1.2 reject the request, and the
-   duplicate expires. The caller holds the lock. */
-static void end_duplicates(struct client *client, struct server *server, const char *granted) {
-    struct text body = {0};
-    char token[TOKEN_SIZE];
-    int count = 0;
-    add_json(&body, "{'tokens':[],'keep':[");
-    for (int i = 0; granted && i < MAX_FEATURES; granted = json_next(granted), i++)
-        if (json_string(json_member(granted, "token"), token, sizeof token))
-            add_json(&body, count++ ? ",?" : "?", token);
-    add(&body, "]}");
-    queue_cleanup(client, server, CHECKIN_PATH, body.data, RESPONSE_S);
-}
-
 /* Run one cleanup request. Returns 1 if it is finished, or 0 if it should be retried. */
 static int run_cleanup(struct session *session, struct cleanup *cleanup, double timeout_s) {
     struct client *client = session->client;
     struct response response;
     licraft_error why;
     if (!cleanup->again)
-        return check_in(session, cleanup->server, cleanup->body, timeout_s) != LICRAFT_UNAVAILABLE;
+        return check_in(session, cleanup->server, cleanup->body, timeout_s, timeout_s) !=
+               LICRAFT_UNAVAILABLE;
     call_server(session, cleanup->server, cleanup->again, cleanup->body, timeout_s, -1, &response);
     int is_checkout = strcmp(cleanup->again, CHECKIN_PATH) != 0;
     const char *expected = is_checkout ? expected_member(cleanup->again) : "released";
@@ -6891,6 +6887,8 @@ static void update_queue_position(struct claim *claim, int needs_all, const char
 
 /* ---- Checkouts ---- */
 
+#define MAX_ABANDONED 32 /* request IDs in one report of duplicates */
+
 struct feature_count {
     const char *feature;
     long count;
@@ -6919,6 +6917,7 @@ struct acquire_request {
     /* For each URL, when the first attempt was sent that may have granted seats in a response that
        was lost, or 0. */
     double unanswered_at[MAX_SERVERS];
+    int may_have_duplicates; /* any attempt, with any ID, has had such an unknown outcome */
     /* The suffixes of `id`: the one that each URL was sent, the one for the next URL, and the
        highest so far. */
     int suffixes[MAX_SERVERS], next_suffix, last_suffix;
@@ -7024,6 +7023,30 @@ static void check_in_orphans(struct client *client, struct acquire_request *acqu
     }
     unlock();
     acquire->over = over, acquire->omits_retry = omits_retry;
+}
+
+/* Ask the server that has granted these seats to end what its peers granted for the same request.
+   That works even after this process has exited, and also for the ID that is kept. A checkin of
+   that duplicate would mark the ID as ended on all servers, and the application would lose its
+   seats in the next failover. Servers before 1.2 reject the request. */
+static void end_duplicates(struct client *client, const struct acquire_request *acquire,
+                           struct server *server, const char *granted) {
+    struct text body = {0};
+    char token[TOKEN_SIZE], id[REQUEST_ID_SIZE];
+    int count = 0;
+    add_json(&body, "{'tokens':[],'keep':[");
+    for (int i = 0; granted && i < MAX_FEATURES; granted = json_next(granted), i++)
+        if (json_string(json_member(granted, "token"), token, sizeof token))
+            add_json(&body, count++ ? ",?" : "?", token);
+    add_json(&body, "],'abandoned':[");
+    for (int i = 0; !acquire->repeated_id && i <= acquire->last_suffix && i < MAX_ABANDONED; i++) {
+        snprintf(id, sizeof id, "%s.%d", acquire->id, acquire->last_suffix - i);
+        add_json(&body, i ? ",?" : "?", id);
+    }
+    add(&body, "]}");
+    lock();
+    queue_cleanup(client, server, CHECKIN_PATH, body.data, RESPONSE_S);
+    unlock();
 }
 
 /* Verify the proof of a granted seat, and apply the signed terms. Returns a result code and sets
@@ -7260,18 +7283,15 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
         if (response->status == 200 && first_at > 0) response->sent_at = first_at;
         *unanswered_at = 0;
         outcome = accept_grant(session, acquire, server, response);
-        if (outcome != DONE) check_in_orphans(session->client, acquire, NULL);
-        int may_have_duplicate = first_at > 0 && may_be_balancer(server);
-        for (int i = 0; i < MAX_SERVERS; i++) {
-            if (acquire->suffixes[i] != acquire->next_suffix) continue;
-            may_have_duplicate |= acquire->unanswered_at[i] > 0;
-            acquire->unanswered_at[i] = 0;
-        }
-        lock();
-        if (outcome == DONE && may_have_duplicate)
-            end_duplicates(session->client, server, first_granted(path, response->body));
-        unlock();
+        /* The ID that is kept must not be checked in. */
+        for (int i = 0; outcome == DONE && i < MAX_SERVERS; i++)
+            if (acquire->suffixes[i] == acquire->next_suffix) acquire->unanswered_at[i] = 0;
+        check_in_orphans(session->client, acquire, NULL);
+        /* The latest cleanup runs first, so the report does not wait for a stalled server. */
+        if (outcome == DONE && acquire->may_have_duplicates)
+            end_duplicates(session->client, acquire, server, first_granted(path, response->body));
     } else if (outcome == TRY_NEXT && response->arrived) {
+        acquire->may_have_duplicates = 1;
         if (*unanswered_at <= 0) *unanswered_at = response->sent_at;
         /* A server that is left this early may only be slow, and then its peers miss its grant.
            With an ID of its own, that can be checked in, but not during a wait in manual mode. */
@@ -7404,7 +7424,9 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         return set_error(&acquire->why, LICRAFT_FAILED,
                          "cannot get random numbers from the operating system");
     for (int round = 0; outcome == TRY_NEXT; round++) {
-        outcome = try_servers(session, acquire, timeout_s, round < 2);
+        /* A checkin that has timed out counts as the first round, which has a short timeout. */
+        if (session->has_met_silence) session->has_met_silence = 0, acquire->silent = 1;
+        else outcome = try_servers(session, acquire, timeout_s, round < 2);
         /* Increase the timeout, because distant or busy servers need longer. */
         double left_s = acquire->began + acquire->wait_s - clock_s();
         timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), QUEUE_CHECK_S);
@@ -7499,17 +7521,22 @@ static int exchange_seat(struct session *session, struct acquire_request *acquir
     return code;
 }
 
-/* Check in the recorded seats other than `except`. Returns whether the pool has accepted that. */
-static int check_in_recorded(struct session *session, struct server *server, const char *seat,
+/* Check in a record's seats other than `except`. Returns whether the pool has accepted that. */
+static int check_in_recorded(struct session *session, struct server *server, const char *record,
                              const char *except) {
+    const char *seat = json_first(json_member(record, "seats"));
     char token[TOKEN_SIZE];
+    /* The repeat of an unconfirmed checkin takes no longer than a checkout's first round. */
+    double extra_s = json_member(record, "exchange_until") ? 0 : 2 * HANG_S;
     int good = 1;
     for (; seat && good; seat = json_next(seat)) {
         if (seat == except || !json_string(json_member(seat, "token"), token, sizeof token))
             continue;
         struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
         char *body = build_checkin_body(token);
-        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S);
+        double began = clock_s();
+        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S, extra_s);
+        session->has_met_silence = !good && clock_s() >= began + 2 * HANG_S;
         free(body);
     }
     return good;
@@ -7535,7 +7562,7 @@ static int recover_seats(struct session *session, const struct text *names,
             seat || !acquire ? find_common_server(session->route, record) : NULL;
         if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
-            int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
+            int has_ended = !(seat && code) && check_in_recorded(session, server, record, seat);
             if (has_ended && may_remove) remove_file(path);
             unlock_file(file);
             is_done = seat || !has_ended;
@@ -12556,8 +12583,9 @@ int licraft_checkin(licraft_seat *handle) {
         cond_wait_for(&client->changed, max_of(0, until - clock_s()));
     unlock();
     if (body) {
-        code = session_open(&session, client) ? check_in(&session, home, body, 2 * HANG_S)
-                                              : LICRAFT_UNAVAILABLE;
+        code = session_open(&session, client)
+                   ? check_in(&session, home, body, 2 * HANG_S, 2 * HANG_S)
+                   : LICRAFT_UNAVAILABLE;
         session_close(&session);
     }
     lock();

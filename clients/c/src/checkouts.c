@@ -1,5 +1,7 @@
 /* ---- Checkouts ---- */
 
+#define MAX_ABANDONED 32 /* request IDs in one report of duplicates */
+
 struct feature_count {
     const char *feature;
     long count;
@@ -28,6 +30,7 @@ struct acquire_request {
     /* For each URL, when the first attempt was sent that may have granted seats in a response that
        was lost, or 0. */
     double unanswered_at[MAX_SERVERS];
+    int may_have_duplicates; /* any attempt, with any ID, has had such an unknown outcome */
     /* The suffixes of `id`: the one that each URL was sent, the one for the next URL, and the
        highest so far. */
     int suffixes[MAX_SERVERS], next_suffix, last_suffix;
@@ -133,6 +136,30 @@ static void check_in_orphans(struct client *client, struct acquire_request *acqu
     }
     unlock();
     acquire->over = over, acquire->omits_retry = omits_retry;
+}
+
+/* Ask the server that has granted these seats to end what its peers granted for the same request.
+   That works even after this process has exited, and also for the ID that is kept. A checkin of
+   that duplicate would mark the ID as ended on all servers, and the application would lose its
+   seats in the next failover. Servers before 1.2 reject the request. */
+static void end_duplicates(struct client *client, const struct acquire_request *acquire,
+                           struct server *server, const char *granted) {
+    struct text body = {0};
+    char token[TOKEN_SIZE], id[REQUEST_ID_SIZE];
+    int count = 0;
+    add_json(&body, "{'tokens':[],'keep':[");
+    for (int i = 0; granted && i < MAX_FEATURES; granted = json_next(granted), i++)
+        if (json_string(json_member(granted, "token"), token, sizeof token))
+            add_json(&body, count++ ? ",?" : "?", token);
+    add_json(&body, "],'abandoned':[");
+    for (int i = 0; !acquire->repeated_id && i <= acquire->last_suffix && i < MAX_ABANDONED; i++) {
+        snprintf(id, sizeof id, "%s.%d", acquire->id, acquire->last_suffix - i);
+        add_json(&body, i ? ",?" : "?", id);
+    }
+    add(&body, "]}");
+    lock();
+    queue_cleanup(client, server, CHECKIN_PATH, body.data, RESPONSE_S);
+    unlock();
 }
 
 /* Verify the proof of a granted seat, and apply the signed terms. Returns a result code and sets
@@ -369,18 +396,15 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
         if (response->status == 200 && first_at > 0) response->sent_at = first_at;
         *unanswered_at = 0;
         outcome = accept_grant(session, acquire, server, response);
-        if (outcome != DONE) check_in_orphans(session->client, acquire, NULL);
-        int may_have_duplicate = first_at > 0 && may_be_balancer(server);
-        for (int i = 0; i < MAX_SERVERS; i++) {
-            if (acquire->suffixes[i] != acquire->next_suffix) continue;
-            may_have_duplicate |= acquire->unanswered_at[i] > 0;
-            acquire->unanswered_at[i] = 0;
-        }
-        lock();
-        if (outcome == DONE && may_have_duplicate)
-            end_duplicates(session->client, server, first_granted(path, response->body));
-        unlock();
+        /* The ID that is kept must not be checked in. */
+        for (int i = 0; outcome == DONE && i < MAX_SERVERS; i++)
+            if (acquire->suffixes[i] == acquire->next_suffix) acquire->unanswered_at[i] = 0;
+        check_in_orphans(session->client, acquire, NULL);
+        /* The latest cleanup runs first, so the report does not wait for a stalled server. */
+        if (outcome == DONE && acquire->may_have_duplicates)
+            end_duplicates(session->client, acquire, server, first_granted(path, response->body));
     } else if (outcome == TRY_NEXT && response->arrived) {
+        acquire->may_have_duplicates = 1;
         if (*unanswered_at <= 0) *unanswered_at = response->sent_at;
         /* A server that is left this early may only be slow, and then its peers miss its grant.
            With an ID of its own, that can be checked in, but not during a wait in manual mode. */
@@ -513,7 +537,9 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         return set_error(&acquire->why, LICRAFT_FAILED,
                          "cannot get random numbers from the operating system");
     for (int round = 0; outcome == TRY_NEXT; round++) {
-        outcome = try_servers(session, acquire, timeout_s, round < 2);
+        /* A checkin that has timed out counts as the first round, which has a short timeout. */
+        if (session->has_met_silence) session->has_met_silence = 0, acquire->silent = 1;
+        else outcome = try_servers(session, acquire, timeout_s, round < 2);
         /* Increase the timeout, because distant or busy servers need longer. */
         double left_s = acquire->began + acquire->wait_s - clock_s();
         timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), QUEUE_CHECK_S);

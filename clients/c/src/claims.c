@@ -327,8 +327,9 @@ int licraft_checkin(licraft_seat *handle) {
         cond_wait_for(&client->changed, max_of(0, until - clock_s()));
     unlock();
     if (body) {
-        code = session_open(&session, client) ? check_in(&session, home, body, 2 * HANG_S)
-                                              : LICRAFT_UNAVAILABLE;
+        code = session_open(&session, client)
+                   ? check_in(&session, home, body, 2 * HANG_S, 2 * HANG_S)
+                   : LICRAFT_UNAVAILABLE;
         session_close(&session);
     }
     lock();

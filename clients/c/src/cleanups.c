@@ -3,11 +3,12 @@
 #define CHECKIN_PATH "/v1/checkins"
 
 /* Send a checkin to the seats' home server, or to another server if it does not respond. A seat
-   that is reported as unknown is not confirmed: the checkin may not have reached its server. */
+   that is reported as unknown is not confirmed: the checkin may not have reached its server.
+   `extra_s` extends the time for repeats at a load balancer (see failover.c). */
 static int send_checkin(struct session *session, struct server *home, const char *body,
-                        double timeout_s, int *is_confirmed) {
+                        double timeout_s, double extra_s, int *is_confirmed) {
     struct server_walk walk = {
-        .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + timeout_s};
+        .home = home, .trusted = 1, .suspect_s = SUSPECT_S, .deadline = clock_s() + extra_s};
     struct server *server = next_server(session, &walk);
     licraft_error why;
     int may_repeat = !may_be_balancer(home);
@@ -32,9 +33,10 @@ static int send_checkin(struct session *session, struct server *home, const char
 
 /* Check in seats, and update their record. Returns a result code. */
 static int check_in(struct session *session, struct server *home, const char *body,
-                    double timeout_s) {
+                    double timeout_s, double extra_s) {
     struct route *route = home->route;
-    int is_confirmed = 0, code = send_checkin(session, home, body, timeout_s, &is_confirmed);
+    int is_confirmed = 0,
+        code = send_checkin(session, home, body, timeout_s, extra_s, &is_confirmed);
     lock();
     finish_checkin(session->client, route, body, is_confirmed);
     unlock();
@@ -68,29 +70,14 @@ static void check_in_granted(struct client *client, struct server *server, const
                           clamp(60, json_number(json_member(granted, "ttl"), 0), MAX_TTL_S));
 }
 
-/* Ask the server that has granted these seats to end what its peers granted for the same request
-   ID. A checkin of such a duplicate would mark the ID as ended on all servers, and the application
-   would lose its seats in the next failover. Servers before 1.2 reject the request, and the
-   duplicate expires. The caller holds the lock. */
-static void end_duplicates(struct client *client, struct server *server, const char *granted) {
-    struct text body = {0};
-    char token[TOKEN_SIZE];
-    int count = 0;
-    add_json(&body, "{'tokens':[],'keep':[");
-    for (int i = 0; granted && i < MAX_FEATURES; granted = json_next(granted), i++)
-        if (json_string(json_member(granted, "token"), token, sizeof token))
-            add_json(&body, count++ ? ",?" : "?", token);
-    add(&body, "]}");
-    queue_cleanup(client, server, CHECKIN_PATH, body.data, RESPONSE_S);
-}
-
 /* Run one cleanup request. Returns 1 if it is finished, or 0 if it should be retried. */
 static int run_cleanup(struct session *session, struct cleanup *cleanup, double timeout_s) {
     struct client *client = session->client;
     struct response response;
     licraft_error why;
     if (!cleanup->again)
-        return check_in(session, cleanup->server, cleanup->body, timeout_s) != LICRAFT_UNAVAILABLE;
+        return check_in(session, cleanup->server, cleanup->body, timeout_s, timeout_s) !=
+               LICRAFT_UNAVAILABLE;
     call_server(session, cleanup->server, cleanup->again, cleanup->body, timeout_s, -1, &response);
     int is_checkout = strcmp(cleanup->again, CHECKIN_PATH) != 0;
     const char *expected = is_checkout ? expected_member(cleanup->again) : "released";

@@ -56,17 +56,22 @@ static int exchange_seat(struct session *session, struct acquire_request *acquir
     return code;
 }
 
-/* Check in the recorded seats other than `except`. Returns whether the pool has accepted that. */
-static int check_in_recorded(struct session *session, struct server *server, const char *seat,
+/* Check in a record's seats other than `except`. Returns whether the pool has accepted that. */
+static int check_in_recorded(struct session *session, struct server *server, const char *record,
                              const char *except) {
+    const char *seat = json_first(json_member(record, "seats"));
     char token[TOKEN_SIZE];
+    /* The repeat of an unconfirmed checkin takes no longer than a checkout's first round. */
+    double extra_s = json_member(record, "exchange_until") ? 0 : 2 * HANG_S;
     int good = 1;
     for (; seat && good; seat = json_next(seat)) {
         if (seat == except || !json_string(json_member(seat, "token"), token, sizeof token))
             continue;
         struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
         char *body = build_checkin_body(token);
-        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S);
+        double began = clock_s();
+        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S, extra_s);
+        session->has_met_silence = !good && clock_s() >= began + 2 * HANG_S;
         free(body);
     }
     return good;
@@ -92,7 +97,7 @@ static int recover_seats(struct session *session, const struct text *names,
             seat || !acquire ? find_common_server(session->route, record) : NULL;
         if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
-            int has_ended = !(seat && code) && check_in_recorded(session, server, seats, seat);
+            int has_ended = !(seat && code) && check_in_recorded(session, server, record, seat);
             if (has_ended && may_remove) remove_file(path);
             unlock_file(file);
             is_done = seat || !has_ended;

@@ -13,6 +13,7 @@ struct session {
     double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
     struct session *owner; /* if not NULL, cancel when that session is canceled */
     int is_patient;     /* stay with a silent server that has the request (see `is_patient`) */
+    int has_met_silence; /* the checkin of a recorded seat has just timed out */
     const char *header; /* an additional header line for POST requests, or NULL */
     struct sigpipe_guard sigpipe_guard;
     /* Called repeatedly while a request waits in a server's queue. */

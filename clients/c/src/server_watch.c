@@ -1,7 +1,11 @@
 /* ---- Watching the server at which a request waits ----
    A client cannot tell a hung server from a busy one. The pool can, because a busy server keeps its
    lease. Servers of every release answer a heartbeat without tokens with their list. The periods
-   are those of licraft/client/checkouts/server_watch.py. */
+   are those of licraft/client/checkouts/server_watch.py.
+
+   The pool cannot see that a client has lost its route to a server, but the client's connections
+   fail. Through an HTTP proxy they do not, so there a server is also left if only its peers keep
+   answering. */
 
 #ifndef WATCH_S
 #define WATCH_S 3.0
@@ -11,6 +15,7 @@
 #define WATCHES_PER_S 50 /* how often the requests in one queue ask in total */
 #define MAX_SILENCE_S 3.0
 #define MAX_WATCH_REQUESTS 4
+#define MAX_MISSES 2
 
 struct server_watch {
     struct server *server;
@@ -20,6 +25,7 @@ struct server_watch {
     struct request asked[MAX_WATCH_REQUESTS];
     double first_sent_at;
     int count, down_count;
+    int misses; /* the rounds in a row in which a peer has answered in place of `server` */
     char body[64];
 };
 
@@ -56,6 +62,8 @@ static enum failure read_watch_response(struct session *session, struct server_w
     if (is_down) return SERVER_FAILED;
     /* Behind a load balancer, any server that has just failed may have the request. */
     if (!is_direct && down_count > watch->down_count) return CONNECTION_FAILED;
+    watch->misses = from == own ? 0 : watch->misses + (watch->next_at < FOREVER_S);
+    if (is_direct && *session->client->proxy && watch->misses >= MAX_MISSES) return SERVER_FAILED;
     watch->down_count = down_count, watch->next_at = FOREVER_S;
     /* An open connection that has been silent since the previous round is dead if a newer one
        works, or if the pool is reachable and no new one can be opened. */

@@ -18,16 +18,18 @@ def test_duplicates_end_and_the_seats_survive_a_failover(make_pool, commands):
     stalled, second = (name for name in pool.names if name != leader)
     urls = [pool.urls[name] for name in (stalled, second, leader)]
     with ExitStack() as stack:
-        manual, automatic = (
+        manual, automatic, brief = (
             stack.enter_context(closing(CProgram(commands, urls, pool.client, by_hand=by_hand)))
-            for by_hand in (1, 0)
+            for by_hand in (1, 0, 0)
         )
-        for program in (manual, automatic):
+        for program in (manual, automatic, brief):
             assert program.do("checkout 0 cad 1 0") == "checkout 0"
+        assert brief.do("checkin 0") == "checkin 0"
         pool.pause(stalled)
-        for program in (manual, automatic):
+        for program in (manual, automatic, brief):
             program.tell("checkout 1 cad 1 60")
-        assert manual.line() == automatic.line() == "checkout 0"
+        assert manual.line() == automatic.line() == brief.line() == "checkout 0"
+        brief.close()  # Only the pool can end its duplicate now.
         pool.resume(stalled)
         wait_for(lambda: len(pool.holders(stalled)) > 4, 20, "the stalled server grants again")
 

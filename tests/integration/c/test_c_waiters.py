@@ -1,5 +1,6 @@
 """A C client's checkout whose server or connection fails, against scripted servers."""
 
+import json
 import ssl
 import time
 
@@ -10,6 +11,7 @@ from integration.helpers.client_responses import BEAT, CHECKIN, GRANT, unknown_f
 from integration.helpers.client_responses import authority as authority
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from integration.helpers.client_responses import tls_pool as tls_pool
+from support.external.tinyproxy import run_tinyproxy
 from support.polling import wait_for
 
 pytestmark = pytest.mark.gate
@@ -109,6 +111,20 @@ def test_waiter_leaves_a_server_that_only_its_peers_can_reach(pool, begin):
     assert program.line() == "checkout 0"
 
 
+def test_waiter_leaves_a_server_that_its_proxy_cannot_reach(pool, begin, tmp_path, monkeypatch):
+    """The proxy accepts every connection, so the server only seems silent."""
+    alpha, beta, gamma = pool.members
+    with run_tinyproxy(tmp_path) as proxy:
+        monkeypatch.setenv("LICRAFT_PROXY", proxy.url)
+        program = begin()
+        first = start_waiting(program, alpha)
+        freeze(alpha)
+        (second,) = wait_for(lambda: beta.calls(GRANT) + gamma.calls(GRANT))
+        assert (second["id"], second["retry"]) == (first["id"], True)
+        assert program.line() == "checkout 0"
+        program.close()
+
+
 @pytest.mark.parametrize("flags", [(), (LOAD_CURL_AT_RUNTIME,)], ids=["libcurl", "sockets"])
 def test_waiter_finds_the_seat_that_was_granted_to_its_dead_connection(pool, begin, flags):
     alpha = pool.members[0]
@@ -179,6 +195,37 @@ def test_server_of_the_kept_seat_is_asked_once_to_end_the_duplicate(pool, begin,
     (kept,), (returned,) = beta.reports, beta.calls(CHECKIN)
     assert (kept["tokens"], kept["keep"]) == ([], [tokens["cad"]])
     assert (sorted(returned["tokens"]), alpha.calls(CHECKIN)) == (sorted(tokens.values()), [])
+
+
+@pytest.mark.parametrize("by_hand", [0, 1])
+def test_program_that_exits_during_a_stall_reports_its_abandoned_ids(pool, begin, by_hand):
+    alpha, beta, gamma = pool.members
+    alpha.always[HEALTH] = alpha.always[GRANT] = Hang()
+    program = begin(by_hand=by_hand)
+    assert program.do("checkout 0 cad") == "checkout 0"
+    program.close()
+    ids = {call["id"] for server in pool.members for call in server.calls(GRANT)}
+    assert len(ids) > 1
+    assert ids <= set((beta.reports + gamma.reports)[0]["abandoned"])
+
+
+def test_checkin_of_an_old_record_replaces_the_first_round(pool, begin, tmp_path, monkeypatch):
+    """Each request that a silent server gets costs the application a timeout."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    alpha = pool.members[0]
+    pool.ttl, pool.servers = 600.0, dict
+    alpha.always[CHECKIN] = Reply(200, {"released": [], "unknown": ["alpha-1"]})
+    program = begin([alpha.url])
+    assert program.do("checkout 0 cad") == "checkout 0"
+    program.close()
+    (record,) = tmp_path.glob("**/*.json")
+    record.write_text(json.dumps(json.loads(record.read_text()) | {"exchange_until": 0}))
+    alpha.requests.clear()
+    freeze(alpha)
+    assert begin([alpha.url], by_hand=1).do("checkout 0 cad") != "checkout 0"
+    assert len(alpha.calls(GRANT)) == 1
+    assert 0 < len(alpha.calls(CHECKIN)) <= 2
+    del alpha._write
 
 
 @pytest.mark.soak
