@@ -357,7 +357,10 @@ class AsyncClient(AsyncOfflineMethods):
             "verifier": self._verifier,
         }
         manager = CheckoutManager(transport, selector, clock, client_id=self.info.id, **shared)
-        requester = CheckoutRequester(transport, selector, manager, clock, **shared)
+        is_unique = not self._explicit_client_id
+        requester = CheckoutRequester(
+            transport, selector, manager, clock, has_unique_client_id=is_unique, **shared
+        )
         sender = HedgedSender(transport, selector, clock)
         link = PoolLink(file, selector, transport, sender, manager, requester)
         if file:

@@ -1,10 +1,9 @@
 """Finds the seats that servers keep for an application besides the one that it received.
 
 If a server stalls or a response is lost, two servers may grant one request. The duplicate must end
-within 10 s of its server's return. The exception is an application that supplied its own ID and has
-checked in already. That duplicate looks like a new use of the ID, and must expire. Clients that
-should share a seat, but were given one each, both use theirs. The next heartbeat merges them, and
-the vacated seat then expires.
+within 10 s of its server's return. The exception is clients that should share a seat, but were
+given one each. Both use theirs until the next heartbeat merges them, and the vacated seat then
+expires.
 """
 
 import asyncio
@@ -63,9 +62,7 @@ class DuplicateMonitor:
                     self._found.append(earlier[app])
                 duplicate = self._current[app] = earlier[app]
                 duplicate.seconds = round(now_s - duplicate.since_s, 1)
-                if owner.request_id and owner.is_closed and not duplicate.seconds:
-                    duplicate.limit_s = ttl_s + EXPIRY_MARGIN_S
-                elif len(ids) > 1 and ids == {seat.id for seat in owner.seats}:
+                if len(ids) > 1 and ids == {seat.id for seat in owner.seats}:
                     duplicate.limit_s = ttl_s / 3 + ttl_s + EXPIRY_MARGIN_S
 
     def _list_surpluses(self):

@@ -180,6 +180,7 @@ class CheckoutRequester:
         *,
         read_timeout_s: float,
         verifier: LicenseProofVerifier | None = None,
+        has_unique_client_id: bool = False,
     ) -> None:
         """Create the requester that performs one client's checkouts.
 
@@ -187,6 +188,7 @@ class CheckoutRequester:
         the vendor licensed its pool.
         """
         self._verifier = verifier
+        self._has_unique_client_id = has_unique_client_id
         self._transport = transport
         self._server_selector = server_selector
         self._sender = HedgedSender(transport, server_selector, clock)
@@ -221,19 +223,19 @@ class CheckoutRequester:
         return await self.check_out(replace(request, instead_of=token or UNSET))
 
     async def check_out_all(
-        self, request: Wish, unreached: list[LicraftError] | None = None
+        self, request: Wish, unreached: list[LicraftError] | None = None, spent_s: float = 0.0
     ) -> list[HeldCheckout]:
         """Check out seats from the first server that grants them, one checkout for each feature.
 
         If a server denies the request, the checkout fails. If servers are unreachable or cannot
         grant seats yet (no quorum, or recovering), they are retried until the request's wait time
-        runs out.
+        runs out. The `spent_s` seconds that the application has already waited count toward that.
 
         A caller with other pools to try passes the list `unreached`. If all servers fail and none
         can have granted seats, the error is then added to it and raised without waiting.
         """
         now = asyncio.get_running_loop().time
-        pending = PendingCheckout(request, now, self._read_timeout_s, self._verifier)
+        pending = PendingCheckout(request, now, self._read_timeout_s, self._verifier, spent_s)
         run = _CheckoutRun(pending, unreached)
         if request.id is not None:
             if request.id in self._used_ids:
@@ -644,6 +646,8 @@ class CheckoutRequester:
         jobs = list(starmap(orphans.check_in, pending.list_orphans(run.kept_id).items()))
         if kept and pending.may_have_duplicates():
             jobs.append(orphans.report(kept, pending.list_abandoned_ids()))
+            if pending.request.id and self._has_unique_client_id:
+                jobs.append(orphans.report_at_close(kept, pending.request.id))
         await asyncio.gather(*jobs)
 
 

@@ -166,7 +166,10 @@ class Referral(Struct):
 
 
 class PendingCheckout:
-    """One checkout that no server has granted yet. `now` is the event loop's clock."""
+    """One checkout that no server has granted yet. `now` is the event loop's clock.
+
+    `spent_s` is how long the application has already waited for it.
+    """
 
     def __init__(
         self,
@@ -174,6 +177,7 @@ class PendingCheckout:
         now: Callable[[], float],
         read_timeout_s: float,
         verifier: LicenseProofVerifier | None = None,
+        spent_s: float = 0.0,
     ) -> None:
         self.request = request
         self.referral = Referral()
@@ -181,7 +185,7 @@ class PendingCheckout:
         self.to_repeat: list[str] = []
         """The possible load balancers to try again after the other servers."""
         self._now = now
-        self._began_s = now()
+        self._began_s = now() - spent_s
         self._read_timeout_s = read_timeout_s
         self._verifier = verifier
         self._servers: dict[str, ServerProgress] = {}

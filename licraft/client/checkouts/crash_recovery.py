@@ -17,7 +17,7 @@ from licraft.offline.checkout_records import AbandonedRecord, RecordedSeat, find
 from licraft.schema.checkouts import CheckoutRequest
 
 _OLD_CHECKIN_S = 1.5
-"""How long the checkin of a seat that has probably expired may delay a checkout."""
+"""The timeout for repeating an unconfirmed checkin. It counts toward the checkout's time."""
 
 
 class CrashRecovery:
@@ -71,8 +71,11 @@ class CrashRecovery:
                     return granted
             if is_locked:
                 break
+        now = asyncio.get_running_loop().time
+        began_s = now()
         checked_in = await self._check_in(records)
-        granted = await self._requester.check_out_all(request, unreached)
+        spent_s = min(now() - began_s, _OLD_CHECKIN_S) if records else 0.0
+        granted = await self._requester.check_out_all(request, unreached, spent_s)
         # After a denial the records stay, because a down server may have missed the checkin.
         _remove(checked_in)
         return granted
@@ -83,6 +86,8 @@ class CrashRecovery:
         """Return the checkout that replaces `seat`, or none if the pool denies that."""
         self._selector.prefer_server(self._url_of(seat))
         request = replace(request, instead_of=seat.token)
+        now = asyncio.get_running_loop().time
+        began_s = now()
         try:
             return await self._requester.check_out_all(replace(request, wait=0.0), unreached)
         except (Denied, InvalidRequest):
@@ -90,14 +95,14 @@ class CrashRecovery:
         except PoolUnavailable:
             if not request.wait:
                 raise
-        return await self._requester.check_out_all(request, unreached)
+        return await self._requester.check_out_all(request, unreached, now() - began_s)
 
     async def _check_in(self, records: Sequence[AbandonedRecord]) -> list[AbandonedRecord]:
         """Check in the seats of `records`, and return those that the pool has responded to."""
         done: list[AbandonedRecord] = []
         for record in records:
             with record as is_locked:
-                timeout_s = None if record.may_exchange else _OLD_CHECKIN_S
+                timeout_s = _OLD_CHECKIN_S if record.is_returned else None
                 for seat in record.seats if is_locked else ():
                     checkin = self._manager.check_in([seat.token], self._url_of(seat))
                     try:

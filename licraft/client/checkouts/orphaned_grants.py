@@ -94,6 +94,15 @@ class OrphanedGrants:
             if not await self._checkout_manager.sleep_unless_closed(ORPHAN_RETRY_S):
                 return
 
+    async def report_at_close(self, kept: list[HeldCheckout], application_id: str) -> None:
+        """If the client closes while a server may still be stalled, abandon the application's ID.
+
+        Until then, the pool cannot tell a duplicate that outlasts the checkin from a new use of the
+        ID. No other client may have this client's ID.
+        """
+        if not await self._checkout_manager.sleep_unless_closed(_GIVE_UP_S):
+            await self.report(kept, [application_id])
+
     async def check_in(self, url: str, sent_request: Wish) -> None:
         """Check in any seats that the server at `url` granted to an abandoned request.
 

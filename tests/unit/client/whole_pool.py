@@ -92,6 +92,7 @@ class Line:
     """
 
     connect_timeout_s = 1.0
+    has_proxy = False
 
     def __init__(self, pool):
         self._pool = pool

@@ -1,14 +1,17 @@
 """A client gets the last free seats however slow the first server or the network is."""
 
 import asyncio
+from contextlib import contextmanager
 from unittest.mock import AsyncMock, patch
 
 import pytest
 from unit.client.whole_pool import CAD, TTL_S, WholePool
 
-from licraft.client import NoSeatsAvailable
+from licraft.client import NoSeatsAvailable, PoolUnavailable
 from licraft.client.checkouts.checkout import WATCH_S
+from licraft.client.checkouts.crash_recovery import CrashRecovery
 from licraft.client.checkouts.server_watch import find_period_s
+from licraft.offline.checkout_records import CheckoutRecord, RecordedSeat
 from licraft.server.checkout.retries import RetryResolver
 from licraft.testing import run_virtual
 
@@ -151,6 +154,86 @@ def test_a_duplicate_at_a_stalled_server_costs_no_seat_in_a_later_failover(id):
             assert sum(len(pool.server(name).grants.ledger) for name in pool.running) == 1
 
     run_virtual(run())
+
+
+@contextmanager
+def stall_first_server(pool):
+    """Have alpha read its requests only afterward, although their clients have hung up."""
+    resumed, run = asyncio.Event(), pool.line._run
+
+    async def run_later(method, url, *arguments):
+        if url == pool.urls[0]:
+            await resumed.wait()
+        await run(method, url, *arguments)
+
+    pool.pause("alpha")
+    with patch.object(pool.line, "_run", run_later):
+        yield
+    pool.resume("alpha")
+    resumed.set()
+
+
+async def run_job_during_stall(pool, **settings):
+    with stall_first_server(pool):
+        async with pool.client(**settings) as client:
+            await (await client.checkout("cad", id="job-7")).checkin()
+            await pool.advance(2)
+    await asyncio.sleep(0.1)
+    assert len(pool.server("alpha").grants.ledger) == 1
+
+
+async def test_a_job_with_its_own_id_that_ends_during_a_stall_leaves_no_duplicate():
+    async with WholePool(3, ttl_s=60.0, lease_s=20.0) as pool:
+        await run_job_during_stall(pool)
+        await pool.advance(9)
+        assert not pool.in_use()
+
+
+async def test_the_next_job_with_the_same_id_and_client_id_keeps_its_seat():
+    """It gets the duplicate itself."""
+    async with WholePool(3, ttl_s=60.0, lease_s=20.0) as pool:
+        await run_job_during_stall(pool, client_id="shared")
+        async with pool.client(client_id="shared") as client:
+            seat = await client.checkout("cad", id="job-7")
+            await pool.advance(9)
+            assert [each.token for each in pool.server("alpha").grants.ledger] == [seat.token]
+
+
+async def test_a_client_that_uses_its_id_again_after_a_stall_keeps_that_seat():
+    async with WholePool(3, ttl_s=60.0, lease_s=20.0) as pool, pool.client() as client:
+        with stall_first_server(pool):
+            await (await client.checkout("cad", id="job-7")).checkin()
+        await asyncio.sleep(0.1)
+        seat = await client.checkout("cad", id="job-7")
+        for _ in range(15):
+            await pool.advance(5)
+            assert pool.server(seat.server).grants.ledger.get(seat.id).token == seat.token
+
+
+@pytest.mark.parametrize(
+    ("feature", "exchange_s", "wait_s"),
+    [("cad", 0, 0), ("cad", 0, 30), ("cam", 600, 0), ("cad", 600, 30)],
+)
+async def test_an_unconfirmed_checkin_does_not_delay_the_failure_at_a_silent_server(
+    feature, exchange_s, wait_s, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+
+    async def time_failure():
+        async with pool.client() as client:
+            (link,) = client._links
+            link.crash_recovery = CrashRecovery(link.requester, link.manager, link.selector)
+            began_s = pool.now()
+            with pytest.raises(PoolUnavailable):
+                await client.checkout("cad", wait=wait_s)
+            return pool.now() - began_s
+
+    async with WholePool(1) as pool:
+        pool.line.takes_s = 1000.0
+        usual_s = await time_failure()
+        left = RecordedSeat(feature=feature, count=1, url=pool.urls[0], token="old")
+        CheckoutRecord(pool.urls).leave_returned([left], exchange_s)
+        assert await time_failure() <= usual_s + 0.1
 
 
 async def test_a_slow_servers_grant_is_found_for_an_applications_id():
