@@ -10,6 +10,7 @@ explains the design, and lists the PySyncObj defects that comments here cite as 
     membership_guards
     pysyncobj_adapter                      PySyncObj's options, private names and callbacks
     journal, snapshot, data_directory      the files on disk
+    inspection                             reading those files without changing them
     peer_transport, peer_connection,       connections and messages between servers
     peer_listener, peer_messages,
     address_book

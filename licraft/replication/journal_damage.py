@@ -39,11 +39,10 @@ def record_clean_shutdown(directory: Path) -> None:
         log.warning("the clean shutdown was not recorded in %s: %s", directory, error.strerror)
 
 
-def inspect_journal(directory: Path) -> Path | None:
-    """Check the journal before it is opened, which discards a torn write.
+def check_journal(directory: Path) -> bool:
+    """Return whether the journal has no unreadable bytes. This changes nothing.
 
-    If it has unreadable bytes, keep a copy and return its path. Raise DataError if it was damaged
-    after a clean shutdown.
+    Raise DataError if it was damaged after a clean shutdown.
     """
     path = directory / JOURNAL_NAME
     closed = directory / CLOSED_NAME
@@ -51,19 +50,33 @@ def inspect_journal(directory: Path) -> Path | None:
         if not path.exists():
             if closed.exists():
                 raise DataError(f"{path}: missing after a clean shutdown: {REPLACE_SERVER_ADVICE}")
-            return None
+            return True
         content = path.read_bytes()
         intact = count_intact_bytes(content)
-        if closed.exists():
-            if _is_damaged_since(closed.read_bytes(), content, intact):
-                raise DataError(
-                    f"{path}: damaged at offset {intact} after a clean shutdown, and left as it "
-                    f"is: {REPLACE_SERVER_ADVICE}. As a last resort, delete {closed} to start "
-                    "without the journal's end: seats that it recorded may be granted twice"
-                )
-            remove_data_file(closed)
+        if closed.exists() and _is_damaged_since(closed.read_bytes(), content, intact):
+            raise DataError(
+                f"{path}: damaged at offset {intact} after a clean shutdown, and left as it "
+                f"is: {REPLACE_SERVER_ADVICE}. As a last resort, delete {closed} to start "
+                "without the journal's end: seats that it recorded may be granted twice"
+            )
+    except OSError as error:
+        raise data_error_from_os_error(path, error) from error
+    return intact == len(content)
+
+
+def inspect_journal(directory: Path) -> Path | None:
+    """Check the journal before it is opened, which discards a torn write.
+
+    If it has unreadable bytes, keep a copy and return its path. Raise DataError if it was damaged
+    after a clean shutdown.
+    """
+    path = directory / JOURNAL_NAME
+    is_whole = check_journal(directory)
+    try:
+        if (directory / CLOSED_NAME).exists():
+            remove_data_file(directory / CLOSED_NAME)
             fsync_directory(directory)
-        return _keep_copy(path, content) if intact < len(content) else None
+        return None if is_whole else _keep_copy(path, path.read_bytes())
     except OSError as error:
         raise data_error_from_os_error(path, error) from error
 

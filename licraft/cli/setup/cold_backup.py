@@ -59,5 +59,10 @@ def copy_pool_files(path: Path, target: Path) -> None:
         path / POOL_DIR, target, symlinks=True, copy_function=copy_file, dirs_exist_ok=True
     )
     target.chmod(0o700)
-    if any(each.is_symlink() for each in (*path.rglob("*"), *target.rglob("*"))):
+    refuse_links(path, target)
+
+
+def refuse_links(path: Path, *copies: Path) -> None:
+    """Raise CommandError if a cold backup, or a copy of a part of it, has a symbolic link."""
+    if any(each.is_symlink() for directory in (path, *copies) for each in directory.rglob("*")):
         raise CommandError(f"{path} has a symbolic link, so it has been changed: remove the link")

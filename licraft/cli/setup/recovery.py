@@ -6,25 +6,26 @@ import math
 import os
 import shutil
 import time
-from collections.abc import Iterator, Sequence
-from datetime import datetime
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
 import click
 
 from licraft.cli.common.terminal.confirmation import require_confirmation
 from licraft.cli.common.terminal.errors import CommandError
-from licraft.cli.common.terminal.output import print_message
+from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.managed_pool import ManagedPool
-from licraft.cli.pool.backup_contents import Backup, public_pool_keys, read_backup
 from licraft.cli.pool.restore import restore
 from licraft.cli.setup import cold_backup
+from licraft.cli.setup.backup_choice import BackupChooser, Candidate, read_stopped_server
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
     Layout,
+    SetupRecord,
+    is_locked,
     read_own_server,
     read_record,
     stage_directory,
@@ -34,57 +35,24 @@ from licraft.cli.setup.programs import capture_command, run_command
 from licraft.cli.setup.services import Service, copy_data
 from licraft.cli.setup.takeover import distrust_pool_directory
 from licraft.config.addresses import parse_address
+from licraft.config.loading import load_settings
 from licraft.config.settings import Settings
-from licraft.errors import SettingsError
-from licraft.provisioning.directory_backup import POOL_SECRET_FILE, back_up_directory
-from licraft.provisioning.pool_directory import list_configuration_files, read_servers
-from licraft.replication.journal import has_stored_log
+from licraft.core.pool.state import PoolState
+from licraft.core.seats.pool_held_seats import HoldPurpose
+from licraft.errors import LicraftError, SettingsError
+from licraft.provisioning.directory_backup import POOL_SECRET_FILE
+from licraft.provisioning.pool_directory import (
+    SETUP_RECORD_FILE,
+    list_configuration_files,
+    read_servers,
+)
+from licraft.replication.data_directory import LOCK_NAME
+from licraft.server.health.restore_mark import write_restore_mark
 from licraft.system.own_addresses import is_own_host
 from licraft.util.clock import format_timestamp
 from licraft.util.value_parsing import format_duration
 
 _SEVERAL_SERVERS = "the pool has several servers: recover it as in docs/operate/backup.rst"
-
-
-class _Candidate(NamedTuple):
-    path: Path
-    time: datetime
-    pool_key: str
-    has_license: bool
-    backup: Backup | None
-    """None for a cold backup."""
-
-
-def _read_candidate(path: Path) -> _Candidate:
-    """Read an ordinary or a cold backup. Raises SettingsError or CommandError."""
-    if not (path.is_dir() and (cold_time := cold_backup.read_time(path))):
-        backup = read_backup(path)
-        return _Candidate(path, backup.time, backup.state.pool_key, bool(backup.license), backup)
-    data = path / cold_backup.DATA_DIR
-    if not has_stored_log(data):
-        raise CommandError(f"{path} has none of the server's data")
-    keys = public_pool_keys(back_up_directory(path / cold_backup.POOL_DIR)[0])
-    return _Candidate(path, cold_time, min(keys, default=""), any(data.glob("license.*")), None)
-
-
-def _list_candidates(directory: Path) -> Iterator[_Candidate]:
-    for path in sorted([*directory.glob("*.tgz"), *directory.glob(f"*{cold_backup.SUFFIX}")]):
-        try:
-            yield _read_candidate(path)
-        except (SettingsError, CommandError) as error:
-            print_message(f"skipping a file: {error}")
-
-
-def _choose_backup(source: Path) -> _Candidate:
-    """Read a backup. From a directory, take the newest, and prefer those that have a license."""
-    if not source.is_dir() or cold_backup.read_time(source):
-        return _read_candidate(source)
-    found = [*_list_candidates(source)]
-    found = [each for each in found if each.has_license] or found
-    if len({each.pool_key for each in found}) != 1:
-        problem = "backups of several pools" if found else "no usable backup"
-        raise CommandError(f"{source} has {problem}: give --restore the file to use")
-    return max(found, key=lambda each: (each.time, each.backup is None))
 
 
 def restore_files(
@@ -101,17 +69,22 @@ def restore_files(
     A cold backup has the state too, so the old seats must expire first: that takes at least
     `wait_s`, unless it is None.
     """
-    chosen = _choose_backup(source.absolute())
+    chooser = BackupChooser(layout, is_moving=bool(addresses))
+    chosen = chooser.choose(source.absolute())
     file, backup = chosen.path, chosen.backup
     name, host = _find_only_server(chosen)
     arguments: list[object] = []
     if backup and layout.has_pool:
-        if read_record(layout.pool).restoring == str(file):
+        if _read_old_record(layout).restoring == str(file):
             return
         secret = layout.pool / POOL_SECRET_FILE
         if secret.exists() and secret.read_bytes() == backup.directory.get_content(secret.name):
-            arguments = ["--dir", layout.pool]  # Its tokens and certificates may be newer.
-            host = read_own_server(layout.pool).host
+            problem = chooser.find_problem(chosen, surviving=layout.pool)
+            if problem and not chooser.find_problem(chosen):
+                print_message(f"taking no files from {layout.pool}: {problem}")
+            else:
+                arguments = ["--dir", layout.pool]  # Its tokens and certificates may be newer.
+                host = read_own_server(layout.pool).host
     for directory in (layout.pool, SYSTEM_CONFIG_DIR) if layout.is_system else (layout.pool,):
         _require_replaceable(directory)
     if not (addresses or is_own_host(host)):
@@ -119,6 +92,8 @@ def restore_files(
             f"{describe_foreign_host(host)}. Give it the old server's address, or use --address"
         )
     print_message(f"restoring {file}, from {format_timestamp(chosen.time.timestamp())}")
+    later = [each.state for each in chooser.found if each.time > chosen.time]
+    _warn_of_losses(layout, chosen, later, _read_replaced_state(layout, chosen, name))
     if not yes:
         require_confirmation("Later changes will be lost. Is the old server off for good?")
     with stage_directory(layout.pool) as staged:
@@ -129,19 +104,85 @@ def restore_files(
         if layout.is_system and file.stat().st_uid and not arguments:
             distrust_pool_directory(staged, str(file))
         _reset_record(layout, staged, name, str(file) if backup else "")
+        _set_damaged_files_aside(layout.pool)
         service.stop()
         server = read_own_server(staged)
         if backup is None and wait_s is not None:
-            _wait_for_old_seats(chosen, server.settings, wait_s)
+            _wait_for_old_seats(chosen, chooser.found, server.settings, wait_s)
         if layout.is_system:
             _set_data_aside(SYSTEM_DATA_DIR)
         if backup is None:
             _set_data_aside(service.locate_data(server))
             copy_data(file / cold_backup.DATA_DIR, service.locate_data(server))
+            write_restore_mark(service.locate_data(server), chosen.time.timestamp(), time.time())
             click.echo(f"restored the pool {server.settings.pool} from the backup of its files")
 
 
-def _find_only_server(chosen: _Candidate) -> tuple[str, str]:
+def _read_replaced_state(layout: Layout, chosen: Candidate, server: str) -> PoolState | None:
+    """Return the state of the same pool on this machine, if it is readable and not older."""
+    for data in [SYSTEM_DATA_DIR] * layout.is_system + [layout.pool / "data" / server]:
+        with suppress(LicraftError, CommandError):
+            state, _ = read_stopped_server(data, chosen.state.pool, server)
+            if state.pool_key == chosen.state.pool_key and state.time_s >= chosen.state.time_s:
+                return state
+    return None
+
+
+def _warn_of_losses(
+    layout: Layout, chosen: Candidate, later: list[PoolState], replaced: PoolState | None
+) -> None:
+    """Say what the restore undoes. `pool restore` has the general list for an ordinary backup."""
+    state = chosen.state
+    lines = []
+    if chosen.backup is None:
+        lines += [
+            "later changes to the license, policy, settings, bookings and sites are lost",
+            "seats checked out offline or renewed since are forgotten: until they expire, usage "
+            "can exceed the license",
+        ]
+        if people := state.administrators:
+            lines.append(
+                f"the personal tokens of {', '.join(sorted(people))} are valid, even if they were "
+                "revoked since: revoke them with `licraft admin remove NAME`"
+            )
+        current = replaced.administrators if replaced else people
+        if revoked := [name for name, each in sorted(people.items()) if current.get(name) != each]:
+            lines.append(f"revoked since, and valid again: {', '.join(revoked)}")
+        changed = [
+            name
+            for name in ("admin.token", "client.token")
+            if own_files.read_file(layout.pool / name) != chosen.files.get_content(name)
+        ]
+        if changed:
+            lines.append(
+                f"the shared tokens in {join_names(changed)} go back to those in the backup: "
+                "replace any that you have revoked since with `licraft token new`"
+            )
+    forgotten = {
+        id: held
+        for each in (*later, *filter(None, [replaced]))
+        if each.pool_key == state.pool_key
+        for id, held in each.pool_held.items()
+        if held.purpose is HoldPurpose.OFFLINE and held.count and held.until_s > time.time()
+        if id not in state.pool_held or state.pool_held[id].until_s < held.until_s
+    }
+    lines += (
+        f"forgets an offline checkout or its renewal: {held.count} of {held.feature}, held by "
+        f"{held.client[1]} on {held.client[2]} until {format_timestamp(held.until_s)}"
+        for held in forgotten.values()
+    )
+    for line in lines:
+        print_message(sanitize_for_terminal(f"- {line}"))
+
+
+def _read_old_record(layout: Layout) -> SetupRecord:
+    """Damage in the directory that a restore replaces must not prevent the restore."""
+    with suppress(CommandError):
+        return read_record(layout.pool)
+    return SetupRecord()
+
+
+def _find_only_server(chosen: Candidate) -> tuple[str, str]:
     """Return the name and the host of a backup's server."""
     if chosen.backup is None:
         server = read_own_server(chosen.path / cold_backup.POOL_DIR)
@@ -157,7 +198,7 @@ def _reset_record(layout: Layout, staged: Path, server: str, restoring: str) -> 
     record = read_record(staged)
     record.server = server
     record.restoring = restoring or record.restoring
-    own = read_record(layout.pool)
+    own = _read_old_record(layout)
     record.opened_port = own.opened_port
     record.firewall_zones = own.firewall_zones
     record.backup_mount = ""
@@ -168,10 +209,15 @@ def _reset_record(layout: Layout, staged: Path, server: str, restoring: str) -> 
     record.save(staged)
 
 
-def _wait_for_old_seats(cold: _Candidate, settings: Settings, at_least_s: float) -> None:
+def _wait_for_old_seats(
+    cold: Candidate, found: list[Candidate], settings: Settings, at_least_s: float
+) -> None:
     """The pool may have run elsewhere since the cold backup, with seats that it does not know."""
-    others = (each for each in _list_candidates(cold.path.parent) if each.pool_key == cold.pool_key)
-    known_s = [each.backup.state.longest_ttl_s for each in others if each.backup]
+    known_s = [
+        each.state.longest_ttl_s
+        for each in found
+        if each.state.pool_key == cold.state.pool_key and (each.backup or each.state.ttl_index)
+    ]
     wait_s = max(at_least_s, settings.ttl_s, *known_s) * (1 + settings.drift)
     print_message(
         f"waiting {format_duration(math.ceil(wait_s))} for the old server's seats to expire. If "
@@ -183,13 +229,29 @@ def _wait_for_old_seats(cold: _Candidate, settings: Settings, at_least_s: float)
 def _require_replaceable(directory: Path) -> None:
     if not list_configuration_files(directory):
         return
-    if len(read_servers(directory)[0].settings.servers) > 1:
+    try:
+        servers = read_servers(directory)[0].settings.servers
+    except SettingsError:
+        locks = SYSTEM_DATA_DIR / LOCK_NAME, *directory.glob(f"data/*/{LOCK_NAME}")
+        if any(is_locked(lock) for lock in locks if os.access(lock, os.W_OK)):
+            raise  # The server is running, and may have a license.
+        return
+    if len(servers) > 1:
         raise CommandError(_SEVERAL_SERVERS)
     if (view := ManagedPool(directory, None).view) and view.license.sequence:
         raise CommandError(
             "nothing was restored: this machine's server is running with a license. To go back to "
             "the backup anyway, stop the server first"
         )
+
+
+def _set_damaged_files_aside(directory: Path) -> None:
+    """Stopping the old server reads its record and configuration."""
+    for path in (directory / SETUP_RECORD_FILE, *list_configuration_files(directory)):
+        try:
+            read_record(directory) if path.name == SETUP_RECORD_FILE else load_settings(path, {})
+        except (CommandError, SettingsError):
+            own_files.set_aside(path)
 
 
 def _set_data_aside(directory: Path) -> None:

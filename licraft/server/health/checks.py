@@ -30,6 +30,7 @@ from licraft.server.health.ldap_alerts import ldap_alerts
 from licraft.server.health.named_user_alerts import NamedUserAlerts
 from licraft.server.health.notifier import Notifier
 from licraft.server.health.outage_alerts import outage_alerts
+from licraft.server.health.restore_mark import read_restore_mark
 from licraft.server.health.server_alerts import ServerAlerts
 from licraft.server.health.site_alerts import ParentAlerts, site_alerts
 from licraft.server.health.update_alerts import merge_statuses, update_alerts
@@ -83,6 +84,7 @@ class HealthChecks:
         self._proof_signer = proof_signer
         self._usage_log = usage_log
         self._advice = advice
+        self._cold_restore = read_restore_mark(context.config.data_dir)
         self._deadlocks = deadlocks
         self._leased_seats = leased_seats
         self._parent = ParentAlerts(context, leased_seats)
@@ -199,7 +201,8 @@ class HealthChecks:
     def current_advice(self) -> list[Concern]:
         """Return hints for administrators about seat shortages and a recent backup restore."""
         found = [*self._advice(), *self._named_users.advice()]
-        saved_s, restored_s = self._context.state.restored
+        restores = self._context.state.restored, self._cold_restore
+        saved_s, restored_s = max(restores, key=lambda times: times[1])
         if restored_s and self._context.state.time_s < restored_s + _RESTORED_NOTICE_S:
             text = (
                 f"this pool was restored from a backup taken at {format_timestamp(saved_s)}: redo "
