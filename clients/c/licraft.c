@@ -2460,8 +2460,8 @@ static char *build_proxy_authorization(const char *from, const char *end) {
     return header.data;
 }
 
-/* Parse `http://[user:password@]host:port`. An empty text means no proxy. Returns a result code and
-   sets `error`, which never repeats the text, because it may contain a password. */
+/* Parse `http://[user:password@]host[:port]`. An empty text means no proxy. Returns a result code
+   and sets `error`, which never repeats the text, because it may contain a password. */
 static int read_proxy(struct client *client, const char *text, const char *source,
                       licraft_error *error) {
     size_t length = strlen(text += strspn(text, " \t\r\n"));
@@ -2472,10 +2472,17 @@ static int read_proxy(struct client *client, const char *text, const char *sourc
     to_lower(scheme);
     const char *start = text + strlen(scheme), *at = strrchr(start, '@');
     const char *host = at ? at + 1 : start;
-    /* Without a scheme, `server_url` requires a port. */
+    const char *end = text + length;
+    while (end > host && end[-1] == '/') end--;
+    if (end > host && end[-1] == ':') end--;
+    const char *bracket = strchr(host, ']'), *colon = strchr(bracket ? bracket : host, ':');
+    /* The default port is that of any http:// URL. libcurl would take 1080. */
+    char address[URL_SIZE];
+    snprintf(address, sizeof address, "%.*s%s", (int)(end - host), host,
+             colon && colon < end ? "" : ":80");
     if (strcmp(scheme, "http://") || strstr(host, "://") ||
         (at && start + strcspn(start, "/?# \t\r\n") < at) ||
-        !server_url(host, (size_t)(text + length - host), client->proxy) ||
+        !server_url(address, strlen(address), client->proxy) ||
         strchr(client->proxy + 7, '/'))
         return set_error(error, LICRAFT_INVALID,
                          "%s: expected http://host:port or http://user:password@host:port, with "

@@ -97,7 +97,7 @@ def test_other_variables_are_ignored_and_the_setting_wins(claims, pool, proxy):
     program = claims(pool.urls, LICRAFT_PROXY=refusing, proxy="")
     assert take(program).held
     program.close()
-    refused = claims(pool.urls, LICRAFT_PROXY=f"http://ann:{PASSWORD}@proxy").take()
+    refused = claims(pool.urls, LICRAFT_PROXY=f"http://ann:{PASSWORD}@proxy:0").take()
     assert refused.code == INVALID
     assert refused.text.startswith("LICRAFT_PROXY: expected http://host:port")
     assert PASSWORD not in refused.text

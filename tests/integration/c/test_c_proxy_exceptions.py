@@ -55,6 +55,21 @@ def test_no_proxy_follows_the_rules_of_curl(tmp_path_factory, exceptions, direct
                 assert text in program.report("activate", "cad", "K", f"https://{host}").text, host
 
 
+def test_a_proxy_without_a_port_has_port_80(tmp_path):
+    program = tmp_path / "system_proxy"
+    source = SOURCES / "tests/system_proxy.c"
+    subprocess.run(["cc", source, NO_CURL, "-pthread", "-lm", "-o", program], check=True)
+    for proxy, expected in {
+        "proxy": "proxy:80",
+        "http://ann:secret@proxy/": "proxy:80",
+        "http://proxy:": "proxy:80",
+        "http://[fd00::1]": "[fd00::1]:80",
+        "http://[fd00::1]:3128/": "[fd00::1]:3128",
+    }.items():
+        printed = subprocess.check_output([program, "https://a.test"], env={"https_proxy": proxy})
+        assert printed.decode() == f"http://{expected}\n"
+
+
 @pytest.mark.soak
 def test_the_exceptions_of_windows_apply_only_to_its_proxy(wine, tmp_path):
     program = tmp_path / "system_proxy.exe"
