@@ -438,6 +438,16 @@ CODES: dict[str, AlertType] = {
         "until it has used up the space that it has reserved (see :ref:`full-disk`). Free some "
         "space.",
     ),
+    "backup_space_low": AlertType(
+        "files",
+        "warning",
+        "df -h {directory}",
+        local=True,
+        messages=("are running out of space",),
+        description="The backups of `licraft setup` need more than 80% of the space that they may "
+        "take. When they no longer fit, the daily job keeps fewer of them (see "
+        ":ref:`backup-space`). The first backup with enough room ends the alert.",
+    ),
     "usage_log_unwritable": AlertType(
         "files",
         "warning",

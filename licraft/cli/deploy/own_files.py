@@ -34,9 +34,9 @@ _MAX_LISTED_FILES = 50
 _UNFINISHED = rf"(?:{re.escape(TEMPORARY_SUFFIX)})?"
 _DATA_NAMES = rf"""(?:processes/[^/]+/)?(?:
     (?:journal|snapshot|record)(?:\.new)? | journal\.closed | record\.log | former\.log(?:\.1)?
-    | audit\.log(?:\.\d+)? | (?:ceilings|failovers|updates)\.json | (?:site-)?clock
+    | audit\.log(?:\.\d+)? | (?:backup-space|ceilings|failovers|updates)\.json | (?:site-)?clock
     | pool\.(?:secret|lic) | license\.(?:yaml|previous) | accepted-tokens | confirmed-hosts
-    | place | lock | processes | usage(?:/earlier|/sites)?
+    | place | restored | lock | processes | usage(?:/earlier|/sites)?
     | usage/(?:.+/)?(?:usage-\d+-[\d-]{{10}}\.[a-z.\d]+ | status\.json | checkouts\.z)
 ){_UNFINISHED}"""
 _POOL_NAMES = r"""(?:

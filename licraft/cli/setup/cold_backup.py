@@ -15,7 +15,7 @@ from pathlib import Path
 
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.deploy import own_files
-from licraft.cli.setup.daily import TIME_FORMAT
+from licraft.cli.setup.backup_space import TIME_FORMAT
 from licraft.cli.setup.layout import read_own_server, stage_directory
 from licraft.cli.setup.services import copy_data, copy_file
 from licraft.provisioning.directory_backup import back_up_directory, unpack_files

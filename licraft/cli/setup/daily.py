@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import click
@@ -15,20 +15,22 @@ from licraft.cli.common.terminal.messages import is_stderr_terminal, print_messa
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.own_files import delete_files
-from licraft.cli.pool.backup_contents import read_backup, reason_not_to_overwrite
+from licraft.cli.pool.backup_contents import public_pool_keys, read_backup
 from licraft.cli.pool.save import save
 from licraft.cli.pool.settings import set_pool
 from licraft.cli.renew import renew
-from licraft.cli.setup.layout import Layout, read_record
+from licraft.cli.setup.backup_space import TIME_FORMAT, BackupSpace, is_superseded, list_backups
+from licraft.cli.setup.layout import SYSTEM_DATA_DIR, Layout, read_record
 from licraft.cli.setup.programs import capture_command, run_command
-from licraft.errors import LicraftError, SettingsError
+from licraft.errors import LicraftError
+from licraft.provisioning.directory_backup import back_up_directory
 from licraft.provisioning.external_certificates import has_external_certificate, read_certificates
 from licraft.provisioning.pool_directory import read_servers
+from licraft.replication.journal import has_stored_log
 
 RENEW_BEFORE = timedelta(days=90)
 """Well before the pool's alert, which therefore appears only if renewal keeps failing."""
 _INTERVAL = "1d"
-TIME_FORMAT = "%Y-%m-%d-%H%M%S"
 
 
 def run_daily_job(layout: Layout) -> None:
@@ -40,7 +42,7 @@ def run_daily_job(layout: Layout) -> None:
     finally:
         if not is_stderr_terminal():  # Cron or a timer runs the job, not a person.
             expect_daily_backups(layout.pool, even_if_turned_off=False)
-        back_up(layout, quiet=False)
+        back_up(layout, quiet=False, may_refuse=True)
 
 
 def expect_daily_backups(directory: Path, *, even_if_turned_off: bool) -> None:
@@ -81,8 +83,11 @@ def renew_if_due(directory: Path) -> None:
     record.save(directory)
 
 
-def back_up(layout: Layout, *, quiet: bool) -> Path:
-    """Write a new backup, delete the outdated ones, and return the new one."""
+def back_up(layout: Layout, *, quiet: bool, may_refuse: bool = False) -> Path:
+    """Write a new backup, delete those that are outdated or do not fit, and return the new one.
+
+    With `may_refuse`, raise CommandError rather than fill the server's disk.
+    """
     record = read_record(layout.pool)
     directory = Path(record.backup_dir or layout.backups)
     # If a chosen directory is missing, its disk is probably not mounted.
@@ -91,9 +96,16 @@ def back_up(layout: Layout, *, quiet: bool) -> Path:
     elif problem := check_backup_disk(layout):
         raise CommandError(problem)
     pool = read_servers(layout.pool)[0].settings.pool
-    path = directory / f"{pool}-{datetime.now(UTC):{TIME_FORMAT}}.tgz"
-    (capture_command if quiet else run_command)(save, path, "--dir", layout.pool)
-    _delete_outdated_backups(path, pool, record.keep_days)
+    space = _open_backup_space(layout, directory, record.keep_days)
+    try:
+        space.make_room(may_refuse=may_refuse)
+        path = directory / f"{pool}-{datetime.now(UTC):{TIME_FORMAT}}.tgz"
+        (capture_command if quiet else run_command)(save, path, "--dir", layout.pool)
+        _delete_outdated_backups(path, pool, record.keep_days)
+        with suppress(OSError):
+            space.thin_out()
+    finally:
+        space.update_alert()
     return path
 
 
@@ -116,13 +128,14 @@ def check_backup_disk(layout: Layout) -> str:
     return ""
 
 
-def list_backups(directory: Path, pool: str) -> dict[Path, date]:
-    """Return the backups that setup has made of a pool, with their days."""
-    days = {}
-    for path in directory.glob(f"{pool}-*.tgz"):
-        with suppress(ValueError):
-            days[path] = datetime.strptime(f"{path.stem}Z", f"{pool}-{TIME_FORMAT}%z").date()
-    return days
+def _open_backup_space(layout: Layout, directory: Path, keep_days: int) -> BackupSpace:
+    servers = read_servers(layout.pool)
+    name = read_record(layout.pool).server
+    settings = next((each for each in servers if each.name == name), servers[0]).settings
+    has_moved = layout.is_system and not has_stored_log(settings.data_dir)
+    keys = public_pool_keys(back_up_directory(layout.pool)[0])
+    data = SYSTEM_DATA_DIR if has_moved else settings.data_dir
+    return BackupSpace(directory, data, settings.pool, keys, keep_days)
 
 
 def _delete_outdated_backups(newest: Path, pool: str, keep_days: int) -> None:
@@ -130,11 +143,10 @@ def _delete_outdated_backups(newest: Path, pool: str, keep_days: int) -> None:
 
     A backup also stays if it has something that the newest is missing, such as the license.
     """
-    days = list_backups(newest.parent, pool)
+    days = {path: time.date() for path, time in list_backups(newest.parent, pool).items()}
     kept = sorted({day for day in days.values() if day <= days[newest]})[-keep_days:]
     current = read_backup(newest)
     for path in sorted(path for path, day in days.items() if day < kept[0]):
-        with suppress(SettingsError, CommandError):
-            if not reason_not_to_overwrite(read_backup(path), current):
-                delete_files([path])
-                click.echo(f"deleted the old backup {path}")
+        if is_superseded(path, current):
+            delete_files([path])
+            click.echo(f"deleted the old backup {path}")

@@ -23,6 +23,7 @@ from licraft.cli.deploy import own_files
 from licraft.cli.deploy.installation import PREFIX, PROGRAM
 from licraft.cli.pool.backup_contents import public_pool_keys, read_backup
 from licraft.cli.setup import cold_backup, daily, firewall, handover, units
+from licraft.cli.setup.backup_space import list_backups
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -265,7 +266,7 @@ class _Uninstaller:
         pool = self._layout.pool
         keys = public_pool_keys(back_up_directory(pool)[0])
         for directory in {self._backups, self._layout.backups}:
-            for path in sorted(daily.list_backups(directory, self._server.settings.pool)):
+            for path in sorted(list_backups(directory, self._server.settings.pool)):
                 with suppress(*_FAILURES):
                     if read_backup(path).state.pool_key in keys:
                         self._delete([path, path.with_name(path.name + PREVIOUS_SUFFIX)])

@@ -1,4 +1,4 @@
-"""Raises an alert before the disk of the data directory is full."""
+"""Raises an alert before the disk of the data directory, or that of the backups, is full."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
 from licraft.alerts.alerts import make_alert
 from licraft.schema.pool import Concern
 from licraft.server.usage.log_files import RESERVE_BYTES
@@ -16,7 +18,26 @@ from licraft.system.timer_coalescing import seconds_until_next_period
 
 CRITICAL_BYTES = RESERVE_BYTES // 2
 """Less than the usage log leaves free, so that the usage log alone never raises the alert."""
+SHORTAGE_FILE = "backup-space.json"
+"""Setup's daily job writes this into the data directory, since the server cannot see backups."""
 _CHECK_INTERVAL_S = 2.0
+
+
+class BackupShortage(msgspec.Struct):
+    """The daily job's forecast that its backups will not fit on their disk."""
+
+    directory: str
+    needed_mb: int
+    available_mb: int
+
+    def describe(self) -> str:
+        """Return the problem and its remedy."""
+        return (
+            f"the daily backups in {self.directory} are running out of space: they need about "
+            f"{self.needed_mb} MB, and may take {self.available_mb} MB before older ones are "
+            "deleted early. Free some space, or run `licraft setup` with `--backup-dir` on a "
+            "larger disk or with fewer `--keep-days`"
+        )
 
 
 class DiskSpaceMonitor:
@@ -26,17 +47,27 @@ class DiskSpaceMonitor:
         self._server = server
         self._directory = directory
         self._is_low = False
+        self._shortage: BackupShortage | None = None
 
     async def run(self) -> None:
         """Check the free space until the task is canceled."""
         while True:
             with suppress(OSError):
-                usage = await run_in_daemon_thread(shutil.disk_usage, self._directory)
-                self._is_low = usage.free < CRITICAL_BYTES
+                self._is_low, self._shortage = await run_in_daemon_thread(self._read_disk)
             await asyncio.sleep(seconds_until_next_period(_CHECK_INTERVAL_S))
 
+    def _read_disk(self) -> tuple[bool, BackupShortage | None]:
+        shortage = None
+        with suppress(OSError, ValueError, msgspec.MsgspecError):
+            note = (self._directory / SHORTAGE_FILE).read_bytes()
+            shortage = msgspec.json.decode(note, type=BackupShortage)
+        return shutil.disk_usage(self._directory).free < CRITICAL_BYTES, shortage
+
     def current_alerts(self) -> Iterator[Concern]:
-        """Yield the alert if little space is left."""
+        """Yield an alert if little space is left for the server, or for its backups."""
+        if shortage := self._shortage:
+            params = msgspec.structs.asdict(shortage)
+            yield make_alert("backup_space_low", shortage.describe(), self._server, **params)
         if self._is_low:
             text = (
                 f"the disk of server {self._server} is almost full: less than "
