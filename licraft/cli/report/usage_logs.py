@@ -97,13 +97,18 @@ class UsageLogs:
         )
 
 
-def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
-    """Open the usage logs in copies of servers' `usage` directories."""
+def load_logs_from_directories(directories: Iterable[Path], *, one_pool: bool = False) -> UsageLogs:
+    """Open the usage logs in copies of servers' `usage` directories.
+
+    With `one_pool`, refuse logs whose licenses would be mistaken for each other.
+    """
+    from licraft.cli.report.mixed_pools import LogCopy, require_one_pool
     from licraft.server.usage.log_files import UsageFiles, list_usage_files, read_time_range
     from licraft.server.usage.log_parts import read_log_parts
     from licraft.server.usage.site_log_files import LATE_S, SITES, describe_site_logs
 
     times = []
+    opened = []
     copies: dict[str, tuple[SiteUsageLog, Path]] = {}
     logs: list[Iterable[bytes]] = []
     for directory in directories:
@@ -122,10 +127,13 @@ def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
                 "server's data directory"
             )
         times += known
+        opened.append(LogCopy(found, min(known), max(known)))
         logs.append(read_time_range(found, "", ""))
         for site in describe_site_logs(found, 0, None):
             if site.site not in copies or (site.until or "") > (copies[site.site][0].until or ""):
                 copies[site.site] = site, found / SITES / site.site
+    if one_pool:
+        require_one_pool(opened)
     # Several logs are merged event by event, because each may lack events that another one has.
     parts = read_log_parts(found) if len(logs) == 1 else None
     sites = [site for site, _ in copies.values()]

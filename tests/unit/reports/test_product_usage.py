@@ -31,8 +31,8 @@ def report(tmp_path, monkeypatch):
     UsageFiles(tmp_path / "usage").append(list(product_days(date(2026, 10, 1), 32)))
     load = usage_logs.load_logs_from_directories
 
-    def load_with_license(folders):
-        return replace(load(folders), seats=LICENSE, licensed=LICENSE, paid_with=UNUSED)
+    def load_with_license(folders, **options):
+        return replace(load(folders, **options), seats=LICENSE, licensed=LICENSE, paid_with=UNUSED)
 
     for module in (usage_logs, past_checkouts):
         monkeypatch.setattr(module, "load_logs_from_directories", load_with_license)
