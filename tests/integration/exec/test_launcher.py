@@ -5,6 +5,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import venv
 from pathlib import Path
 
 import pytest
@@ -83,3 +84,16 @@ def test_child_processes_are_isolated_too(foreign, path):
         "os.execv(sys.executable, [*python_command('licraft'), '--version'])"
     )
     assert "licraft" in run([sys.executable, "-I", "-c", program], foreign)
+
+
+@pytest.mark.parametrize(("is_removed", "status"), [(False, 1), (True, 127)])
+def test_a_replaced_python_is_explained(scripts, is_removed, status):
+    venv.create(scripts.parent, symlinks=True)
+    (scripts / "Licraft.py").write_text(f"#!{scripts}/python3\nimport sys\n")
+    if is_removed:
+        (scripts / "python3").unlink()
+        (scripts / "python3").symlink_to("python3.10")
+    done = subprocess.run([scripts / "licraft", "status"], capture_output=True, text=True)
+    assert done.returncode == status
+    (message,) = done.stderr.splitlines()
+    assert "create it again with python3 -m venv" in message
