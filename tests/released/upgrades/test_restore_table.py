@@ -11,6 +11,8 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
+import venv
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -45,6 +47,12 @@ POOL_FILES = """
     alpha.yaml setup.json pool.secret vendor.pub admin.token client.token ca.crt alpha.crt alpha.key
     alpha-https.crt alpha-https.key
 """.split()  # noqa: SIM905
+SHIFTED_MAIN = """
+import runpy, select, time
+time.sleep = lambda seconds: select.select([], [], [], seconds)
+runpy.run_module("licraft", run_name="__main__")
+"""
+"""Under libfaketime 0.9.10, Python's own `time.sleep` fails with EINVAL."""
 
 
 class Machine:
@@ -54,8 +62,8 @@ class Machine:
         self.home = home
         self.layout = Layout.in_home(home)
         self._environ = environment_with_home(home) | {"XDG_RUNTIME_DIR": str(home)}
-        if source:
-            self._environ["PYTHONPATH"] = str(source)
+        self._python = source / "venv/bin/python" if source else sys.executable
+        self._program = ["-c", SHIFTED_MAIN] if age_days else ["-m", "licraft"]
         if age_days:
             self._environ |= {"LD_PRELOAD": str(library()), "FAKETIME": f"-{age_days}d"}
             self._environ |= {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1"}
@@ -63,7 +71,7 @@ class Machine:
 
     def run(self, *words):
         result = subprocess.run(
-            [sys.executable, "-P", "-m", "licraft", *map(str, words)],
+            [self._python, "-P", *self._program, *map(str, words)],
             cwd=self.home,
             env=self._environ,
             stdin=subprocess.DEVNULL,
@@ -73,6 +81,14 @@ class Machine:
         )
         assert result.returncode == 0, result.stdout
         return result.stdout
+
+
+def install(commit, directory):
+    """Setup starts its server without PYTHONPATH, so a release needs a virtual environment."""
+    install_release(commit, directory)
+    venv.create(directory / "venv", symlinks=True)
+    (packages,) = directory.glob("venv/lib/*/site-packages")
+    (packages / "release.pth").write_text(f"{directory}\n{sysconfig.get_path('purelib')}\n")
 
 
 def record_history(directory, source, age_days, has_cold):
@@ -115,7 +131,7 @@ def prepare(tmp_path, tmp_path_factory):
 
     def build(release, kind, place, age_days=0):
         commit = COMMITS.get(release)
-        source = commit and build_shared(base, commit, partial(install_release, commit))
+        source = commit and build_shared(base, f"venv {commit}", partial(install, commit))
         has_cold = (release, "cold") in KINDS
         record = partial(record_history, source=source, age_days=age_days, has_cold=has_cold)
         history = build_shared(base, f"restore {release} {age_days}", record)
