@@ -193,6 +193,7 @@ class PendingCheckout:
         self._successor_of: Wish | None = None  # whose ID and nonce the next server gets
         self._retried_ids: set[str | None] = set()  # those that any server may have executed
         self._is_id_reused = False
+        self._is_continued = False
 
     # -- servers ------------------------------------------------------------------------------
 
@@ -301,6 +302,7 @@ class PendingCheckout:
     def continue_request(self, id: str, *, may_be_executed: bool) -> None:
         """Begin with the invented ID of a request that was sent before this checkout began."""
         self._successor_of = self._build_request(id)
+        self._is_continued = True
         if may_be_executed:
             self._retried_ids.add(id)
 
@@ -325,9 +327,13 @@ class PendingCheckout:
         self.mark_maybe_executed(url)
 
     def leave_open(self, url: str) -> None:
-        """Note that `url` is silent. It may still grant, so the next server gets a new request."""
+        """Note that `url` is silent. It may still grant, so the next server gets a new request.
+
+        A continued request keeps its ID, by which the next server finds a grant of the last seat.
+        """
         self.server(url).mark_silent()
-        self._successor_of = None
+        if not self._is_continued:
+            self._successor_of = None
         self.mark_maybe_executed(url)
 
     # -- failures -----------------------------------------------------------------------------

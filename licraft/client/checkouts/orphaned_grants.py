@@ -73,6 +73,8 @@ class OrphanedGrants:
 
         The request checks in no token, so it is harmless at a server that does not know its fields.
         """
+        if any(each.is_repeatable for each in kept):
+            return  # After a crash, the next process may repeat the request and get the duplicate.
         for _ in range(_REPORT_ATTEMPTS):
             tokens = [each.token for each in kept]
             ids = {each.id for each in kept}

@@ -81,11 +81,11 @@ def test_exec_abandons_the_id_that_it_sent_to_a_hung_server(pool):
     alpha.plan(GRANT, Hang(), Hang(), Hang())
     alpha.always["/healthz"] = Hang()
     assert run(pool, "exec", "cad", "--", "true")[0] == 0
-    (abandoned,) = {wish["id"] for wish in alpha.calls(GRANT)}
-    (kept,) = (wish["id"] for wish in beta.calls(GRANT))
-    (report,) = beta.reports
-    assert kept != abandoned
-    assert report == {"tokens": [], "keep": [f"{kept}|beta|1"], "abandoned": [abandoned]}
+    (sent,) = {wish["id"] for wish in alpha.calls(GRANT)}
+    (retry,) = beta.calls(GRANT)
+    # With another ID, a grant of the last seat at alpha would cause a denial at beta.
+    assert (retry["id"], retry["retry"]) == (sent, True)
+    assert beta.reports == [{"tokens": [], "keep": [f"{sent}|beta|1"], "abandoned": [sent]}]
 
 
 def test_denied_request_is_not_retried(pool):

@@ -199,6 +199,19 @@ async def test_the_next_job_with_the_same_id_and_client_id_keeps_its_seat():
             assert [each.token for each in pool.server("alpha").grants.ledger] == [seat.token]
 
 
+async def test_a_process_that_repeats_a_crashed_ones_request_keeps_the_seat_that_it_gets():
+    async with WholePool(3, ttl_s=60.0, lease_s=20.0) as pool:
+        first, second = (pool.client(client_id="shared") for _ in range(2))
+        async with first, second:
+            with stall_first_server(pool):
+                await first.checkout("cad", id="job-7")  # It sends nothing more for 20 s.
+                await pool.advance(2)
+            await asyncio.sleep(0.1)
+            seat = await second.checkout("cad", id="job-7")
+            await pool.advance(9)
+            assert [each.token for each in pool.server("alpha").grants.ledger] == [seat.token]
+
+
 async def test_a_client_that_uses_its_id_again_after_a_stall_keeps_that_seat():
     async with WholePool(3, ttl_s=60.0, lease_s=20.0) as pool, pool.client() as client:
         with stall_first_server(pool):
