@@ -88,3 +88,9 @@ def test_after_an_ordinary_sale_every_seat_can_be_used_once(holders):
 
 def test_the_known_denials_name_cells():
     assert ordinary.read_known_denials() <= ordinary.list_cells().keys()
+
+
+@pytest.mark.parametrize("when", ["early", "a day late"])
+def test_a_renewal_to_options_that_were_already_sold_blocks_no_second_seat(when):
+    name = f"pool | version | three codes, support | renew all ({when}, renews)"
+    ordinary.play(ordinary.list_cells()[name])

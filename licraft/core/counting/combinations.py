@@ -248,9 +248,8 @@ class CombinationRoom:
         new = [each for each in sold if not history.was_sold_beside(self._feature, old, each)]
         changed = options.difference(*map(self._editions.of, new))
         for before, after in history.list_replacements_since(self._feature, old) if changed else ():
-            changed -= self._options_of(after) - self._options_of(
-                before
-            )  # An upgrade sells it anew.
+            # An upgrade sells the options that it adds anew.
+            changed -= self._options_of(after) - self._options_of(before)
         if not changed:
             return changed, []
         alike = [each for each in new if not options.isdisjoint(self._editions.of(each))]

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.state_version import added_in_version
 
 REPLACES_SINCE = 7
@@ -39,6 +40,8 @@ class Offer:
     """The change that first added it, or an offer that it replaces."""
     renewals: tuple[str, ...] = field(default=(), metadata=added_in_version(REPLACES_SINCE))
     """Once it has ended: the keys of the valid offers that replace its codes."""
+    last_gap: int | None = field(default=None, metadata=added_in_version(COMBINATIONS_SINCE))
+    """The change that ended it before it was offered again, or 0. None in earlier versions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,10 +68,13 @@ class OfferHistory:
         for key, new in current.items():
             old = self.offers.get(key)
             if old is None or old.ended:
-                offers[key] = replace(new, added=now, since=since.get(key, 0))
+                offer = replace(new, added=now, since=since.get(key, 0))
             else:
                 has_grown = (new.seats or inf) > (old.seats or inf)
-                offers[key] = replace(new, added=now if has_grown else old.added, since=old.since)
+                offer = replace(new, added=now if has_grown else old.added, since=old.since)
+            if old is not None and new.last_gap is not None:
+                offer = replace(offer, last_gap=old.ended or old.last_gap or 0)
+            offers[key] = offer
         return OfferHistory(offers)
 
     def was_sold_beside(self, feature: str, old: str, other: str) -> bool:
@@ -90,13 +96,17 @@ class OfferHistory:
         ]
 
     def list_replacements_since(self, feature: str, old: str) -> list[tuple[str, str]]:
-        """Return each offer that has ended with `old` or later, paired with each replacement."""
+        """Return each offer that has ended with `old` or later, paired with each replacement.
+
+        A replacement is left out if its own options were already on offer on the last day of `old`.
+        """
         gone = self.offers.get(offer_key(feature, old))
         return [
             (key.partition(" ")[2], new.partition(" ")[2])
             for key, each in self.offers.items()
             if gone and each.renewals and each.ended >= gone.ended and _feature_of(key) == feature
             for new in each.renewals
+            if self.offers[new].added >= gone.ended and self.offers[new].last_gap != gone.ended
         ]
 
     def list_named_renewals(self, feature: str, old: str, sold: Iterable[str]) -> list[str]:

@@ -201,10 +201,11 @@ def _list_offers(state: PoolState) -> dict[str, Offer]:
 
     # A site's counts are those of its lease, whose growth says nothing about a renewal.
     is_leased = state.uplink is not None and state.version >= COMBINATIONS_SINCE
-    offers = {
-        key: name_codes(Offer(1 if is_leased else sum(code.count for code in own)), own)
-        for key, own in seats.items()
-    }
+    last_gap = 0 if state.version >= COMBINATIONS_SINCE else None
+    offers = {}
+    for key, own in seats.items():
+        count = 1 if is_leased else sum(code.count for code in own)
+        offers[key] = name_codes(Offer(count, last_gap=last_gap), own)
     for product, codes in prices.items():
         by_price: dict[str, list[LicenseCode]] = {}
         for code in codes:
